@@ -5,7 +5,7 @@ mod rotation;
 
 use detcd_runtime_tokio::process::{
     clock,
-    log::{self, FIELDS, Queue},
+    log::{self, DYNAMIC_FIELDS_KEY, Queue},
     recorder,
 };
 use journal::Journal;
@@ -308,7 +308,7 @@ impl Fields {
         match (field.name(), value) {
             ("message", Value::String(text)) => self.message = text,
             (FATAL, _) => self.fatal = true,
-            (FIELDS, Value::String(more)) => {
+            (DYNAMIC_FIELDS_KEY, Value::String(more)) => {
                 let more: Vec<(String, Value)> = serde_json::from_str(&more).unwrap_or_default();
                 self.rest.extend(more.into_iter().map(|(name, value)| (name.into(), shortened(value))));
             }

@@ -4,7 +4,7 @@ use alloc::{string::String, vec::Vec};
 
 /// The default keyspace size from which small values move to disk. A smaller keyspace saves too little memory to
 /// justify the risk of waiting for the disk.
-pub const COLD_FROM_BYTES: u64 = 64 << 20;
+pub const COLD_THRESHOLD_BYTES: u64 = 64 << 20;
 
 /// A cluster member, as recorded in the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -172,7 +172,7 @@ impl Config {
             compaction_pause: Span::ZERO,
             relocation_batch: 128,
             upkeep_pause: Span::millis(1),
-            cold_from_bytes: Some(COLD_FROM_BYTES),
+            cold_from_bytes: Some(COLD_THRESHOLD_BYTES),
             memory: None,
             disk: None,
             learner_reads: false,
@@ -183,7 +183,7 @@ impl Config {
     }
 
     /// Whether a keyspace or checkpoint of this size keeps its small values on disk.
-    pub fn has_small_values_cold(&self, bytes: u64) -> bool {
+    pub fn keeps_small_values_on_disk(&self, bytes: u64) -> bool {
         self.cold_from_bytes.is_some_and(|from| bytes >= from)
     }
 

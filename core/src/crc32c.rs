@@ -2,8 +2,8 @@
 
 /// Extends the running checksum `crc` over `data`. Pass 0 to start a new checksum.
 #[cfg(not(target_os = "none"))]
-pub fn chain(sum: u32, data: &[u8]) -> u32 {
-    crc32c::crc32c_append(sum, data)
+pub fn chain(crc: u32, data: &[u8]) -> u32 {
+    crc32c::crc32c_append(crc, data)
 }
 
 #[cfg(target_os = "none")]
@@ -15,24 +15,24 @@ pub fn chain(sum: u32, data: &[u8]) -> u32 {
     digest.finalize()
 }
 
-pub fn of(data: &[u8]) -> u32 {
+pub fn checksum(data: &[u8]) -> u32 {
     chain(0, data)
 }
 
 /// The checksum of two concatenated buffers, computed from their checksums. `len` is the second buffer's length.
-pub fn joined(first: u32, second: u32, len: u32) -> u32 {
-    let digits = len.to_le_bytes().into_iter().zip(&SHIFTS).filter(|(digit, _)| *digit != 0);
-    digits.fold(first, |sum, (digit, shifts)| product(sum, shifts[usize::from(digit)])) ^ second
+pub fn combine(first: u32, second: u32, len: u32) -> u32 {
+    let digits = len.to_le_bytes().into_iter().zip(&SHIFT_FACTORS).filter(|(digit, _)| *digit != 0);
+    digits.fold(first, |crc, (digit, shifts)| product(crc, shifts[usize::from(digit)])) ^ second
 }
 
 /// The polynomial 1. Polynomials are bit-reflected, so the highest bit is the constant term.
-const ONE: u32 = 1 << 31;
+const POLYNOMIAL_ONE: u32 = 1 << 31;
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// `SHIFT_FACTORS[place][digit]` is the factor that advances a checksum over `digit * 256^place` bytes.
-static SHIFTS: [[u32; 256]; 4] = {
-    let mut shifts = [[ONE; 256]; 4];
-    let (mut unit, mut place) = (ONE >> 8, 0);
+static SHIFT_FACTORS: [[u32; 256]; 4] = {
+    let mut shifts = [[POLYNOMIAL_ONE; 256]; 4];
+    let (mut unit, mut place) = (POLYNOMIAL_ONE >> 8, 0);
     while place < shifts.len() {
         let mut digit = 1;
         while digit < 256 {
@@ -62,11 +62,15 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn joined_checksums_are_those_of_the_whole() {
+    fn combined_checksums_equal_the_checksum_of_the_concatenation() {
         let data: Vec<u8> = (0..(1u32 << 24) + 600).map(|at| (at % 251) as u8).collect();
         for len in [0, 1, 255, 256, 257, 1_000, 65_536, 70_001, (1 << 24) + 300] {
             let (first, second) = data[..17 + len].split_at(17);
-            assert_eq!(joined(of(first), of(second), len as u32), chain(of(first), second), "{len}");
+            assert_eq!(
+                combine(checksum(first), checksum(second), len as u32),
+                chain(checksum(first), second),
+                "{len}"
+            );
         }
     }
 }

@@ -4,7 +4,7 @@
 //! member evaluates them afterwards, off the consensus thread. Other members skip them.
 use crate::{
     Reply,
-    query::range_in,
+    query::range_unchecked,
     store::{Keyspace, Record},
 };
 use alloc::{boxed::Box, vec, vec::Vec};
@@ -12,86 +12,93 @@ use core::iter::Peekable;
 use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnResponse, response_op::Response};
 
 #[derive(Clone, Debug)]
-pub enum Read {
+pub enum DeferredRead {
     /// A single key-value pair. Capturing the keyspace instead would force the next write to copy a path in each tree.
     Pair(Record),
     /// A range request, with the keyspace as the operation saw it. The requested revision is known to be readable.
     Range(Box<(Keyspace, RangeRequest)>),
 }
 
-impl Read {
+impl DeferredRead {
     /// Evaluates the read without yielding. For a [`DeferredRead::Pair`], only `kvs` is set in the response.
     pub fn evaluate(&self) -> RangeResponse {
         match self {
-            Read::Pair(record) => RangeResponse { kvs: vec![record.to_kv()], ..RangeResponse::default() },
-            Read::Range(range) => range_in(&range.0, &range.1),
+            DeferredRead::Pair(record) => {
+                RangeResponse { kvs: vec![record.to_kv()], ..RangeResponse::default() }
+            }
+            DeferredRead::Range(range) => range_unchecked(&range.0, &range.1),
         }
     }
 }
 
 /// Collects the deferred reads of one log entry.
 #[derive(Clone, Debug)]
-pub struct Reads {
+pub struct DeferredReads {
     /// False if no client of this member waits for the response.
     is_awaited: bool,
     /// The number of puts, deletes and ranges so far.
-    operations: usize,
-    reads: Vec<Read>,
+    operation_count: usize,
+    reads: Vec<DeferredRead>,
     /// For each read, the index of the operation that it belongs to.
-    places: Vec<usize>,
+    operation_indexes: Vec<usize>,
 }
 
-impl Reads {
-    pub fn new(is_awaited: bool) -> Reads {
-        Reads { is_awaited, operations: 0, reads: Vec::new(), places: Vec::new() }
+impl DeferredReads {
+    pub fn new(is_awaited: bool) -> DeferredReads {
+        DeferredReads { is_awaited, operation_count: 0, reads: Vec::new(), operation_indexes: Vec::new() }
     }
 
     /// Called once for each put, delete and range, in the order of their responses.
-    pub(crate) fn operation(&mut self, capture: impl FnOnce() -> Option<Read>) {
+    pub(crate) fn record_operation(&mut self, capture: impl FnOnce() -> Option<DeferredRead>) {
         if let Some(read) = self.is_awaited.then(capture).flatten() {
             self.reads.push(read);
-            self.places.push(self.operations);
+            self.operation_indexes.push(self.operation_count);
         }
-        self.operations += 1;
+        self.operation_count += 1;
     }
 
     /// Wraps `reply` with the deferred reads, or returns it unchanged if there are none.
     pub(crate) fn attach_to(self, reply: Reply) -> Reply {
-        let Reads { reads, places, .. } = self;
-        if reads.is_empty() { reply } else { Reply::Deferred(Box::new(Deferred { reply, reads, places })) }
+        let DeferredReads { reads, operation_indexes, .. } = self;
+        if reads.is_empty() {
+            reply
+        } else {
+            Reply::Deferred(Box::new(DeferredReply { reply, reads, operation_indexes }))
+        }
     }
 }
 
 /// A response whose deferred reads have not been evaluated yet.
 #[derive(Clone, Debug)]
-pub struct Deferred {
+pub struct DeferredReply {
     pub reply: Reply,
-    pub reads: Vec<Read>,
-    places: Vec<usize>,
+    pub reads: Vec<DeferredRead>,
+    operation_indexes: Vec<usize>,
 }
 
-impl PartialEq for Deferred {
-    fn eq(&self, other: &Deferred) -> bool {
+impl PartialEq for DeferredReply {
+    fn eq(&self, other: &DeferredReply) -> bool {
         self.clone().complete() == other.clone().complete()
     }
 }
 
-impl Deferred {
+impl DeferredReply {
     /// Evaluates all deferred reads without yielding, and returns the full response.
     pub fn complete(self) -> Reply {
-        let results = self.reads.iter().map(Read::evaluate).collect();
+        let results = self.reads.iter().map(DeferredRead::evaluate).collect();
         self.complete_with(results)
     }
 
     /// Completes the response with `results`, which has the result of each deferred read, in order.
     pub fn complete_with(self, results: Vec<RangeResponse>) -> Reply {
-        let Deferred { mut reply, places, .. } = self;
-        assert_eq!(places.len(), results.len(), "each read has a result");
-        let mut results = Results { operations: 0, rest: places.into_iter().zip(results).peekable() };
+        let DeferredReply { mut reply, operation_indexes, .. } = self;
+        assert_eq!(operation_indexes.len(), results.len(), "each read has a result");
+        let mut results =
+            ReadResults { operation_count: 0, rest: operation_indexes.into_iter().zip(results).peekable() };
         match &mut reply {
             Reply::Put(put) => put.prev_kv = results.next().and_then(|mut found| found.kvs.pop()),
             Reply::DeleteRange(delete) => delete.prev_kvs = results.next().unwrap_or_default().kvs,
-            Reply::Txn(txn) => results.fill(txn),
+            Reply::Txn(txn) => results.fill_txn_response(txn),
             other => unreachable!("{other:?} has no reads"),
         }
         reply
@@ -108,19 +115,19 @@ impl Reply {
     }
 }
 
-struct Results<I: Iterator> {
-    operations: usize,
+struct ReadResults<I: Iterator> {
+    operation_count: usize,
     rest: Peekable<I>,
 }
 
-impl<I: Iterator<Item = (usize, RangeResponse)>> Results<I> {
+impl<I: Iterator<Item = (usize, RangeResponse)>> ReadResults<I> {
     /// Advances to the next operation, and returns the result of its deferred read, if it has one.
     fn next(&mut self) -> Option<RangeResponse> {
-        self.operations += 1;
-        self.rest.next_if(|(place, _)| *place + 1 == self.operations).map(|(_, result)| result)
+        self.operation_count += 1;
+        self.rest.next_if(|(index, _)| *index + 1 == self.operation_count).map(|(_, result)| result)
     }
 
-    fn fill(&mut self, txn: &mut TxnResponse) {
+    fn fill_txn_response(&mut self, txn: &mut TxnResponse) {
         for response in txn.responses.iter_mut().filter_map(|op| op.response.as_mut()) {
             match response {
                 Response::ResponsePut(put) => put.prev_kv = self.next().and_then(|mut found| found.kvs.pop()),
@@ -129,10 +136,10 @@ impl<I: Iterator<Item = (usize, RangeResponse)>> Results<I> {
                 }
                 Response::ResponseRange(range) => match self.next() {
                     Some(pair) if pair.header.is_none() => range.kvs = pair.kvs,
-                    Some(whole) => *range = whole,
+                    Some(full_response) => *range = full_response,
                     None => {}
                 },
-                Response::ResponseTxn(nested) => self.fill(nested),
+                Response::ResponseTxn(nested) => self.fill_txn_response(nested),
             }
         }
     }

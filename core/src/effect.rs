@@ -2,7 +2,7 @@
 //! results as inputs.
 use crate::{
     ClientError, Member, MemberId, Note, Ticket, View, auth::TokenChange, checkpoint::LogPosition,
-    deferred::Deferred, store::Keyspace, view::StateUpdate, wal::SegmentName,
+    deferred::DeferredReply, store::Keyspace, view::StateUpdate, wal::SegmentName,
 };
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -59,7 +59,7 @@ pub enum Reply {
     DeleteRange(pb::DeleteRangeResponse),
     Txn(pb::TxnResponse),
     /// A put, delete or transaction response with reads that the driver has yet to evaluate.
-    Deferred(Box<Deferred>),
+    Deferred(Box<DeferredReply>),
     Compaction(pb::CompactionResponse),
     LeaseGrant(pb::LeaseGrantResponse),
     LeaseRevoke(pb::LeaseRevokeResponse),
@@ -86,7 +86,7 @@ pub enum Reply {
     RoleGrantPermission(pb::AuthRoleGrantPermissionResponse),
     RoleRevokePermission(pb::AuthRoleRevokePermissionResponse),
     /// All leases with their deadlines.
-    Leases(crate::lease::Ends),
+    Leases(crate::lease::ExpiryTimes),
     /// The latest published state is now recent enough to serve the linearizable read.
     ReadPoint,
     Done,

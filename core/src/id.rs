@@ -21,45 +21,45 @@ pub struct Ticket(pub u64);
 impl MemberId {
     /// The id of a member of a new cluster: the first eight bytes of SHA-1(sorted peer URLs, joined without
     /// separator, then the cluster token).
-    pub fn of_bootstrap(peer_urls: &[String], token: &str) -> MemberId {
-        MemberId::of_text(peer_urls, token.as_bytes())
+    pub fn for_initial_member(peer_urls: &[String], token: &str) -> MemberId {
+        MemberId::from_urls_and_suffix(peer_urls, token.as_bytes())
     }
 
     /// The id of a member added at runtime: like [`MemberId::for_initial_member`], with the decimal Unix time in
     /// seconds instead of the token.
-    pub fn of_added(peer_urls: &[String], unix_secs: u64) -> MemberId {
-        MemberId::of_text(peer_urls, unix_secs.to_string().as_bytes())
+    pub fn for_added_member(peer_urls: &[String], unix_secs: u64) -> MemberId {
+        MemberId::from_urls_and_suffix(peer_urls, unix_secs.to_string().as_bytes())
     }
 
-    fn of_text(peer_urls: &[String], text: &[u8]) -> MemberId {
+    fn from_urls_and_suffix(peer_urls: &[String], suffix: &[u8]) -> MemberId {
         let mut urls: Vec<&String> = peer_urls.iter().collect();
         urls.sort();
-        let mut sum = Sha1::new();
+        let mut sha1 = Sha1::new();
         for url in urls {
-            sum.update(url.as_bytes());
+            sha1.update(url.as_bytes());
         }
-        sum.update(text);
-        MemberId(first_eight(&sum.finalize()))
+        sha1.update(suffix);
+        MemberId(id_from_digest(&sha1.finalize()))
     }
 }
 
 impl ClusterId {
     /// The first eight bytes of SHA-1(member ids ascending, eight bytes big-endian each).
-    pub fn of_members(members: impl IntoIterator<Item = MemberId>) -> ClusterId {
+    pub fn from_members(members: impl IntoIterator<Item = MemberId>) -> ClusterId {
         let mut ids: Vec<MemberId> = members.into_iter().collect();
         ids.sort();
-        let mut sum = Sha1::new();
+        let mut sha1 = Sha1::new();
         for id in ids {
-            sum.update(id.0.to_be_bytes());
+            sha1.update(id.0.to_be_bytes());
         }
-        ClusterId(first_eight(&sum.finalize()))
+        ClusterId(id_from_digest(&sha1.finalize()))
     }
 }
 
-fn first_eight(digest: &[u8]) -> u64 {
-    let mut eight = [0; 8];
-    eight.copy_from_slice(&digest[..8]);
-    u64::from_be_bytes(eight)
+fn id_from_digest(digest: &[u8]) -> u64 {
+    let mut prefix = [0; 8];
+    prefix.copy_from_slice(&digest[..8]);
+    u64::from_be_bytes(prefix)
 }
 
 impl fmt::Display for MemberId {
@@ -81,8 +81,8 @@ mod tests {
     /// etcd prints these ids for `--name default --initial-advertise-peer-urls http://localhost:2380`.
     #[test]
     fn a_default_member_has_the_same_id_as_in_etcd() {
-        let member = MemberId::of_bootstrap(&["http://localhost:2380".to_string()], "etcd-cluster");
+        let member = MemberId::for_initial_member(&["http://localhost:2380".to_string()], "etcd-cluster");
         assert_eq!(member.to_string(), "8e9e05c52164694d");
-        assert_eq!(ClusterId::of_members([member]).to_string(), "cdf818194e3a8c32");
+        assert_eq!(ClusterId::from_members([member]).to_string(), "cdf818194e3a8c32");
     }
 }

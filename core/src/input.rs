@@ -1,5 +1,5 @@
 //! The core's inputs: client requests, peer messages, and the results of effects.
-use crate::{MemberId, Ticket, store::ColdRecords, view::Restored};
+use crate::{MemberId, Ticket, store::ColdRecords, view::RestoredState};
 use alloc::{boxed::Box, string::String, vec::Vec};
 use detcd_proto::{etcdserverpb::InternalRaftRequest, raftpb};
 
@@ -33,7 +33,7 @@ pub enum Input {
     /// An administrative request from the operator or from the process itself.
     Admin {
         ticket: Ticket,
-        order: Order,
+        order: AdminRequest,
     },
     /// A Raft message from a peer.
     Receive {
@@ -82,7 +82,7 @@ pub enum Input {
     CheckpointSent {
         to: MemberId,
         index: u64,
-        shipment: Shipment,
+        shipment: SnapshotSendResult,
     },
     /// The leader's snapshot has been fully received into the temporary file `draft`. The core responds with
     /// `Effect::StageCheckpoint` or `Effect::DropCheckpoint`.
@@ -95,7 +95,7 @@ pub enum Input {
     /// `None`, it was unusable and has been deleted.
     CheckpointStaged {
         draft: u64,
-        restored: Option<Box<Restored>>,
+        restored: Option<Box<RestoredState>>,
     },
     /// Like `CheckpointStaged`, but the new state does not fit in memory alongside the current state. The member
     /// records the checkpoint in the WAL and exits; it loads the checkpoint on restart.
@@ -144,7 +144,7 @@ pub struct Pace {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shipment {
+pub enum SnapshotSendResult {
     /// The peer has the checkpoint, or did not need it.
     Complete,
     Failed,
@@ -153,7 +153,7 @@ pub enum Shipment {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum AdminRequest {
     /// Transfers leadership to `to`, or to the best-suited member if `to` is `None`.
     TransferLeadership {
         to: Option<MemberId>,

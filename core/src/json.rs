@@ -21,7 +21,7 @@ impl Value {
     }
 
     pub fn as_bool(&self) -> Option<bool> {
-        if let Value::Bool(yes) = self { Some(*yes) } else { None }
+        if let Value::Bool(value) = self { Some(*value) } else { None }
     }
 
     pub fn as_str(&self) -> Option<&str> {
@@ -48,16 +48,16 @@ impl Value {
 
 /// Returns `None` if the input is not JSON or has trailing data.
 pub fn parse(json: &[u8]) -> Option<Value> {
-    let mut reader = Reader { rest: json };
-    let value = reader.value(0)?;
-    reader.blank();
-    reader.rest.is_empty().then_some(value)
+    let mut parser = Parser { rest: json };
+    let value = parser.parse_value(0)?;
+    parser.skip_whitespace();
+    parser.rest.is_empty().then_some(value)
 }
 
 pub fn write_strings(items: &[String], out: &mut String) {
     out.push('[');
-    for (place, item) in items.iter().enumerate() {
-        if place > 0 {
+    for (index, item) in items.iter().enumerate() {
+        if index > 0 {
             out.push(',');
         }
         write_string(item, out);
@@ -89,70 +89,70 @@ pub fn write_string(text: &str, out: &mut String) {
 /// The maximum nesting depth. None of etcd's files nests deeper.
 const DEPTH_MAX: u32 = 32;
 
-struct Reader<'a> {
+struct Parser<'a> {
     rest: &'a [u8],
 }
 
-impl Reader<'_> {
-    fn value(&mut self, depth: u32) -> Option<Value> {
+impl Parser<'_> {
+    fn parse_value(&mut self, depth: u32) -> Option<Value> {
         if depth > DEPTH_MAX {
             return None;
         }
-        self.blank();
+        self.skip_whitespace();
         match self.rest.first()? {
-            b'"' => self.text().map(Value::String),
-            b'{' => self.object(depth),
-            b'[' => self.array(depth),
-            b'n' => self.word(b"null").map(|()| Value::Null),
-            b't' => self.word(b"true").map(|()| Value::Bool(true)),
-            b'f' => self.word(b"false").map(|()| Value::Bool(false)),
-            _ => self.number(),
+            b'"' => self.parse_string().map(Value::String),
+            b'{' => self.parse_object(depth),
+            b'[' => self.parse_array(depth),
+            b'n' => self.consume_literal(b"null").map(|()| Value::Null),
+            b't' => self.consume_literal(b"true").map(|()| Value::Bool(true)),
+            b'f' => self.consume_literal(b"false").map(|()| Value::Bool(false)),
+            _ => self.parse_number(),
         }
     }
 
-    fn object(&mut self, depth: u32) -> Option<Value> {
-        self.token(b'{')?;
+    fn parse_object(&mut self, depth: u32) -> Option<Value> {
+        self.consume_token(b'{')?;
         let mut fields = Vec::new();
-        if self.token(b'}').is_some() {
+        if self.consume_token(b'}').is_some() {
             return Some(Value::Object(fields));
         }
         loop {
-            self.blank();
-            let key = self.text()?;
-            self.token(b':')?;
-            fields.push((key, self.value(depth + 1)?));
-            if self.token(b',').is_none() {
-                self.token(b'}')?;
+            self.skip_whitespace();
+            let key = self.parse_string()?;
+            self.consume_token(b':')?;
+            fields.push((key, self.parse_value(depth + 1)?));
+            if self.consume_token(b',').is_none() {
+                self.consume_token(b'}')?;
                 return Some(Value::Object(fields));
             }
         }
     }
 
-    fn array(&mut self, depth: u32) -> Option<Value> {
-        self.token(b'[')?;
+    fn parse_array(&mut self, depth: u32) -> Option<Value> {
+        self.consume_token(b'[')?;
         let mut items = Vec::new();
-        if self.token(b']').is_some() {
+        if self.consume_token(b']').is_some() {
             return Some(Value::Array(items));
         }
         loop {
-            items.push(self.value(depth + 1)?);
-            if self.token(b',').is_none() {
-                self.token(b']')?;
+            items.push(self.parse_value(depth + 1)?);
+            if self.consume_token(b',').is_none() {
+                self.consume_token(b']')?;
                 return Some(Value::Array(items));
             }
         }
     }
 
-    fn number(&mut self) -> Option<Value> {
-        let is_part = |b: &u8| matches!(b, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
-        let length = self.rest.iter().take_while(|b| is_part(b)).count();
+    fn parse_number(&mut self) -> Option<Value> {
+        let is_number_byte = |b: &u8| matches!(b, b'0'..=b'9' | b'-' | b'+' | b'.' | b'e' | b'E');
+        let length = self.rest.iter().take_while(|b| is_number_byte(b)).count();
         let (digits, rest) = self.rest.split_at(length);
         self.rest = rest;
         let text = core::str::from_utf8(digits).ok().filter(|text| !text.is_empty())?;
         Some(Value::Number(text.into()))
     }
 
-    fn text(&mut self) -> Option<String> {
+    fn parse_string(&mut self) -> Option<String> {
         let mut bytes = self.rest.strip_prefix(b"\"")?;
         let mut out = Vec::new();
         loop {
@@ -163,9 +163,9 @@ impl Reader<'_> {
                 b'\\' => {
                     let (escape, rest) = bytes.split_first()?;
                     bytes = rest;
-                    let plain = match escape {
+                    let unescaped = match escape {
                         b'u' => {
-                            let (c, rest) = unicode(bytes)?;
+                            let (c, rest) = parse_unicode_escape(bytes)?;
                             bytes = rest;
                             c
                         }
@@ -177,7 +177,7 @@ impl Reader<'_> {
                         b'"' | b'\\' | b'/' => char::from(*escape),
                         _ => return None,
                     };
-                    out.extend_from_slice(plain.encode_utf8(&mut [0; 4]).as_bytes());
+                    out.extend_from_slice(unescaped.encode_utf8(&mut [0; 4]).as_bytes());
                 }
                 0..0x20 => return None,
                 other => out.push(*other),
@@ -187,31 +187,31 @@ impl Reader<'_> {
         String::from_utf8(out).ok()
     }
 
-    fn blank(&mut self) {
+    fn skip_whitespace(&mut self) {
         self.rest = self.rest.trim_ascii_start();
     }
 
-    fn token(&mut self, token: u8) -> Option<()> {
-        self.blank();
+    fn consume_token(&mut self, token: u8) -> Option<()> {
+        self.skip_whitespace();
         self.rest = self.rest.strip_prefix(&[token])?;
         Some(())
     }
 
-    fn word(&mut self, word: &[u8]) -> Option<()> {
+    fn consume_literal(&mut self, word: &[u8]) -> Option<()> {
         self.rest = self.rest.strip_prefix(word)?;
         Some(())
     }
 }
 
 /// Decodes a `\u` escape. As in Go, a surrogate pair yields one character, and a lone surrogate yields U+FFFD.
-fn unicode(bytes: &[u8]) -> Option<(char, &[u8])> {
-    let half = |bytes: &[u8]| {
+fn parse_unicode_escape(bytes: &[u8]) -> Option<(char, &[u8])> {
+    let parse_code_unit = |bytes: &[u8]| {
         let digits = core::str::from_utf8(bytes.get(..4)?).ok()?;
         u32::from_str_radix(digits, 16).ok()
     };
-    let (high, rest) = (half(bytes)?, bytes.get(4..)?);
+    let (high, rest) = (parse_code_unit(bytes)?, bytes.get(4..)?);
     if let 0xd800..0xdc00 = high
-        && let Some(low @ 0xdc00..0xe000) = rest.strip_prefix(b"\\u").and_then(half)
+        && let Some(low @ 0xdc00..0xe000) = rest.strip_prefix(b"\\u").and_then(parse_code_unit)
     {
         let c = char::from_u32(0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00))?;
         return Some((c, rest.get(6..)?));

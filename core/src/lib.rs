@@ -68,7 +68,7 @@ pub use config::{Config, Member, Retention};
 pub use effect::{Effect, Effects, Outcome, Reply};
 pub use error::{ClientError, Code};
 pub use id::{ClusterId, MemberId, Ticket};
-pub use input::{Input, MemberChange, Order, Pace, Pressure, Shipment};
+pub use input::{AdminRequest, Input, MemberChange, Pace, Pressure, SnapshotSendResult};
 pub use key::KeyRange;
 pub use limits::Limits;
 pub use line::Line;

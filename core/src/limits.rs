@@ -158,7 +158,7 @@ pub struct Limit {
 
 impl Limits {
     /// The limits that differ from their defaults, with their values.
-    pub fn changed(mut self) -> impl Iterator<Item = (&'static Limit, usize)> {
+    pub fn non_default(mut self) -> impl Iterator<Item = (&'static Limit, usize)> {
         Limits::ALL
             .iter()
             .map(move |limit| (limit, *(limit.of)(&mut self)))
@@ -167,7 +167,7 @@ impl Limits {
 
     /// Returns an error that names the first limit below its minimum.
     pub fn check(self) -> Result<(), String> {
-        match self.changed().find(|(limit, value)| *value < limit.least) {
+        match self.non_default().find(|(limit, value)| *value < limit.least) {
             Some((limit, value)) => {
                 Err(format!("the limit {} is {value}, and must be at least {}", limit.name, limit.least))
             }
@@ -182,11 +182,11 @@ mod tests {
     use alloc::vec::Vec;
 
     #[test]
-    fn a_limit_below_its_least_value_is_named() {
+    fn a_limit_below_its_minimum_is_reported() {
         assert_eq!(Limits::default().check(), Ok(()));
         let mut limits = Limits { apply_gap: 1, inbox: 3, ..Limits::default() };
-        let changed: Vec<_> = limits.changed().map(|(limit, value)| (limit.name, value)).collect();
-        assert_eq!(changed, [("inbox", 3), ("apply_gap", 1)]);
+        let non_default: Vec<_> = limits.non_default().map(|(limit, value)| (limit.name, value)).collect();
+        assert_eq!(non_default, [("inbox", 3), ("apply_gap", 1)]);
         assert_eq!(limits.check(), Err("the limit inbox is 3, and must be at least 4".into()));
         limits.inbox = 4;
         assert_eq!(limits.check(), Ok(()));

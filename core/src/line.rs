@@ -17,7 +17,7 @@ pub struct Line {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     Number(i64),
-    Switch(bool),
+    Bool(bool),
     /// A string field that is usually a single word, such as an id.
     Word(String),
     /// A free-form string field, such as an error message.
@@ -42,7 +42,7 @@ impl Line {
     }
 
     #[must_use]
-    pub fn text(self, name: &'static str, text: impl fmt::Display) -> Line {
+    pub fn with_text(self, name: &'static str, text: impl fmt::Display) -> Line {
         self.with(name, Value::Text(text.to_string()))
     }
 }
@@ -53,7 +53,7 @@ impl fmt::Display for Line {
         f.write_str(&self.message)?;
         self.fields.iter().try_for_each(|(name, value)| match value {
             Value::Number(number) => write!(f, " {name}={number}"),
-            Value::Switch(is_on) => write!(f, " {name}={is_on}"),
+            Value::Bool(is_on) => write!(f, " {name}={is_on}"),
             Value::Word(word) => write!(f, " {name}={word}"),
             Value::Text(text) => write!(f, " {name}=\"{text}\""),
             Value::List(items) => write!(f, " {name}={items:?}"),
@@ -75,7 +75,7 @@ impl From<u64> for Value {
 
 impl From<bool> for Value {
     fn from(is_on: bool) -> Value {
-        Value::Switch(is_on)
+        Value::Bool(is_on)
     }
 }
 

@@ -27,7 +27,7 @@ pub fn bytes(n: usize) {
 
 /// Runs a closure without counting its work. For checkers, and for code that only tests or recordings run.
 #[inline(always)]
-pub fn exempt<T>(run: impl FnOnce() -> T) -> T {
+pub fn unmetered<T>(run: impl FnOnce() -> T) -> T {
     #[cfg(feature = "meter")]
     let count = replace(Work::default());
     let result = run();
@@ -52,19 +52,19 @@ mod counter {
     use core::cell::Cell;
 
     std::thread_local! {
-        static COUNT: Cell<Work> = const { Cell::new(Work { records: 0, bytes: 0 }) };
+        static WORK_DONE: Cell<Work> = const { Cell::new(Work { records: 0, bytes: 0 }) };
     }
 
     #[inline]
     pub fn count(work: Work) {
-        let Work { records, bytes } = COUNT.get();
-        COUNT
+        let Work { records, bytes } = WORK_DONE.get();
+        WORK_DONE
             .set(Work { records: records.wrapping_add(work.records), bytes: bytes.wrapping_add(work.bytes) });
     }
 
     /// Sets this thread's work counter, and returns its previous value.
     #[inline]
     pub fn replace(count: Work) -> Work {
-        COUNT.replace(count)
+        WORK_DONE.replace(count)
     }
 }

@@ -191,11 +191,11 @@ impl Note {
             Note::MembershipChanged { voters, voters_outgoing, learners } => {
                 let list = |name, ids: &[MemberId]| match ids.is_empty() {
                     true => String::new(),
-                    false => format!(" {name}=({})", Ids(ids)),
+                    false => format!(" {name}=({})", MemberIdList(ids)),
                 };
                 Line::formatted(format_args!(
                     "switched to configuration voters=({}){}{}",
-                    Ids(voters),
+                    MemberIdList(voters),
                     list("outgoing", voters_outgoing),
                     list("learners", learners)
                 ))
@@ -260,24 +260,24 @@ impl Note {
             Note::LeaseExpired { lease } => Line::new("lease expired").with("id", format!("{lease:x}")),
             Note::LeaseNotRevoked { lease, error } => Line::new("failed to revoke lease")
                 .with("lease-id", format!("{lease:016x}"))
-                .text("error", error),
+                .with_text("error", error),
             Note::SpaceLow { used, quota, percent } => {
                 Line::formatted(format_args!("the database has used {percent}% of its quota"))
                     .with("current-db-size-bytes", *used)
                     .with("quota-backend-bytes", *quota)
             }
             Note::CompactionStarted { revision, retention } => {
-                let texts = ["starting auto periodic compaction", "starting auto revision compaction"];
-                compaction(texts, *revision, *retention)
+                let messages = ["starting auto periodic compaction", "starting auto revision compaction"];
+                compaction_line(messages, *revision, *retention)
             }
             Note::CompactionCompleted { revision, retention, took } => {
-                let texts = ["completed auto periodic compaction", "completed auto revision compaction"];
+                let messages = ["completed auto periodic compaction", "completed auto revision compaction"];
                 let took = format!("{}ms", took.as_millis());
-                compaction(texts, *revision, *retention).with("took", took)
+                compaction_line(messages, *revision, *retention).with("took", took)
             }
             Note::CompactionFailed { revision, retention, error } => {
-                let texts = ["failed auto periodic compaction", "failed auto revision compaction"];
-                compaction(texts, *revision, *retention).with("error", error.to_string())
+                let messages = ["failed auto periodic compaction", "failed auto revision compaction"];
+                compaction_line(messages, *revision, *retention).with("error", error.to_string())
             }
             Note::MessageRefused { from, reason } => {
                 Line::new("message refused").with("from", *from).with("reason", *reason)
@@ -293,7 +293,7 @@ impl fmt::Display for Note {
 }
 
 /// Builds the log line for an automatic compaction, in etcd's format.
-fn compaction([periodic, revisions]: [&'static str; 2], revision: i64, retention: Retention) -> Line {
+fn compaction_line([periodic, revisions]: [&'static str; 2], revision: i64, retention: Retention) -> Line {
     match retention {
         Retention::Period(period) => Line::new(periodic)
             .with("revision", revision)
@@ -304,9 +304,9 @@ fn compaction([periodic, revisions]: [&'static str; 2], revision: i64, retention
     }
 }
 
-struct Ids<'a>(&'a [MemberId]);
+struct MemberIdList<'a>(&'a [MemberId]);
 
-impl fmt::Display for Ids<'_> {
+impl fmt::Display for MemberIdList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().enumerate().try_for_each(|(at, id)| write!(f, "{}{id}", if at > 0 { " " } else { "" }))
     }

@@ -22,9 +22,9 @@ impl Rng {
     }
 
     /// Resumes the generator at a saved [`Rng::position`].
-    pub fn at(seed: [u8; 32], drawn: u64) -> Rng {
+    pub fn from_position(seed: [u8; 32], words_drawn: u64) -> Rng {
         let mut rng = ChaCha8Rng::from_seed(seed);
-        rng.set_word_pos(u128::from(drawn));
+        rng.set_word_pos(u128::from(words_drawn));
         Rng(rng)
     }
 

@@ -39,7 +39,7 @@ pub fn check(url: &str) -> Result<(), BadUrl> {
 }
 
 /// Lowercases the URL's scheme, as etcd does before storing it. Schemes are case-insensitive (RFC 3986 section 3.1).
-pub fn normal(url: &str) -> String {
+pub fn normalize(url: &str) -> String {
     match url.split_once(':') {
         Some((scheme, rest)) => [&scheme.to_ascii_lowercase(), ":", rest].concat(),
         None => url.into(),
@@ -48,12 +48,12 @@ pub fn normal(url: &str) -> String {
 
 fn has_port(host: &str) -> bool {
     let Some((name, port)) = host.rsplit_once(':') else { return false };
-    let is_name = match name.strip_prefix('[') {
+    let is_valid_host = match name.strip_prefix('[') {
         Some(address) => address.strip_suffix(']').is_some_and(|address| !address.contains(['[', ']'])),
         None => !name.contains([':', '[', ']']),
     };
-    let plain = |c: char| !c.is_control() && !c.is_whitespace();
-    is_name && name.chars().all(plain) && port.chars().all(|c| c.is_ascii_digit())
+    let is_visible = |c: char| !c.is_control() && !c.is_whitespace();
+    is_valid_host && name.chars().all(is_visible) && port.chars().all(|c| c.is_ascii_digit())
 }
 
 #[cfg(test)]
@@ -61,9 +61,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_scheme_loses_its_case() {
-        for (given, kept) in [("HTTP://A:1", "http://A:1"), ("Unix:/A", "unix:/A"), ("A", "A")] {
-            assert_eq!(normal(given), kept);
+    fn only_the_scheme_is_lowercased() {
+        for (given, normalized) in [("HTTP://A:1", "http://A:1"), ("Unix:/A", "unix:/A"), ("A", "A")] {
+            assert_eq!(normalize(given), normalized);
         }
     }
 
@@ -80,7 +80,7 @@ mod tests {
         ] {
             assert_eq!(check(good), Ok(()), "{good}");
         }
-        for (bad, why) in [
+        for (bad, error) in [
             ("", BadUrl::Scheme),
             ("a:1", BadUrl::Scheme),
             ("ftp://a:1", BadUrl::Scheme),
@@ -92,7 +92,7 @@ mod tests {
             ("http://a:1/", BadUrl::Path),
             ("http://a:1/path", BadUrl::Path),
         ] {
-            assert_eq!(check(bad), Err(why), "{bad}");
+            assert_eq!(check(bad), Err(error), "{bad}");
         }
     }
 }

@@ -11,16 +11,16 @@ pub struct Version {
 }
 
 /// The version of etcd that this server is compatible with and reports.
-pub const SERVER: Version = Version { major: 3, minor: 7, patch: 1 };
+pub const SERVER_VERSION: Version = Version { major: 3, minor: 7, patch: 1 };
 
 /// The lowest version a cluster can have.
-pub const CLUSTER_MIN: Version = Version { major: 3, minor: 0, patch: 0 };
+pub const CLUSTER_VERSION_MIN: Version = Version { major: 3, minor: 0, patch: 0 };
 
 /// The oldest etcd version that can be a peer of this server. Older members crash permanently on the first entry type
 /// that 3.5 introduced.
-pub const PEER_MIN: Version = Version { major: 3, minor: 5, patch: 0 };
+pub const PEER_VERSION_MIN: Version = Version { major: 3, minor: 5, patch: 0 };
 
-pub fn too_old(member: impl fmt::Display, version: impl fmt::Display) -> String {
+pub fn peer_too_old_message(member: impl fmt::Display, version: impl fmt::Display) -> String {
     format!(
         "member {member} runs etcd {version}, which would end for good at what this version writes into the log: upgrade \
          all members to 3.5 or later first"
@@ -37,12 +37,12 @@ impl Version {
     }
 
     /// Reads the target of a downgrade: `X.Y.Z` or `X.Y`; the patch version is ignored.
-    pub fn parse_target(text: &str) -> Option<Version> {
+    pub fn parse_downgrade_target(text: &str) -> Option<Version> {
         Version::parse(text).or_else(|| Version::parse(&format!("{text}.0"))).map(Version::without_patch)
     }
 
     /// The previous minor version, which is the only valid downgrade target.
-    pub fn before(self) -> Option<Version> {
+    pub fn previous_minor(self) -> Option<Version> {
         self.minor.checked_sub(1).map(|minor| Version { minor, patch: 0, ..self })
     }
 
@@ -66,25 +66,25 @@ pub fn next_cluster_version(
     servers: &[Option<Version>],
     target: Option<Version>,
 ) -> Option<Version> {
-    let of_all = lowest(servers).map(Version::without_patch);
-    let Some(current) = current else { return Some(of_all.unwrap_or(CLUSTER_MIN)) };
-    let lowest = of_all?;
+    let common_version = lowest_version(servers).map(Version::without_patch);
+    let Some(current) = current else { return Some(common_version.unwrap_or(CLUSTER_VERSION_MIN)) };
+    let lowest_version = common_version?;
     match target {
         Some(target) => {
-            let goes_back = target != current && current.before() == Some(target);
-            (goes_back && lowest.before() == Some(target)).then_some(target)
+            let is_valid_downgrade = target != current && current.previous_minor() == Some(target);
+            (is_valid_downgrade && lowest_version.previous_minor() == Some(target)).then_some(target)
         }
-        None => (lowest > current && lowest.major == current.major).then_some(lowest),
+        None => (lowest_version > current && lowest_version.major == current.major).then_some(lowest_version),
     }
 }
 
 /// Whether every member runs the target version of the downgrade.
-pub fn is_back_at(target: Version, servers: &[Option<Version>]) -> bool {
+pub fn is_downgrade_complete(target: Version, servers: &[Option<Version>]) -> bool {
     servers.iter().all(|server| server.map(Version::without_patch) == Some(target))
 }
 
 /// The lowest server version, or `None` if any member has not reported its version.
-fn lowest(servers: &[Option<Version>]) -> Option<Version> {
+fn lowest_version(servers: &[Option<Version>]) -> Option<Version> {
     let all: Option<Vec<Version>> = servers.iter().copied().collect();
     all?.into_iter().min()
 }
@@ -94,36 +94,37 @@ mod tests {
     use super::*;
     use alloc::string::ToString;
 
-    fn v(text: &str) -> Version {
+    fn version(text: &str) -> Version {
         Version::parse(text).expect("a version")
     }
 
     #[test]
-    fn versions_are_read_and_printed() {
-        assert_eq!(v("3.7.1").to_string(), "3.7.1");
-        assert_eq!(v("3.7.0-rc.0"), v("3.7.0"));
+    fn versions_are_parsed_and_printed() {
+        assert_eq!(version("3.7.1").to_string(), "3.7.1");
+        assert_eq!(version("3.7.0-rc.0"), version("3.7.0"));
         for bad in ["", "3", "3.7", "3.7.1.2", "a.b.c", "not_decided"] {
             assert_eq!(Version::parse(bad), None, "{bad}");
         }
     }
 
     #[test]
-    fn the_cluster_has_the_lowest_version_and_never_falls() {
-        let (old, new) = (Some(v("3.6.14")), Some(v("3.7.1")));
+    fn the_cluster_version_is_the_lowest_server_version_and_never_decreases() {
+        let (old, new) = (Some(version("3.6.14")), Some(version("3.7.1")));
         let next = |current, servers: &[Option<Version>]| next_cluster_version(current, servers, None);
-        assert_eq!(next(None, &[new, old]), Some(v("3.6.0")));
-        assert_eq!(next(None, &[new, None]), Some(v("3.0.0")));
-        assert_eq!(next(Some(v("3.0.0")), &[new, new]), Some(v("3.7.0")));
-        assert_eq!(next(Some(v("3.7.0")), &[new, new]), None);
-        assert_eq!(next(Some(v("3.7.0")), &[new, old]), None);
-        assert_eq!(next(Some(v("3.0.0")), &[new, None]), None);
+        assert_eq!(next(None, &[new, old]), Some(version("3.6.0")));
+        assert_eq!(next(None, &[new, None]), Some(version("3.0.0")));
+        assert_eq!(next(Some(version("3.0.0")), &[new, new]), Some(version("3.7.0")));
+        assert_eq!(next(Some(version("3.7.0")), &[new, new]), None);
+        assert_eq!(next(Some(version("3.7.0")), &[new, old]), None);
+        assert_eq!(next(Some(version("3.0.0")), &[new, None]), None);
     }
 
     #[test]
     fn a_downgrade_goes_back_by_one_minor_version() {
-        let (old, new, target) = (Some(v("3.6.14")), Some(v("3.7.1")), Some(v("3.6.0")));
-        let next =
-            |current, servers: &[Option<Version>]| next_cluster_version(Some(v(current)), servers, target);
+        let (old, new, target) = (Some(version("3.6.14")), Some(version("3.7.1")), Some(version("3.6.0")));
+        let next = |current, servers: &[Option<Version>]| {
+            next_cluster_version(Some(version(current)), servers, target)
+        };
         assert_eq!(next("3.7.0", &[new, new]), target);
         assert_eq!(next("3.7.0", &[new, None]), None);
         assert_eq!(
@@ -133,10 +134,15 @@ mod tests {
         );
         assert_eq!(next("3.8.0", &[new, new]), None, "two steps");
         assert_eq!(next("3.6.0", &[new, old]), None, "there already, and not up again");
-        assert!(is_back_at(v("3.6.0"), &[old, old]) && !is_back_at(v("3.6.0"), &[old, new]));
-        for (text, read) in [("3.6", target), ("3.6.9", target), ("3", None), ("3.6-rc", None), ("", None)] {
-            assert_eq!(Version::parse_target(text), read, "{text}");
+        assert!(
+            is_downgrade_complete(version("3.6.0"), &[old, old])
+                && !is_downgrade_complete(version("3.6.0"), &[old, new])
+        );
+        for (text, expected) in
+            [("3.6", target), ("3.6.9", target), ("3", None), ("3.6-rc", None), ("", None)]
+        {
+            assert_eq!(Version::parse_downgrade_target(text), expected, "{text}");
         }
-        assert_eq!(v("4.0.0").before(), None);
+        assert_eq!(version("4.0.0").previous_minor(), None);
     }
 }

@@ -1,5 +1,5 @@
 //! The committed state as reads, watches and the driver see it: immutable, shared, cheap to clone.
-use crate::{Member, MemberId, auth, lease, state::Tally, store, version::Version};
+use crate::{Member, MemberId, auth, lease, state::ApplyCounters, store, version::Version};
 use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use detcd_proto::{
     etcdserverpb::AlarmMember,
@@ -25,8 +25,8 @@ pub struct View {
 }
 
 impl View {
-    pub fn heap(&self) -> store::Heap {
-        self.keyspace.heap().with_leases(self.leases.len())
+    pub fn heap_usage(&self) -> store::HeapUsage {
+        self.keyspace.heap_usage().with_leases(self.leases.len())
     }
 }
 
@@ -59,22 +59,22 @@ pub struct StateUpdate {
     /// The changes since the last update, by revision, then sub-revision; none if the state was replaced.
     pub changes: Vec<store::Change>,
     /// The entries that were applied since the last update or snapshot. Empty unless
-    /// [`Replica::begin_feed`](crate::Replica::begin_feed) was called.
+    /// [`Replica::enable_entry_feed`](crate::Replica::begin_feed) was called.
     pub entries: Vec<Entry>,
     /// Whether a leader's snapshot has replaced the state, so that the individual changes since the previous view are
     /// unknown.
-    pub is_jump: bool,
+    pub is_from_snapshot: bool,
     pub raft_status: RaftStatus,
     pub log_position: LogPosition,
     /// Metrics counters since this member started.
-    pub tally: Arc<Tally>,
+    pub tally: Arc<ApplyCounters>,
 }
 
 impl StateUpdate {
     /// Whether the latest state can serve linearizable reads without a ReadIndex round: `me` is leader and the only
     /// voter, and has applied an entry of its term. Another leader would need its vote, and this state would be
     /// replaced before that.
-    pub fn is_linearizable_alone(&self, me: MemberId) -> bool {
+    pub fn can_skip_read_index(&self, me: MemberId) -> bool {
         self.raft_status.leader == Some(me)
             && self.raft_status.term == self.log_position.term
             && self.view.members.iter().all(|member| member.is_learner != (member.id == me))
@@ -83,7 +83,7 @@ impl StateUpdate {
 
 /// A state that was read back from a checkpoint.
 #[derive(Clone, Debug)]
-pub struct Restored {
+pub struct RestoredState {
     pub view: View,
     pub log_position: LogPosition,
     /// The checkpoint's size in bytes.

@@ -8,7 +8,7 @@ use detcd_core::{
     checkpoint::{Image, Loader, LogPosition},
     lease::Deadlines,
     state::State,
-    store::{Change, Holder, Packer, Relocating},
+    store::{BlockPacker, Change, RelocationOptions, RelocationTarget},
 };
 use detcd_proto::{
     Message as _,
@@ -22,35 +22,35 @@ use std::{
 
 thread_local! {
     /// The bytes currently allocated by this thread, and their peak.
-    static COUNT: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
+    static ALLOCATED_AND_PEAK_BYTES: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
 }
 
-fn count(bytes: i64) {
-    let (used, peak) = COUNT.get();
-    COUNT.set((used + bytes, peak.max(used + bytes)));
+fn track_allocation(bytes: i64) {
+    let (used, peak) = ALLOCATED_AND_PEAK_BYTES.get();
+    ALLOCATED_AND_PEAK_BYTES.set((used + bytes, peak.max(used + bytes)));
 }
 
-struct Counting;
+struct CountingAllocator;
 
 // SAFETY: every call is forwarded unchanged to the `System` allocator.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        count(layout.size().next_multiple_of(8) as i64);
+        track_allocation(layout.size().next_multiple_of(8) as i64);
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        count(-(layout.size().next_multiple_of(8) as i64));
+        track_allocation(-(layout.size().next_multiple_of(8) as i64));
         // SAFETY: the caller passes memory that `alloc` got from `System` with this layout.
         unsafe { System.dealloc(memory, layout) }
     }
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-const PUTS: u32 = 12_000;
+const PUT_COUNT: u32 = 12_000;
 
 #[derive(Clone, Copy, Debug)]
 struct Shape {
@@ -64,24 +64,24 @@ struct Shape {
 /// Allocates a buffer that stands for a file, and so is excluded from the heap count. Drop it only after the workload
 /// has been measured.
 fn file(len: usize) -> Vec<u8> {
-    let before = COUNT.get();
+    let before = ALLOCATED_AND_PEAK_BYTES.get();
     let file = Vec::with_capacity(len);
-    COUNT.set(before);
+    ALLOCATED_AND_PEAK_BYTES.set(before);
     file
 }
 
-fn checkpoint(state: &mut State) -> Bytes {
-    let mut packer = Packer::new(true).sharing_keys_with(state.store.keyspace().clone());
+fn write_checkpoint(state: &mut State) -> Bytes {
+    let mut packer = BlockPacker::new(true).sharing_keys_with(state.store.keyspace().clone());
     let mut image = Image::new(state.view(), &LogPosition::default());
     let mut file = file(image.len() as usize);
-    while image.next_packed(1 << 20, &mut file, Some(&mut packer)) {}
+    while image.write_next_with_offsets(1 << 20, &mut file, Some(&mut packer)) {}
     let file = Bytes::from(file);
     state.store.relocate(
-        Holder::Checkpoint,
+        RelocationTarget::Checkpoint,
         packer.finish(file.clone().into()),
-        Relocating { visits: 0, keeps_live: false },
+        RelocationOptions { visits: 0, keeps_live_on_heap: false },
     );
-    state.store.relocate_step(Holder::Checkpoint, usize::MAX, 0);
+    state.store.relocate_step(RelocationTarget::Checkpoint, usize::MAX, 0);
     file
 }
 
@@ -92,14 +92,14 @@ fn apply(state: &mut State, request: InternalRaftRequest) -> Vec<Change> {
     changes
 }
 
-fn peak_of<T>(work: impl FnOnce() -> T) -> i64 {
-    COUNT.set((COUNT.get().0, COUNT.get().0));
+fn peak_bytes_during<T>(work: impl FnOnce() -> T) -> i64 {
+    ALLOCATED_AND_PEAK_BYTES.set((ALLOCATED_AND_PEAK_BYTES.get().0, ALLOCATED_AND_PEAK_BYTES.get().0));
     drop(work());
-    COUNT.get().1
+    ALLOCATED_AND_PEAK_BYTES.get().1
 }
 
 /// Measures one workload, and adds each inaccurate estimate to `failures`. Returns the heap bytes of the idle state.
-fn check(shape: Shape, wrong: &mut Vec<String>) -> i64 {
+fn check_estimates(shape: Shape, failures: &mut Vec<String>) -> i64 {
     let me = Member {
         id: MemberId(1),
         name: String::new(),
@@ -108,9 +108,9 @@ fn check(shape: Shape, wrong: &mut Vec<String>) -> i64 {
         is_learner: false,
     };
     let (mut state, mut files) = (State::new(&Config::new(me, ClusterId(1), Vec::new())), Vec::new());
-    COUNT.set((0, 0));
-    for put in 0..PUTS {
-        let number = put % (PUTS / shape.versions);
+    ALLOCATED_AND_PEAK_BYTES.set((0, 0));
+    for put in 0..PUT_COUNT {
+        let number = put % (PUT_COUNT / shape.versions);
         let key = number.wrapping_mul(if shape.is_scattered { 2_654_435_761 } else { 1 });
         let key = format!("{key:08x}{}", "-".repeat(shape.key_len - 8));
         let lease = number.checked_rem(shape.leases).map_or(0, |lease| i64::MAX - i64::from(lease));
@@ -119,12 +119,12 @@ fn check(shape: Shape, wrong: &mut Vec<String>) -> i64 {
             state.leases.attach(lease, key.as_bytes());
         }
         state.store.begin().put(key.as_bytes(), &[7; 150], lease);
-        if (put + 1) % (PUTS / 4) == 0 {
-            files.push(checkpoint(&mut state));
+        if (put + 1) % (PUT_COUNT / 4) == 0 {
+            files.push(write_checkpoint(&mut state));
         }
     }
     let leases = state.leases.iter().map(|(id, lease)| (*id, lease.ttl));
-    let _deadlines = Deadlines::promote(
+    let _deadlines = Deadlines::for_new_leader(
         Limits::default(),
         Moment(0),
         leases,
@@ -132,31 +132,37 @@ fn check(shape: Shape, wrong: &mut Vec<String>) -> i64 {
         Span::secs(300),
         SeededBugs::NONE,
     );
-    let (heap, at_rest) = (state.view().heap(), COUNT.get().0);
-    let mut judge = |what: &str, counted: i64, estimate: u64, least: i64| {
+    let (heap, idle_bytes) = (state.view().heap_usage(), ALLOCATED_AND_PEAK_BYTES.get().0);
+    let mut check_estimate = |what: &str, counted: i64, estimate: u64, percent_min: i64| {
         // Tolerate 10% above the estimate: the memory limit has 25% headroom.
         let percent = 100 * counted / estimate as i64;
-        if !(least..=110).contains(&percent) {
-            wrong.push(format!("{what} takes {percent} % of the estimate: {shape:?}"));
+        if !(percent_min..=110).contains(&percent) {
+            failures.push(format!("{what} takes {percent} % of the estimate: {shape:?}"));
         }
     };
-    judge("the state", at_rest, heap.index, 70);
-    let (alone, with_peers) = (MemoryBudget::need(heap, false), MemoryBudget::need(heap, true));
+    check_estimate("the state", idle_bytes, heap.index_bytes, 70);
+    let (estimate_without_peers, estimate_with_peers) =
+        (MemoryBudget::peak_state_bytes(heap, false), MemoryBudget::peak_state_bytes(heap, true));
     let load = |memory| {
         let image = files.last().unwrap();
         let mut loader = Loader::new(image.len() as u64, SeededBugs::NONE)
             .with_image(image.clone().into(), true)
-            .within(memory);
-        loader.give_all(image).unwrap();
-        (loader.excess(), loader.finish().unwrap())
+            .with_memory_limit(memory);
+        loader.feed_all(image).unwrap();
+        (loader.heap_if_over_limit(), loader.finish().unwrap())
     };
-    let installing = peak_of(|| load(None));
-    judge("a snapshot beside it", installing, with_peers, 50);
-    judge("a start", installing - at_rest, alone, 25);
-    let loaded = (load(None), COUNT.get().0 - at_rest).1;
-    judge("a state that is only counted", loaded, load(Some(0)).0.unwrap().index, 40);
-    judge("counting it", peak_of(|| load(Some(0))) - at_rest, heap.index / 3, 0);
-    judge("a checkpoint", peak_of(|| files.push(checkpoint(&mut state))), alone, 30);
+    let install_peak_bytes = peak_bytes_during(|| load(None));
+    check_estimate("a snapshot beside it", install_peak_bytes, estimate_with_peers, 50);
+    check_estimate("a start", install_peak_bytes - idle_bytes, estimate_without_peers, 25);
+    let loaded = (load(None), ALLOCATED_AND_PEAK_BYTES.get().0 - idle_bytes).1;
+    check_estimate("a state that is only counted", loaded, load(Some(0)).0.unwrap().index_bytes, 40);
+    check_estimate("counting it", peak_bytes_during(|| load(Some(0))) - idle_bytes, heap.index_bytes / 3, 0);
+    check_estimate(
+        "a checkpoint",
+        peak_bytes_during(|| files.push(write_checkpoint(&mut state))),
+        estimate_without_peers,
+        30,
+    );
     let mut request = InternalRaftRequest::default();
     match shape.leases {
         1 => request.lease_revoke = Some(LeaseRevokeRequest { id: i64::MAX }),
@@ -165,26 +171,42 @@ fn check(shape: Shape, wrong: &mut Vec<String>) -> i64 {
                 Some(DeleteRangeRequest { key: "0".into(), range_end: "z".into(), prev_kv: false })
         }
     }
-    judge("deleting it", peak_of(|| (state.view(), apply(&mut state, request))), alone, 60);
+    check_estimate(
+        "deleting it",
+        peak_bytes_during(|| (state.view(), apply(&mut state, request))),
+        estimate_without_peers,
+        60,
+    );
     state.store.compact(state.revision()).unwrap();
-    judge("compacting it", peak_of(|| (state.view(), while !state.store.compact_step(32) {})), alone, 30);
-    judge("the next checkpoint", peak_of(|| files.push(checkpoint(&mut state))), alone, 0);
-    at_rest
+    check_estimate(
+        "compacting it",
+        peak_bytes_during(|| (state.view(), while !state.store.compact_step(32) {})),
+        estimate_without_peers,
+        30,
+    );
+    check_estimate(
+        "the next checkpoint",
+        peak_bytes_during(|| files.push(write_checkpoint(&mut state))),
+        estimate_without_peers,
+        0,
+    );
+    idle_bytes
 }
 
 #[test]
 fn the_estimate_covers_what_the_allocator_counts() {
-    let mut wrong = Vec::new();
+    let mut failures = Vec::new();
     for key_len in [8, 60, 400] {
         for versions in [1, 2, 7, 200] {
-            for (leases, is_scattered) in [(0, false), (0, true), (1, true), (50, false), (PUTS, true)] {
-                let at_rest = check(Shape { key_len, versions, leases, is_scattered }, &mut wrong);
+            for (leases, is_scattered) in [(0, false), (0, true), (1, true), (50, false), (PUT_COUNT, true)] {
+                let idle_bytes =
+                    check_estimates(Shape { key_len, versions, leases, is_scattered }, &mut failures);
                 assert!(
-                    versions < 200 || leases > 0 || at_rest < 66 * i64::from(PUTS),
-                    "a revision takes {at_rest}/{PUTS}"
+                    versions < 200 || leases > 0 || idle_bytes < 66 * i64::from(PUT_COUNT),
+                    "a revision takes {idle_bytes}/{PUT_COUNT}"
                 );
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

@@ -24,28 +24,28 @@ mod sync;
 pub mod transport;
 mod watch;
 
-pub use budget::{Account, Unread};
-pub use front::watch_parts::Part as WatchPart;
+pub use budget::{StreamAccount, UnreadBudget};
+pub use front::watch_parts::ResponsePart as WatchPart;
 pub use front::{
-    election::Observation,
-    health::Probe,
+    election::LeaderStream,
+    health::HealthProbe,
     keep_alive::{KeepAliveReplies, KeepAliveRequests},
-    kv::RangePieces,
+    kv::RangeStream,
     watch::{WatchReplies, WatchRequests},
 };
 pub use member::polled::PolledNode;
 pub use member::shutdown::{Connections, shut_down};
 pub use member::start::{start, start_polled, start_polled_with, start_with};
-pub use node::admission::Reserved;
+pub use node::admission::MemoryReservation;
 pub use node::archiver::{ArchiveMeters, ArchiveStatus};
-pub use node::credentials::{Authentication, Caller, Signer, Tokens};
-pub use node::{Loads, Node};
+pub use node::credentials::{AuthSettings, Caller, TokenProvider, TokenSigner};
+pub use node::{Node, QueueLengths};
 pub use peer::incarnations::{OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
-pub use runtime::archiving::{ArchiveSettings, Archiving};
+pub use runtime::archiving::{ArchiveSettings, ArchiveTarget};
 pub use runtime::milestones::Milestone;
 pub use runtime::{
-    Arrival, CallFailed, Disk, Fault, File, Inbound, Level, Net, PeerAnswer, PeerCall, Runtime, Step,
-    StreamFailed, Usage, Versions,
+    CallFailed, DirUsage, Disk, Fault, File, InboundSnapshot, Level, Net, PeerCall, PeerEvent, PeerResponse,
+    RequestStep, Runtime, StreamFailed, Versions,
 };
 pub use storage::recovery::owner;
 pub use storage::wal_writer::DISK_FULL;

@@ -5,7 +5,7 @@ use crate::{
     world::WorldHandle,
 };
 use detcd_core::Moment;
-use detcd_driver::{Arrival, PolledNode, Runtime};
+use detcd_driver::{PeerEvent, PolledNode, Runtime};
 use std::{
     collections::VecDeque,
     future::Future,
@@ -16,7 +16,7 @@ use std::{
 struct Turns {
     sim: Sim,
     member: PolledNode<Sim>,
-    arrivals: VecDeque<Arrival>,
+    arrivals: VecDeque<PeerEvent>,
     timer: Option<Alarm>,
 }
 
@@ -86,9 +86,9 @@ impl Future for Turns {
             });
         }
         while let Some(arrival) = this.arrivals.pop_front() {
-            this.member.arrive(arrival);
+            this.member.receive(arrival);
         }
-        match this.member.take_turns(cx) {
+        match this.member.run_due_turns(cx) {
             Some(wake) => {
                 this.set_timer(wake, cx);
                 Poll::Pending

@@ -22,7 +22,7 @@ pub fn client_url(slot: Slot) -> String {
 pub fn founder(slot: Slot) -> Member {
     let peer_urls = vec![peer_url(slot)];
     Member {
-        id: MemberId::of_bootstrap(&peer_urls, "etcdsim"),
+        id: MemberId::for_initial_member(&peer_urls, "etcdsim"),
         name: format!("m{}", slot + 1),
         peer_urls,
         client_urls: vec![client_url(slot)],
@@ -48,7 +48,7 @@ struct Clients(Sim);
 impl Connections for Clients {
     fn drain(&mut self) {}
 
-    async fn ended(&mut self) {
+    async fn wait_until_drained(&mut self) {
         // In every other life, a connection outlasts the watches.
         if self.0.life_number().is_multiple_of(2) {
             self.0.sleep_until(self.0.now() + Span::millis(5)).await;
@@ -56,7 +56,7 @@ impl Connections for Clients {
     }
 
     /// The world cuts the links when the process ends.
-    fn cut(&mut self) {}
+    fn close_all(&mut self) {}
 }
 
 impl Nodes {
@@ -82,7 +82,7 @@ impl Nodes {
                 let serving = node.clone();
                 sim.serve_peers(Arc::new(move |call| {
                     let node = serving.clone();
-                    Box::pin(async move { node.peer(call).await })
+                    Box::pin(async move { node.serve_peer_call(call).await })
                 }));
                 let (stopping, clients) = (node.clone(), Clients(sim.clone()));
                 sim.on_stop(Arc::new(move || {
@@ -97,7 +97,7 @@ impl Nodes {
                 }));
                 let (leaving, watched) = (node.clone(), sim.clone());
                 sim.spawn("expelled", async move {
-                    leaving.expelled().await;
+                    leaving.wait_for_removal().await;
                     shut_down(&leaving, &mut Clients(watched.clone())).await;
                     watched.exit("member: removed, and ended");
                 });

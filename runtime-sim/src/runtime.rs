@@ -9,7 +9,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{Line, Moment, Replica, raft::trace::Step};
-use detcd_driver::{Archiving, Fault, Level, Milestone, Runtime, recorder::Recording};
+use detcd_driver::{ArchiveTarget, Fault, Level, Milestone, Runtime, recorder::RecordingOptions};
 use std::{
     future::{Future, pending},
     pin::Pin,
@@ -118,7 +118,7 @@ impl Runtime for Sim {
         self.handle.enter(|world| world.draw_entropy())
     }
 
-    fn secret(&self) -> [u8; 32] {
+    fn random_secret(&self) -> [u8; 32] {
         self.handle.enter(|world| world.draw_secret())
     }
 
@@ -177,21 +177,21 @@ impl Runtime for Sim {
         self.handle.enter(|world| world.traces_raft)
     }
 
-    fn repeats_turns(&self) -> bool {
+    fn checks_empty_turns(&self) -> bool {
         true
     }
 
-    fn recording(&self) -> Option<Recording> {
+    fn recording(&self) -> Option<RecordingOptions> {
         let record_life = self.handle.enter(|world| world.record_life.clone());
         record_life.map(|record| record(self.life.member))
     }
 
-    fn archiving(&self) -> Option<Archiving> {
+    fn archiving(&self) -> Option<ArchiveTarget> {
         let archive = self.handle.enter(|world| world.archive.clone());
         archive.map(|archive| archive(self.life.member))
     }
 
-    fn raft_stepped(&self, steps: &[Step]) {
+    fn on_raft_steps(&self, steps: &[Step]) {
         self.handle.enter(|world| {
             if world.is_alive(&self.life) {
                 world.observe(&WorldEvent::Stepped { member: self.life.member, steps });
@@ -199,7 +199,7 @@ impl Runtime for Sim {
         });
     }
 
-    fn reached(&self, milestone: Milestone<'_>, replica: &Replica) {
+    fn on_milestone(&self, milestone: Milestone<'_>, replica: &Replica) {
         self.handle.enter(|world| {
             if world.is_alive(&self.life) {
                 world.observe(&WorldEvent::Reached { member: self.life.member, milestone, replica });

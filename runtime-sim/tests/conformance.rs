@@ -39,7 +39,7 @@ async fn group(seed: u64, weather: Weather) -> (WorldHandle, Vec<Participant<Sim
     let boots = booted.clone();
     handle.enter(|world| {
         world.set_boot(Arc::new(move |sim| {
-            sim.serve_peers(Arc::new(|call| Box::pin(async move { conformance::answer(call) })));
+            sim.serve_peers(Arc::new(|call| Box::pin(async move { conformance::canned_response(call) })));
             boots.lock().expect("one thread").push(sim);
             Box::pin(async { Ok(()) })
         }));
@@ -108,9 +108,9 @@ fn tasks() {
 fn links_and_calls() {
     everywhere(async |handle, members| {
         conformance::links(&members).await;
-        conformance::calls(&members).await;
+        conformance::peer_calls(&members).await;
         handle.enter(|world| world.crash(1));
-        conformance::unreachable(&members).await;
+        conformance::unreachable_peer(&members).await;
     });
 }
 

@@ -1,7 +1,7 @@
 //! The simulated world, with members that only write, count and send messages.
 use bytes::Bytes;
 use detcd_core::{Line, Member, MemberId, Moment, Span};
-use detcd_driver::{Arrival, Disk, File, Level, Net, PeerAnswer, PeerCall, Runtime, Versions};
+use detcd_driver::{Disk, File, Level, Net, PeerCall, PeerEvent, PeerResponse, Runtime, Versions};
 use detcd_proto::raftpb;
 use detcd_runtime_sim::{
     Digest, Keep, Observer, Setup, Sim, World, WorldEvent, WorldHandle, clock::Clock, event::Kind,
@@ -46,17 +46,17 @@ async fn chatter(sim: Sim) -> Result<(), detcd_driver::Fault> {
     sim.spawn("listen", async move {
         loop {
             match listener.net().recv().await {
-                Arrival::Message(message) => listener.log(
+                PeerEvent::Message(message) => listener.log(
                     Level::Debug,
                     Line::formatted(format_args!("heard {} {}", message.from, message.index)),
                 ),
-                Arrival::Linked(peer) => {
+                PeerEvent::Linked(peer) => {
                     listener.log(Level::Info, Line::formatted(format_args!("linked {peer}")))
                 }
-                Arrival::Lost(peer) => {
+                PeerEvent::Lost(peer) => {
                     listener.log(Level::Info, Line::formatted(format_args!("lost {peer}")))
                 }
-                Arrival::Expelled(by) => {
+                PeerEvent::Expelled(by) => {
                     listener.log(Level::Info, Line::formatted(format_args!("expelled by {by}")))
                 }
             }
@@ -68,7 +68,7 @@ async fn chatter(sim: Sim) -> Result<(), detcd_driver::Fault> {
         let versions = versions.clone();
         Box::pin(async move {
             assert_eq!(call, PeerCall::Version);
-            Ok(PeerAnswer::Version(versions))
+            Ok(PeerResponse::Version(versions))
         })
     }));
     let mut file = sim.disk().open("data/log").await.map_err(fault)?;
@@ -255,7 +255,7 @@ fn peers_answer_calls_unless_they_are_unreachable() {
             world.start(1);
         });
         let answers = asked.until(&handle, 30_000_000_000).await.expect("all calls end");
-        assert!(matches!(&answers[0], Ok(PeerAnswer::Version(v)) if v.server == "1"), "{answers:?}");
+        assert!(matches!(&answers[0], Ok(PeerResponse::Version(v)) if v.server == "1"), "{answers:?}");
         assert_eq!(answers[1], Err(detcd_driver::CallFailed::Unreachable));
         assert_eq!(answers[2], Err(detcd_driver::CallFailed::Unreachable));
         handle.end().await;

@@ -13,18 +13,18 @@ pub mod protocol;
 pub mod runtime;
 pub mod transport;
 
-pub use process::Running;
+pub use process::BoxedFuture;
 pub use runtime::Tokio;
 
 use detcd_core::Config;
-use detcd_driver::{Authentication, Fault, Node};
+use detcd_driver::{AuthSettings, Fault, Node};
 
 /// Starts a member on dedicated threads; see [`detcd_driver::start_with`].
 pub fn start(
     runtime: Tokio,
     config: Config,
-    authentication: Authentication,
-) -> Running<Result<Node<Tokio>, Fault>> {
+    authentication: AuthSettings,
+) -> BoxedFuture<Result<Node<Tokio>, Fault>> {
     Box::pin(detcd_driver::start_with(runtime, config, authentication))
 }
 
@@ -32,10 +32,10 @@ pub fn start(
 pub fn serve_peers(
     listener: impl Into<transport::socket::Listener>,
     security: transport::tls::Security,
-    opening: peer::Opening<Node<Tokio>>,
+    opening: peer::StartupGate<Node<Tokio>>,
     threads: peer::Threads,
-    stopping: process::stop::Stopping,
-) -> Running<()> {
+    stopping: process::stop::StopSignal,
+) -> BoxedFuture<()> {
     start_serving_peers(listener.into(), security, opening, threads, stopping)
 }
 
@@ -43,9 +43,9 @@ pub fn serve_peers(
 fn start_serving_peers(
     listener: transport::socket::Listener,
     security: transport::tls::Security,
-    opening: peer::Opening<Node<Tokio>>,
+    opening: peer::StartupGate<Node<Tokio>>,
     threads: peer::Threads,
-    stopping: process::stop::Stopping,
-) -> Running<()> {
+    stopping: process::stop::StopSignal,
+) -> BoxedFuture<()> {
     Box::pin(peer::serve(listener, security, opening, threads, stopping))
 }

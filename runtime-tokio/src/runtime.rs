@@ -6,7 +6,7 @@ use crate::{
         clock::{self, Clock},
         handoff::Handoff,
         log::{fatal, log_line},
-        passwords::Hashers,
+        passwords::PasswordHasher,
         recorder::Recorder,
         steps,
         threads::{self, Reactors},
@@ -14,7 +14,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{Line, Moment};
-use detcd_driver::{Archiving, Fault, Level, Runtime, Step, recorder::Recording};
+use detcd_driver::{ArchiveTarget, Fault, Level, RequestStep, Runtime, recorder::RecordingOptions};
 use std::{
     future::Future,
     hash::BuildHasher as _,
@@ -31,27 +31,27 @@ struct Shared {
     disk: DataDir,
     net: Net,
     reactors: Arc<Reactors>,
-    hashers: Hashers,
+    hashers: PasswordHasher,
     /// The handoff between the consensus and WAL threads of the most recently started member.
     handoff: Mutex<Arc<Handoff>>,
     recorder: Option<Recorder>,
-    archiving: Option<Archiving>,
+    archiving: Option<ArchiveTarget>,
 }
 
 impl Tokio {
     pub fn new(disk: DataDir, net: Net, reactors: Arc<Reactors>) -> Tokio {
-        Tokio::of_server(disk, net, reactors, None, None)
+        Tokio::for_server(disk, net, reactors, None, None)
     }
 
     /// Creates a runtime with an optional recorder and archive for its member.
-    pub fn of_server(
+    pub fn for_server(
         disk: DataDir,
         net: Net,
         reactors: Arc<Reactors>,
         recorder: Option<Recorder>,
-        archiving: Option<Archiving>,
+        archiving: Option<ArchiveTarget>,
     ) -> Tokio {
-        let (clock, hashers) = (Clock::start(), Hashers::default());
+        let (clock, hashers) = (Clock::start(), PasswordHasher::default());
         Tokio(Arc::new(Shared {
             clock,
             disk,
@@ -86,7 +86,7 @@ impl Runtime for Tokio {
         std::collections::hash_map::RandomState::new().hash_one(clock::wall_nanos())
     }
 
-    fn secret(&self) -> [u8; 32] {
+    fn random_secret(&self) -> [u8; 32] {
         let mut secret = [0; 32];
         if let Err(error) = getrandom::fill(&mut secret) {
             fatal(&Fault(format!("cannot read random bytes from the system: {error}")));
@@ -99,7 +99,7 @@ impl Runtime for Tokio {
     }
 
     async fn check_password(&self, password: String, hash: Bytes) -> bool {
-        self.0.hashers.check(password, hash).await
+        self.0.hashers.verify(password, hash).await
     }
 
     async fn sleep_until(&self, at: Moment) {
@@ -119,12 +119,12 @@ impl Runtime for Tokio {
         crate::process::relay::wake_after_ready_tasks(waker);
     }
 
-    fn wake_together(&self, wakers: &mut Vec<Waker>) {
+    fn wake_batch(&self, wakers: &mut Vec<Waker>) {
         self.0.reactors.wake_together(wakers);
     }
 
     fn spawn(&self, _name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.reactors.pick().spawn(task);
+        self.0.reactors.next_reactor().spawn(task);
     }
 
     fn spawn_consensus(&self, _name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
@@ -133,7 +133,7 @@ impl Runtime for Tokio {
 
     fn spawn_turns(&self, task: impl Future<Output = ()> + Send + 'static) {
         let handoff = self.0.handoff.lock().expect("nothing panics while it holds this lock").clone();
-        handoff.spawn_turns(self.0.reactors.consensus(), Box::pin(task));
+        handoff.spawn_core_task(self.0.reactors.consensus(), Box::pin(task));
     }
 
     fn spawn_wal_writer(&self, task: impl Future<Output = ()> + Send + 'static) {
@@ -149,7 +149,7 @@ impl Runtime for Tokio {
     }
 
     fn spawn_pinned(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        if let Err(error) = threads::pinned(name, task) {
+        if let Err(error) = threads::spawn_dedicated(name, task) {
             fatal(&Fault(format!("cannot start the thread {name}: {error}")));
         }
     }
@@ -181,21 +181,21 @@ impl Runtime for Tokio {
         detcd_platform::memory_used()
     }
 
-    fn recording(&self) -> Option<Recording> {
+    fn recording(&self) -> Option<RecordingOptions> {
         self.0.recorder.as_ref().map(Recorder::recording)
     }
 
-    fn archiving(&self) -> Option<Archiving> {
+    fn archiving(&self) -> Option<ArchiveTarget> {
         self.0.archiving.clone()
     }
 
-    fn note_steps(&self, ended: &[(Step, Moment)]) {
+    fn note_steps(&self, ended: &[(RequestStep, Moment)]) {
         // `Moment(0)` marks a step whose turn never ran.
         let ended = ended.iter().filter(|(_, at)| *at > Moment(0));
-        steps::note(ended.map(|(step, at)| (*step, self.0.clock.instant(*at))));
+        steps::record_step_ends(ended.map(|(step, at)| (*step, self.0.clock.instant(*at))));
     }
 
-    fn note_visited(&self, records: usize) {
+    fn note_records_visited(&self, records: usize) {
         steps::note_visited(records);
     }
 
@@ -207,7 +207,7 @@ impl Runtime for Tokio {
         crate::disk::mapping::had_major_fault()
     }
 
-    async fn halt(&self, why: Fault) {
-        fatal(&why)
+    async fn halt(&self, fault: Fault) {
+        fatal(&fault)
     }
 }

@@ -3,13 +3,13 @@
 
 use detcd_core::{ClusterId, Member, MemberId};
 use detcd_driver::{
-    CallFailed, PeerAnswer, PeerCall,
+    CallFailed, PeerCall, PeerResponse,
     conformance::{self, Participant},
 };
 use detcd_runtime_tokio::{
     Tokio,
     disk::DataDir,
-    peer::{Identity, Net, PeerFront, Threads, opening, serve},
+    peer::{Identity, Net, PeerHandler, Threads, serve, startup_gate},
     process::{
         stop::{Stop, stop},
         threads::Reactors,
@@ -21,28 +21,28 @@ use std::{sync::Arc, time::Duration};
 use tokio::net::TcpListener;
 
 #[derive(Clone)]
-struct Front;
+struct StubPeerFront;
 
-impl PeerFront for Front {
+impl PeerHandler for StubPeerFront {
     fn members(&self) -> Vec<Member> {
         Vec::new()
     }
 
-    async fn call(&self, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
-        conformance::answer(call)
+    async fn call(&self, call: PeerCall) -> Result<PeerResponse, CallFailed> {
+        conformance::canned_response(call)
     }
 }
 
 /// Members that listen and have no peers yet.
-struct Group {
+struct TestCluster {
     members: Vec<Participant<Tokio>>,
     stops: Vec<Stop>,
-    _folders: Vec<TempDir>,
+    _dirs: Vec<TempDir>,
 }
 
-async fn group(size: u64) -> Group {
+async fn cluster(size: u64) -> TestCluster {
     let reactors = Arc::new(Reactors::start(2).unwrap());
-    let mut group = Group { members: Vec::new(), stops: Vec::new(), _folders: Vec::new() };
+    let mut cluster = TestCluster { members: Vec::new(), stops: Vec::new(), _dirs: Vec::new() };
     for id in 1..=size {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
@@ -58,25 +58,25 @@ async fn group(size: u64) -> Group {
         let threads = Threads { consensus: reactors.consensus().clone(), serving: reactors.first().clone() };
         let net = Net::new(identity, Duration::from_secs(2), threads.clone());
         let (stop, stopping) = stop();
-        let (opener, opened) = opening();
-        opener.open(net.clone(), Front);
+        let (opener, opened) = startup_gate();
+        opener.open(net.clone(), StubPeerFront);
         tokio::spawn(serve(listener, Security::Plain, opened, threads, stopping));
-        let folder = TempDir::new("conformance");
-        let rt = Tokio::new(DataDir::open(&folder.path().join("data")).unwrap(), net, reactors.clone());
-        group.members.push(Participant { member, rt });
-        group.stops.push(stop);
-        group._folders.push(folder);
+        let dir = TempDir::new("conformance");
+        let rt = Tokio::new(DataDir::open(&dir.path().join("data")).unwrap(), net, reactors.clone());
+        cluster.members.push(Participant { member, rt });
+        cluster.stops.push(stop);
+        cluster._dirs.push(dir);
     }
-    group
+    cluster
 }
 
-fn perform(suite: impl AsyncFn(&Group), size: u64) {
+fn run_suite(suite: impl AsyncFn(&TestCluster), size: u64) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
-        let group = group(size).await;
-        suite(&group).await;
-        for (participant, stop) in group.members.iter().zip(&group.stops) {
-            stop.cut();
+        let cluster = cluster(size).await;
+        suite(&cluster).await;
+        for (participant, stop) in cluster.members.iter().zip(&cluster.stops) {
+            stop.close_connections();
             detcd_driver::Net::set_peers(detcd_driver::Runtime::net(&participant.rt), &[], &[]);
         }
     });
@@ -84,50 +84,50 @@ fn perform(suite: impl AsyncFn(&Group), size: u64) {
 }
 
 #[test]
-fn files() {
-    perform(async |group| conformance::files(&group.members[0].rt).await, 1);
+fn file_io_conforms() {
+    run_suite(async |cluster| conformance::files(&cluster.members[0].rt).await, 1);
 }
 
 #[test]
-fn names() {
-    perform(async |group| conformance::names(&group.members[0].rt).await, 1);
+fn file_naming_conforms() {
+    run_suite(async |cluster| conformance::names(&cluster.members[0].rt).await, 1);
 }
 
 #[test]
-fn clock() {
-    perform(async |group| conformance::clock(&group.members[0].rt).await, 1);
+fn clock_conforms() {
+    run_suite(async |cluster| conformance::clock(&cluster.members[0].rt).await, 1);
 }
 
 #[test]
-fn secrets() {
-    perform(async |group| conformance::secrets(&group.members[0].rt).await, 1);
+fn secrets_conform() {
+    run_suite(async |cluster| conformance::secrets(&cluster.members[0].rt).await, 1);
 }
 
 #[test]
-fn tasks() {
-    perform(async |group| conformance::tasks(&group.members[0].rt).await, 1);
+fn task_spawning_conforms() {
+    run_suite(async |cluster| conformance::tasks(&cluster.members[0].rt).await, 1);
 }
 
 #[test]
-fn links_and_calls() {
-    let suite = async |group: &Group| {
-        conformance::links(&group.members).await;
-        conformance::calls(&group.members).await;
-        group.stops[1].cut();
-        detcd_driver::Net::set_peers(detcd_driver::Runtime::net(&group.members[1].rt), &[], &[]);
+fn peer_links_and_calls_conform() {
+    let suite = async |cluster: &TestCluster| {
+        conformance::links(&cluster.members).await;
+        conformance::peer_calls(&cluster.members).await;
+        cluster.stops[1].close_connections();
+        detcd_driver::Net::set_peers(detcd_driver::Runtime::net(&cluster.members[1].rt), &[], &[]);
         // Give the stopped listener's task time to be polled and exit.
         tokio::time::sleep(Duration::from_millis(50)).await;
-        conformance::unreachable(&group.members).await;
+        conformance::unreachable_peer(&cluster.members).await;
     };
-    perform(suite, 3);
+    run_suite(suite, 3);
 }
 
 #[test]
-fn messages() {
-    perform(async |group| conformance::messages(&group.members).await, 3);
+fn peer_messages_conform() {
+    run_suite(async |cluster| conformance::messages(&cluster.members).await, 3);
 }
 
 #[test]
-fn streams() {
-    perform(async |group| conformance::streams(&group.members).await, 3);
+fn peer_streams_conform() {
+    run_suite(async |cluster| conformance::streams(&cluster.members).await, 3);
 }

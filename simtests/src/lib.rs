@@ -1,7 +1,7 @@
 //! Simulated runs of whole clusters: real members, clients, faults and checkers, all from one seed.
 //!
 //! The modules follow the data, and each uses only those before it:
-//! 1. [`plan`]: a seed is drawn into a [`plan::Plan`].
+//! 1. [`plan`]: a seed is drawn into a [`plan::WritePlan`].
 //! 2. [`world`]: members, clients and faults carry out the plan, and report what happens.
 //! 3. [`check`]: invariants and checkers observe the world.
 //! 4. [`run`]: connects the world and the checks, and returns a [`run::Outcome`].

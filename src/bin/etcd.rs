@@ -1,14 +1,14 @@
 //! The server.
-use detcd_runtime_tokio::process::{log, profile::Sampled};
+use detcd_runtime_tokio::process::{log, profile::SamplingAllocator};
 use std::process::ExitCode;
 
 #[cfg(not(feature = "mimalloc"))]
 #[global_allocator]
-static ALLOCATOR: Sampled<std::alloc::System> = Sampled(std::alloc::System);
+static ALLOCATOR: SamplingAllocator<std::alloc::System> = SamplingAllocator(std::alloc::System);
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
-static ALLOCATOR: Sampled<memory::Lists> = Sampled(memory::LISTS);
+static ALLOCATOR: SamplingAllocator<memory::Lists> = SamplingAllocator(memory::LISTS);
 
 fn main() -> ExitCode {
     #[cfg(feature = "mimalloc")]
@@ -127,8 +127,8 @@ mod memory {
     /// The allocator gives memory back only while it is in use: an idle member would keep all that a load, a start or a
     /// checkpoint needed.
     pub fn return_unused() {
-        memory::on_limit(stay_within);
-        threads::tidy_with(|| {
+        memory::set_limit_hook(stay_within);
+        threads::set_memory_trim_hook(|| {
             if !IS_FRUGAL.load(Relaxed) {
                 super::ALLOCATOR.0.reset();
             }

@@ -6,7 +6,7 @@ mod order;
 mod output;
 
 pub use cobra::{error_text, finish, follow_cobra, refuse};
-pub use detcd_driver::startup::text::shell_word;
+pub use detcd_driver::startup::text::shell_quote;
 pub use exit::Exit;
 pub use order::names_first;
 pub(crate) use output::error_line;

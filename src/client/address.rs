@@ -29,7 +29,7 @@ enum Transport {
 
 impl Address {
     pub fn parse(text: &str) -> Result<Address, Exit> {
-        let given = urls::normal(text);
+        let given = urls::normalize(text);
         let text = given.as_str();
         // gRPC has no use for the path; Go's client drops it too.
         let host = |rest: &str| {
@@ -65,7 +65,7 @@ impl Address {
     /// Whether the endpoints can be behind a proxy of the environment. As in etcd's client, the first one decides for all.
     pub fn may_use_proxy(addresses: &[Address]) -> bool {
         addresses.first().is_some_and(|first| match &first.transport {
-            Transport::Tcp(host) => Proxies::of_environment().for_secure(host).is_some(),
+            Transport::Tcp(host) => Proxies::from_env().for_https(host).is_some(),
             Transport::Unix(_) => true,
         })
     }

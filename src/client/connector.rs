@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use detcd_runtime_tokio::transport::client_tls::ClientTls;
 use detcd_runtime_tokio::transport::forward_proxy::{Proxies, Proxy};
-use detcd_runtime_tokio::transport::socket::{self, Options, Stream};
+use detcd_runtime_tokio::transport::socket::{self, SocketOptions, Stream};
 use detcd_runtime_tokio::transport::tls;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -39,7 +39,7 @@ pub struct Connector {
     tls: Option<ClientTls>,
     server_name: String,
     socket: Option<PathBuf>,
-    options: Options,
+    options: SocketOptions,
     wait_max: Duration,
     proxy: Option<&'static Proxy>,
     /// The next connection takes this sender to report its first frame.
@@ -50,13 +50,13 @@ impl Connector {
     /// `tls`: none for a plain connection. `may_use_proxy`: the result of [`Address::may_use_proxy`].
     pub fn new(tls: Option<ClientTls>, address: &Address, may_use_proxy: bool) -> Connector {
         let socket = address.socket().map(PathBuf::from);
-        let proxies = Proxies::of_environment();
-        let proxy = proxies.for_secure(address.server_name()).filter(|_| may_use_proxy && socket.is_none());
+        let proxies = Proxies::from_env();
+        let proxy = proxies.for_https(address.server_name()).filter(|_| may_use_proxy && socket.is_none());
         Connector {
             tls,
             server_name: address.server_name().to_owned(),
             socket,
-            options: Options::DEFAULT,
+            options: SocketOptions::DEFAULT,
             wait_max: FIRST_FRAME_WAIT,
             proxy,
             first_frame: Arc::default(),
@@ -109,7 +109,7 @@ impl Connector {
             None => stream,
             Some(tls) => {
                 let secured = tls.connect(&self.server_name, &["h2"], stream).await;
-                secured.map_err(|error| HandshakeError(tls::go_text(&error)))?
+                secured.map_err(|error| HandshakeError(tls::go_error_message(&error)))?
             }
         };
         let sender = self.first_frame.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -166,7 +166,7 @@ impl AsyncRead for NotifyingStream {
         let before = buffer.filled().len();
         if let Err(error) = ready!(Pin::new(&mut self.stream).poll_read(context, buffer)) {
             if let Some(sender) = self.sender.take() {
-                sender.send(Err(tls::go_text(&error))).ok();
+                sender.send(Err(tls::go_error_message(&error))).ok();
             }
             return Poll::Ready(Err(error));
         }

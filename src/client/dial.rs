@@ -165,7 +165,7 @@ impl Dialer {
 pub fn reason(error: &tonic::transport::Error) -> String {
     let cause = root_cause(error);
     match cause.downcast_ref::<io::Error>() {
-        Some(error) => format!("transport: Error while dialing: {}", tls::go_text(error)),
+        Some(error) => format!("transport: Error while dialing: {}", tls::go_error_message(error)),
         None => format!("transport: {cause}"),
     }
 }

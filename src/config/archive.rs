@@ -2,7 +2,7 @@
 use super::{Settings, Values, span};
 use detcd_archive::Store;
 use detcd_archive_stores::{Location, Options};
-use detcd_driver::{ArchiveSettings, Archiving};
+use detcd_driver::{ArchiveSettings, ArchiveTarget};
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 /// The flags that need `--archive`.
@@ -87,8 +87,8 @@ impl Archive {
             .map_err(|why| format!("--archive {}: {why}", self.location))
     }
 
-    pub fn archiving(&self) -> Result<Archiving, String> {
-        Ok(Archiving { store: self.store(false)?, settings: self.settings })
+    pub fn archiving(&self) -> Result<ArchiveTarget, String> {
+        Ok(ArchiveTarget { store: self.store(false)?, settings: self.settings })
     }
 }
 

@@ -2,7 +2,7 @@
 use super::Settings;
 use crate::go;
 use detcd_core::Span;
-use detcd_driver::{Authentication, Tokens};
+use detcd_driver::{AuthSettings, TokenProvider};
 use detcd_runtime_tokio::jwt::{Jwt, JwtFiles, KeyError, Method};
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
@@ -17,23 +17,23 @@ const JWT_OPTIONS: [&str; 4] = ["sign-method", "pub-key", "priv-key", "ttl"];
 
 impl Settings {
     /// Reads the key files. Errors have etcd's texts. Returns the signer too, for reloading its keys.
-    pub fn authentication(&self) -> Result<(Authentication, Option<Arc<Jwt>>), String> {
+    pub fn authentication(&self) -> Result<(AuthSettings, Option<Arc<Jwt>>), String> {
         let (kind, options) = split(&self.auth_token)?;
         let mut signer = None;
         let tokens = match kind {
-            "" => Tokens::None,
+            "" => TokenProvider::None,
             "simple" => {
                 tracing::warn!("simple token is not cryptographically signed");
                 let ttl = if self.auth_token_ttl == 0 { TTL_SECS_DEFAULT } else { self.auth_token_ttl };
-                Tokens::Simple { ttl: Span::secs(ttl) }
+                TokenProvider::Simple { ttl: Span::secs(ttl) }
             }
-            "jwt" => Tokens::Signed(signer.insert(Arc::new(jwt(&options)?)).clone()),
+            "jwt" => TokenProvider::Signed(signer.insert(Arc::new(jwt(&options)?)).clone()),
             unknown => {
                 tracing::warn!(r#type = unknown, error = INVALID, "unknown token type");
                 return Err(INVALID.to_string());
             }
         };
-        Ok((Authentication { tokens, bcrypt_cost: self.bcrypt_cost() }, signer))
+        Ok((AuthSettings { tokens, bcrypt_cost: self.bcrypt_cost() }, signer))
     }
 
     fn bcrypt_cost(&self) -> u32 {
@@ -61,7 +61,7 @@ fn jwt(options: &BTreeMap<&str, &str>) -> Result<Jwt, String> {
     };
     let given = |name: &str| options.get(name).copied().filter(|value| !value.is_empty());
     let ttl = given("ttl").map_or(Ok(JWT_TTL_DEFAULT), go::parse_duration).map_err(invalid)?;
-    let method = given("sign-method").and_then(Method::named);
+    let method = given("sign-method").and_then(Method::from_name);
     let method = method.ok_or_else(|| invalid("auth: invalid auth signature method".to_string()))?;
     let unknown: Vec<&str> = options.keys().filter(|name| !JWT_OPTIONS.contains(name)).copied().collect();
     if !unknown.is_empty() {

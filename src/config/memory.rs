@@ -21,7 +21,7 @@ pub fn limit(values: &Values) -> Result<Option<u64>, String> {
 /// Fits the settings that take memory to a limit.
 pub fn within(limit: Option<u64>, config: Config) -> Config {
     let config = Config { disk: Some(DiskBudget::default()), ..config };
-    let Some(budget) = limit.map(MemoryBudget::of_limit) else { return config };
+    let Some(budget) = limit.map(MemoryBudget::from_limit) else { return config };
     let hot = usize::try_from(budget.hot).unwrap_or(usize::MAX);
     // Forty responses share the budget of those that are not read.
     let (limits, slice) =

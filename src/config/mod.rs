@@ -29,7 +29,7 @@ use crate::{
 };
 use detcd_core::{ClusterId, Config, Member, MemberId, Span, version};
 use detcd_runtime_tokio::{
-    api::http::{Access, Limits},
+    api::http::{AccessPolicy, Limits},
     peer,
 };
 use flags::{Flag, Kind};
@@ -242,7 +242,7 @@ pub fn go_arch() -> &'static str {
 pub fn version_lines() -> String {
     format!(
         "etcd Version: {}\nGit SHA: {}\nGo Version: {GO_VERSION}\nGo OS/Arch: {}/{}\ndetcd Version: {}\n",
-        version::SERVER,
+        version::SERVER_VERSION,
         detcd_build_info::COMMIT,
         go_os(),
         go_arch(),
@@ -294,7 +294,7 @@ pub struct Settings {
     pub promote_learners: bool,
     pub force_new_cluster: bool,
     pub force_new_cluster_once: bool,
-    pub access: Access,
+    pub access: AccessPolicy,
     pub enable_grpc_gateway: bool,
     pub enable_v2: bool,
     pub listen_metrics_urls: Vec<String>,
@@ -388,7 +388,7 @@ impl Settings {
             promote_learners: values.switch("promote-learners"),
             force_new_cluster: values.switch("force-new-cluster"),
             force_new_cluster_once: values.switch("force-new-cluster-once"),
-            access: Access { origins: values.words("cors"), hosts: values.words("host-whitelist") },
+            access: AccessPolicy { origins: values.words("cors"), hosts: values.words("host-whitelist") },
             enable_grpc_gateway: values.switch("enable-grpc-gateway"),
             enable_v2: values.switch("enable-v2"),
             listen_metrics_urls: values.words("listen-metrics-urls"),
@@ -475,7 +475,7 @@ impl Settings {
                 let bootstrap = self.bootstrap()?;
                 let me = bootstrap.iter().find(|member| member.name == self.name);
                 let id = me.expect("bootstrap made sure that this member is listed").id;
-                (id, ClusterId::of_members(bootstrap.iter().map(|member| member.id)), bootstrap)
+                (id, ClusterId::from_members(bootstrap.iter().map(|member| member.id)), bootstrap)
             }
         };
         let me = Member {
@@ -556,10 +556,10 @@ fn snapshot_catchup_entries(values: &Values) -> Result<u64, String> {
 /// Raises a timeout to the default, as etcd does: peers send a heartbeat three times within the default.
 fn peer_timeout(values: &Values, name: &str) -> Duration {
     let given = values.duration(name);
-    if given < peer::TIMEOUT {
-        tracing::info!("{name} increased to minimum value: {:?}", peer::TIMEOUT);
+    if given < peer::DEFAULT_IO_TIMEOUT {
+        tracing::info!("{name} increased to minimum value: {:?}", peer::DEFAULT_IO_TIMEOUT);
     }
-    given.max(peer::TIMEOUT)
+    given.max(peer::DEFAULT_IO_TIMEOUT)
 }
 
 /// Converts a duration; zero becomes `None`.

@@ -5,7 +5,7 @@ use detcd_runtime_tokio::{
     observe::{
         Collector, Observers,
         audit::AuditLog,
-        spans::{ALL, Tracer},
+        spans::{SAMPLE_ALL, Tracer},
     },
     process::recorder,
 };
@@ -87,8 +87,8 @@ fn tracing(values: &Values) -> Result<Tracing, String> {
     let invalid = |why: &str| format!("distributed tracing configurition is not valid: ({why})");
     let sampled = u32::try_from(values.signed("distributed-tracing-sampling-rate").min(i64::from(u32::MAX)))
         .map_err(|_| invalid("tracing sampling rate must be positive"))?;
-    if sampled > ALL {
-        return Err(invalid(&format!("tracing sampling rate must be less than {ALL}")));
+    if sampled > SAMPLE_ALL {
+        return Err(invalid(&format!("tracing sampling rate must be less than {SAMPLE_ALL}")));
     }
     let text = |name| values.text(name).to_string();
     let collector = Collector {

@@ -14,11 +14,11 @@ pub fn from_values(values: &Values) -> Result<Option<Settings>, String> {
         return Err("--record-max-bytes must be >0".to_string());
     }
     Ok(Some(Settings {
-        folder: PathBuf::from(folder),
+        dir: PathBuf::from(folder),
         build: detcd_build_info::BUILD,
         bytes_max,
         age_max: values.duration("record-max-age"),
-        hides_values: values.switch("record-hashed-values"),
+        is_redacted: values.switch("record-hashed-values"),
     }))
 }
 
@@ -26,7 +26,7 @@ pub fn from_values(values: &Values) -> Result<Option<Settings>, String> {
 pub fn start(settings: Option<&Settings>) -> Result<Option<Recorder>, String> {
     let Some(settings) = settings else { return Ok(None) };
     let recorder = Recorder::start(settings.clone())
-        .map_err(|error| format!("cannot record into {}: {error}", settings.folder.display()))?;
-    tracing::info!(folder = %settings.folder.display(), "recording the inputs of the core");
+        .map_err(|error| format!("cannot record into {}: {error}", settings.dir.display()))?;
+    tracing::info!(folder = %settings.dir.display(), "recording the inputs of the core");
     Ok(Some(recorder))
 }

@@ -1,6 +1,6 @@
 use super::*;
 use crate::server::listen::Listeners;
-use detcd_runtime_tokio::transport::tls::Versions;
+use detcd_runtime_tokio::transport::tls::TlsVersions;
 
 fn values(args: &[&str]) -> Result<Values, UsageError> {
     let args: Vec<String> = args.iter().map(ToString::to_string).collect();
@@ -209,7 +209,7 @@ fn tls_flags_have_etcds_rules() {
     }
     let both =
         Settings::from_args(&["--cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA", "--tls-max-version=TLS1.2"]);
-    assert_eq!(both.unwrap().tls.peer.versions, Versions::Only12);
+    assert_eq!(both.unwrap().tls.peer.versions, TlsVersions::Tls12Only);
 }
 
 #[test]

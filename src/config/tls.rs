@@ -3,7 +3,7 @@ use super::{Settings, Values};
 use crate::{go::quote, urls};
 use detcd_runtime_tokio::{
     process::reload::Reload,
-    transport::tls::{self, Suites, Versions, is_suite, self_signed},
+    transport::tls::{self, CipherSuites, TlsVersions, ensure_self_signed, is_known_suite},
 };
 use std::{path::Path, sync::Arc};
 
@@ -27,11 +27,11 @@ pub struct Certificates {
 impl Tls {
     pub fn from_values(values: &Values) -> Result<Tls, String> {
         let versions = versions(values.text("tls-min-version"), values.text("tls-max-version"))?;
-        let suites = Suites(values.words("cipher-suites"));
-        if versions == Versions::Only13 && !suites.0.is_empty() {
+        let suites = CipherSuites(values.words("cipher-suites"));
+        if versions == TlsVersions::Tls13Only && !suites.0.is_empty() {
             return Err("cipher suites cannot be configured when only TLS1.3 is enabled".to_string());
         }
-        if let Some(unknown) = suites.0.iter().find(|name| !is_suite(name)) {
+        if let Some(unknown) = suites.0.iter().find(|name| !is_known_suite(name)) {
             return Err(format!("unexpected TLS cipher suite {}", quote(unknown.as_bytes())));
         }
         let text = |name| values.text(name).to_string();
@@ -75,7 +75,7 @@ impl Tls {
     }
 }
 
-pub fn versions(min: &str, max: &str) -> Result<Versions, String> {
+pub fn versions(min: &str, max: &str) -> Result<TlsVersions, String> {
     for given in [min, max] {
         if !["", "TLS1.2", "TLS1.3"].contains(&given) {
             let given = quote(given.as_bytes());
@@ -84,9 +84,9 @@ pub fn versions(min: &str, max: &str) -> Result<Versions, String> {
     }
     match (min, max) {
         ("TLS1.3", "TLS1.2") => Err(format!("min version ({min}) is greater than max version ({max})")),
-        ("TLS1.3", _) => Ok(Versions::Only13),
-        (_, "TLS1.2") => Ok(Versions::Only12),
-        _ => Ok(Versions::All),
+        ("TLS1.3", _) => Ok(TlsVersions::Tls13Only),
+        (_, "TLS1.2") => Ok(TlsVersions::Tls12Only),
+        _ => Ok(TlsVersions::All),
     }
 }
 
@@ -130,7 +130,7 @@ fn generated(
 ) -> Result<tls::Settings, String> {
     let hosts = urls.iter().filter_map(|url| urls::split(urls::authority(url)));
     let hosts: Vec<String> = hosts.map(|(host, _)| host.to_string()).collect();
-    let files = self_signed(folder, &hosts, validity_years)?;
+    let files = ensure_self_signed(folder, &hosts, validity_years)?;
     let text = |path: &Path| path.display().to_string();
     Ok(tls::Settings {
         cert_file: text(&files.cert),
@@ -159,7 +159,7 @@ fn log_start(side: &str, settings: &tls::Settings) {
         "cipher-suites" = ?suites.0,
         "starting with {side} TLS"
     );
-    for name in suites.not_offered() {
+    for name in suites.unsupported_names() {
         tracing::warn!("cipher-suite" = name, "this cipher suite is outdated and not offered");
     }
 }

@@ -210,7 +210,7 @@ impl GlobalArgs {
             }
         }
         let system = |domain: &str, service_name: &str| {
-            srv::clients_at(&dns::Resolver::of_system(), domain, service_name)
+            srv::clients_at(&dns::Resolver::from_system(), domain, service_name)
         };
         let wants_tls = domain.as_ref().is_some_and(|domain| !domain.accepts_insecure);
         let endpoints = match domain {

@@ -5,7 +5,7 @@ use std::slice;
 
 use detcd_runtime_tokio::transport::client_tls::ClientTls;
 use detcd_runtime_tokio::transport::forward_proxy::{Proxies, Proxy};
-use detcd_runtime_tokio::transport::socket::{self, Options, Stream};
+use detcd_runtime_tokio::transport::socket::{self, SocketOptions, Stream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
@@ -27,13 +27,13 @@ fn is_secure(settings: &Settings, address: &Address) -> bool {
 
 /// Connects within `--dial-timeout`. The error omits the address, which the caller shows.
 pub async fn connect(settings: &Settings, address: &Address) -> io::Result<Connection> {
-    let (host, proxies) = (address.server_name(), Proxies::of_environment());
-    let (wait_max, options) = (settings.dial_timeout, Options::DEFAULT);
+    let (host, proxies) = (address.server_name(), Proxies::from_env());
+    let (wait_max, options) = (settings.dial_timeout, SocketOptions::DEFAULT);
     let connecting = async {
         let mut relay = None;
         let stream = match address.socket() {
             Some(path) => socket::dial_unix(path).await?,
-            None => Stream::Tcp(match (proxies.for_secure(host), proxies.for_plain(host)) {
+            None => Stream::Tcp(match (proxies.for_https(host), proxies.for_http(host)) {
                 (Some(proxy), _) if is_secure(settings, address) => {
                     proxy.tunnel(host, wait_max, options).await?
                 }

@@ -12,7 +12,7 @@ use super::context::Context;
 use super::globals::Options;
 use crate::cli::{Exit, write_out};
 use crate::client::{Client, SnapshotStream, Timeout};
-use crate::go::describe;
+use crate::go::format_path_error;
 
 /// Manages etcd node snapshots
 #[derive(Debug, Subcommand)]
@@ -123,6 +123,6 @@ async fn fill(client: &mut Client, mut file: File) -> Result<String, Exit> {
 fn open_error(path: &Path, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::IsADirectory => format!("open {}: is a directory", path.display()),
-        _ => describe("open", path, error),
+        _ => format_path_error("open", path, error),
     }
 }

@@ -4,21 +4,21 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use detcd_core::checkpoint::{Image, Loaded, Planning};
+use detcd_core::checkpoint::{Image, ImagePlanner, LoadedState};
 use detcd_core::{Line, MemoryBudget, SeededBugs};
 use detcd_driver::Level;
 use detcd_driver::startup::{Files, Scratch};
 use detcd_runtime_tokio::disk::{OsFileSystem, release_mapped_pages};
 use sha2::{Digest as _, Sha256};
 
-use crate::go::describe;
+use crate::go::format_path_error;
 
 /// For operations that log nothing.
 pub const FILES: Files = Files {
-    system: &OsFileSystem,
+    file_system: &OsFileSystem,
     log: &|_: Level, _: &Line| {},
     bugs: SeededBugs::NONE,
-    memory: &|| detcd_platform::memory_limit().map(MemoryBudget::of_limit),
+    memory_budget: &|| detcd_platform::memory_limit().map(MemoryBudget::from_limit),
 };
 
 /// Bytes per read.
@@ -28,7 +28,7 @@ const SECTOR: u64 = 512;
 const DIGEST: u64 = 32;
 
 pub fn open(path: &Path) -> Result<File, String> {
-    File::open(path).map_err(|error| describe("open", path, &error))
+    File::open(path).map_err(|error| format_path_error("open", path, &error))
 }
 
 fn length(file: &File) -> Result<u64, String> {
@@ -45,7 +45,11 @@ pub fn check_content(path: &Path) -> Result<(), String> {
             path.display()
         ));
     }
-    if FILES.is_stop_copy(path) { FILES.check_sums(path, &Files::sums_of(path)) } else { Ok(()) }
+    if FILES.is_shutdown_copy(path) {
+        FILES.verify_checksums(path, &Files::checksums_path(path))
+    } else {
+        Ok(())
+    }
 }
 
 /// Checks the digest of a snapshot. A database that was copied from a data directory has whole sectors and no digest.
@@ -70,7 +74,7 @@ pub fn check_digest(path: &Path) -> Result<(), String> {
     if len % SECTOR != DIGEST {
         return Err("snapshot missing hash but --skip-hash-check=false".to_string());
     }
-    let read_error = |error: io::Error| describe("read", path, &error);
+    let read_error = |error: io::Error| format_path_error("read", path, &error);
     let mut digest = Sha256::new();
     let mut left = len - DIGEST;
     let mut buffer = vec![0; PIECE_BYTES];
@@ -97,14 +101,15 @@ pub fn unknown_data(path: &Path) -> String {
 }
 
 /// Replaces a backend file by one with this state and storage version. A stop copy stays one: detcd would import any other.
-pub fn write_backend(path: &Path, loaded: Loaded, storage_version: Option<&str>) -> Result<(), String> {
-    let mut planning = Planning::new(loaded.view, &loaded.log_position).with_storage_version(storage_version);
+pub fn write_backend(path: &Path, loaded: LoadedState, storage_version: Option<&str>) -> Result<(), String> {
+    let mut planning =
+        ImagePlanner::new(loaded.view, &loaded.log_position).with_storage_version(storage_version);
     while planning.step(usize::MAX) {}
-    let (is_stop_copy, sums) = (FILES.is_stop_copy(path), Files::sums_of(path));
+    let (is_stop_copy, sums) = (FILES.is_shutdown_copy(path), Files::checksums_path(path));
     // The first block of the new file could match them.
     FILES.remove_file(&sums)?;
     if is_stop_copy {
-        FILES.write_summed_image(path, &sums, planning.finish())
+        FILES.write_image_with_checksums(path, &sums, planning.finish())
     } else {
         FILES.write_image(path, planning.finish())
     }
@@ -112,7 +117,7 @@ pub fn write_backend(path: &Path, loaded: Loaded, storage_version: Option<&str>)
 
 /// Writes an image as a snapshot, with its digest at the end.
 pub fn write_snapshot(path: &Path, image: Image) -> Result<(), String> {
-    FILES.write_by(path, |file| {
+    FILES.write_with(path, |file| {
         let mut digest = Sha256::new();
         Files::append_image(file, image, |pages| digest.update(pages))?;
         file.append(&digest.finalize())
@@ -121,7 +126,9 @@ pub fn write_snapshot(path: &Path, image: Image) -> Result<(), String> {
 
 /// Files in this directory that have no names, so that they go when the process ends.
 pub fn scratch(folder: &Path) -> Result<Box<dyn Scratch>, String> {
-    FILES.scratch(folder, (FILES.memory)()).map_err(|error| describe("create a file in", folder, &error))
+    FILES
+        .scratch(folder, (FILES.memory_budget)())
+        .map_err(|error| format_path_error("create a file in", folder, &error))
 }
 
 /// A tool reads each value of a mapped file once. The pages would stay resident, and count for a pod's working set.

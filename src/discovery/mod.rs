@@ -28,7 +28,7 @@ pub async fn find_cluster(settings: &Settings) -> Result<Option<DiscoveredCluste
         return Ok(None);
     }
     let asked = settings.clone();
-    let members = blocking(move || srv::cluster(&Resolver::of_system(), &asked)).await;
+    let members = blocking(move || srv::cluster(&Resolver::from_system(), &asked)).await;
     members
         .map(|members| Some(in_domain(settings, members)))
         .map_err(|why| format!("error setting up initial cluster: {why}"))

@@ -58,7 +58,7 @@ fn members_at(
     for url in &settings.advertise_peer_urls {
         own.extend(address(url)?.map(|address| (address, url)));
     }
-    let records = resolver.services(&record_name(service, &settings.discovery.srv_domain));
+    let records = resolver.lookup_srv(&record_name(service, &settings.discovery.srv_domain));
     let records =
         records.map_err(|error| format!("error querying DNS SRV records for _{service} {error}"))?;
     let (mut members, mut others, mut last_error) = (Vec::new(), 0, String::new());

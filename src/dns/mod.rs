@@ -4,6 +4,6 @@
 pub mod mock;
 pub mod srv;
 
-pub use detcd_runtime_tokio::transport::dns::{Record, Resolver};
 #[cfg(test)]
-use detcd_runtime_tokio::transport::dns::{ResolvConf, Sources};
+use detcd_runtime_tokio::transport::dns::{LookupSources, ResolvConf};
+pub use detcd_runtime_tokio::transport::dns::{Resolver, SrvRecord};

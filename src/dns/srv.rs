@@ -1,17 +1,17 @@
 //! The names of etcd's SRV records, and the endpoints for clients in them. Errors have etcd's texts.
-use super::{Record, Resolver};
+use super::{Resolver, SrvRecord};
 
 /// The endpoint URLs of `_etcd-client-ssl._tcp` and `_etcd-client._tcp` in a domain. `service_name`: a suffix of the service's
 /// name, or empty.
 pub async fn clients(domain: &str, service_name: &str) -> Result<Vec<String>, String> {
     let (domain, service_name) = (domain.to_string(), service_name.to_string());
-    blocking(move || clients_at(&Resolver::of_system(), &domain, &service_name)).await
+    blocking(move || clients_at(&Resolver::from_system(), &domain, &service_name)).await
 }
 
 /// Like [`clients`], with the name servers of `resolver`. Blocks its thread.
 pub fn clients_at(resolver: &Resolver, domain: &str, service_name: &str) -> Result<Vec<String>, String> {
     let endpoints = |service: &str, scheme: &str| -> Result<Vec<String>, String> {
-        let records = resolver.services(&record_name(&with_suffix(service, service_name), domain))?;
+        let records = resolver.lookup_srv(&record_name(&with_suffix(service, service_name), domain))?;
         Ok(records.iter().map(|record| url(scheme, record)).collect())
     };
     match (endpoints("etcd-client-ssl", "https"), endpoints("etcd-client", "http")) {
@@ -29,7 +29,7 @@ pub fn record_name(service: &str, domain: &str) -> String {
     format!("_{service}._tcp.{domain}")
 }
 
-pub fn url(scheme: &str, record: &Record) -> String {
+pub fn url(scheme: &str, record: &SrvRecord) -> String {
     format!("{scheme}://{}:{}", record.host, record.port)
 }
 

@@ -10,7 +10,7 @@ mod words;
 #[cfg(test)]
 mod tests;
 
-pub use detcd_driver::startup::text::{describe, human_size};
+pub use detcd_driver::startup::text::{format_path_error, human_size};
 pub use duration::{format_duration, parse_duration};
 pub use number::{parse_bool, parse_flag_int, parse_int, parse_uint};
 pub use process::signal;

@@ -1,6 +1,6 @@
 //! `--enable-log-rotation`: a log file that gets a new name when it is large. Names and settings are those of lumberjack, the
 //! library that etcd uses.
-use crate::go::describe;
+use crate::go::format_path_error;
 use detcd_runtime_tokio::process::clock;
 use flate2::{Compression, write::GzEncoder};
 use serde_json::Value;
@@ -135,7 +135,7 @@ fn clean(path: &Path, rotation: Rotation, now: u64) -> Result<(), String> {
     let (start, end) = around_time(path);
     let oldest = clock::rfc3339(now.saturating_sub(rotation.days_max.saturating_mul(DAY_NANOS)), 3);
     let oldest = oldest.replace(':', "-");
-    let entries = fs::read_dir(folder).map_err(|error| describe("open", folder, &error))?;
+    let entries = fs::read_dir(folder).map_err(|error| format_path_error("open", folder, &error))?;
     let mut old: Vec<(String, PathBuf)> = entries
         .flatten()
         .filter_map(|entry| {
@@ -151,11 +151,12 @@ fn clean(path: &Path, rotation: Rotation, now: u64) -> Result<(), String> {
     for (at, (time, path)) in old.iter().enumerate() {
         let is_surplus = rotation.files_max > 0 && at >= rotation.files_max;
         if is_surplus || (rotation.days_max > 0 && time.as_str() < oldest.trim_end_matches('Z')) {
-            fs::remove_file(path).map_err(|error| describe("remove", path, &error))?;
+            fs::remove_file(path).map_err(|error| format_path_error("remove", path, &error))?;
         } else if rotation.is_compressed && !path.to_string_lossy().ends_with(GZIP) {
             let mut packed = path.clone().into_os_string();
             packed.push(GZIP);
-            compress(path, Path::new(&packed)).map_err(|error| describe("compress", path, &error))?;
+            compress(path, Path::new(&packed))
+                .map_err(|error| format_path_error("compress", path, &error))?;
         }
     }
     Ok(())

@@ -116,7 +116,7 @@ impl Notifier {
         let (mut ready, mut shown, mut applied) = (pin!(node.ready()), "", 0);
         while timeout(POLL_INTERVAL, &mut ready).await.is_err() {
             let raft = node.latest().raft_status;
-            let snapshots = node.meters().all_snapshots(Direction::From);
+            let snapshots = node.meters().all_snapshots(Direction::Incoming);
             let is_receiving = snapshots.iter().any(|(_, meters)| meters.inflight.get() > 0);
             let text = match raft.leader {
                 _ if raft.is_published => "Comparing the data with the other members",
@@ -197,7 +197,7 @@ async fn is_alive(node: &Node<Tokio>, limit: Duration) -> bool {
     // The core answers this at once, leader or not, and changes nothing.
     let answer = node.transfer_leadership(Some(node.config().me.id)).await;
     matches!(answer, Ok(()) | Err(ClientError::NotLeader))
-        && node.log_write_time() < Span(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX))
+        && node.wal_write_elapsed() < Span(u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX))
 }
 
 fn nanos(time: Timespec) -> u128 {

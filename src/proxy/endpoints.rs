@@ -1,7 +1,7 @@
 //! The endpoints to start with: those in the DNS records of a domain, or those of the flags.
 use crate::dns::srv;
 use detcd_runtime_tokio::transport::{
-    socket::{self, Options},
+    socket::{self, SocketOptions},
     tls::{self, ClientFiles},
 };
 use std::time::Duration;
@@ -74,7 +74,7 @@ async fn secure(all: Vec<String>, ca_file: &str) -> (Vec<String>, Vec<String>) {
             errors.push(format!("{endpoint:?} is insecure"));
             continue;
         };
-        match socket::dial(address, CONNECT_TIMEOUT, Options::DEFAULT).await {
+        match socket::dial(address, CONNECT_TIMEOUT, SocketOptions::DEFAULT).await {
             Ok(_) => endpoints.push(endpoint),
             Err(error) => errors.push(format!("{endpoint:?} failed to dial ({error})")),
         }

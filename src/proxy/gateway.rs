@@ -10,7 +10,7 @@ use detcd_runtime_tokio::{
     process::threads::Reactors,
     transport::{
         dns::Resolver,
-        socket::{self, Budget, Listener, Options, Port, Stream},
+        socket::{self, ConnectionBudget, Listener, PortKind, SocketOptions, Stream},
     },
     warn_throttled,
 };
@@ -58,7 +58,7 @@ impl StartArgs {
         let logged = |error: String| Exit::logged(&error);
         start_log("info").map_err(logged)?;
         raise_open_files_limit();
-        Budget::of_gateway(socket::descriptor_limit()).install();
+        ConnectionBudget::for_gateway(socket::descriptor_limit()).install();
         let reactors =
             Reactors::start(Reactors::count_for_this_machine()).map_err(|error| logged(error.to_string()))?;
         let found =
@@ -73,10 +73,10 @@ impl StartArgs {
     }
 
     fn serve(self, endpoints: Vec<String>, reactors: &Reactors) -> Result<(), String> {
-        let listener = listen(&self.listen_addr, Options::GATEWAY)?;
+        let listener = listen(&self.listen_addr, SocketOptions::GATEWAY)?;
         let retry_delay = if self.retry_delay.is_zero() { RETRY_DELAY } else { self.retry_delay };
         reactors.first().block_on(async {
-            let listener = Listener::tcp(listener, Port::Client)?;
+            let listener = Listener::tcp(listener, PortKind::Client)?;
             Notifier::from_environment().ready().await;
             tracing::info!(?endpoints, "ready to proxy client requests");
             let gateway = Gateway::new(endpoints, retry_delay);
@@ -105,7 +105,12 @@ fn check(listen_addr: &str, endpoints: &[String]) -> Result<(), String> {
     };
     let resolve = |host: &str| -> Option<Vec<IpAddr>> {
         Some(
-            Resolver::of_system().addresses_blocking(host).ok()?.iter().map(|address| address.ip()).collect(),
+            Resolver::from_system()
+                .addresses_blocking(host)
+                .ok()?
+                .iter()
+                .map(|address| address.ip())
+                .collect(),
         )
     };
     let listened = match host {
@@ -148,9 +153,9 @@ impl Gateway {
         tokio::spawn(self.clone().watch_lost());
         loop {
             let client = listener.accept().await;
-            let (gateway, seat, client) = (self.clone(), client.seat(), client.detach());
-            reactors.pick().spawn(seat.until_evicted(async move {
-                if let Ok(client) = client.and_then(socket::Detached::attach) {
+            let (gateway, seat, client) = (self.clone(), client.slot(), client.detach());
+            reactors.next_reactor().spawn(seat.until_evicted(async move {
+                if let Ok(client) = client.and_then(socket::DetachedStream::attach) {
                     gateway.forward(client).await;
                 }
             }));
@@ -205,7 +210,7 @@ impl Gateway {
 }
 
 async fn connect(address: &str) -> Result<TcpStream, String> {
-    socket::dial(address, CONNECT_TIMEOUT, Options::GATEWAY).await.map_err(|error| error.to_string())
+    socket::dial(address, CONNECT_TIMEOUT, SocketOptions::GATEWAY).await.map_err(|error| error.to_string())
 }
 
 /// Copies in both directions until the server closes or either side fails. A client that has only finished sending still

@@ -24,20 +24,23 @@ use crate::{
 use detcd_proto::etcdserverpb::{MemberListRequest, MemberListResponse, RangeRequest, RangeResponse};
 use detcd_runtime_tokio::{
     api::{
-        grpc::front::Front,
+        grpc::front::GrpcFrontend,
         http::{self, Handler, Limits},
         metrics::ProxyMetrics,
     },
     process::{
         profile,
         reload::{Reload, Reloader},
-        stop::{Stopping, stop},
+        stop::{StopSignal, stop},
         threads::Reactors,
     },
     transport::{
         client_tls::ClientTls,
-        socket::{self, Budget, Listener, Options, Port},
-        tls::{self, ClientFiles, Security, Suites, Tls, Versions, common_name, is_suite, self_signed},
+        socket::{self, ConnectionBudget, Listener, PortKind, SocketOptions},
+        tls::{
+            self, CipherSuites, ClientFiles, Security, Tls, TlsVersions, common_name, ensure_self_signed,
+            is_known_suite,
+        },
     },
 };
 use std::{ffi::OsString, net::TcpListener, path::Path, sync::Arc, time::Duration};
@@ -172,7 +175,7 @@ impl StartArgs {
         let versions = self.check()?;
         start_log(if self.debug { "debug" } else { "info" })?;
         raise_open_files_limit();
-        Budget::of_grpc_proxy(socket::descriptor_limit()).install();
+        ConnectionBudget::for_grpc_proxy(socket::descriptor_limit()).install();
         if self.enable_pprof {
             profile::start();
         }
@@ -180,7 +183,7 @@ impl StartArgs {
             tracing::warn!("flag-name" = "experimental-leasing-prefix", "this flag has no effect");
         }
         let tls = self.server_tls(versions)?;
-        let listener = listen(&self.listen_addr, Options::DEFAULT)?;
+        let listener = listen(&self.listen_addr, SocketOptions::DEFAULT)?;
         tracing::info!(address = self.listen_addr, "listening for gRPC proxy client requests");
         let metrics_listener = self.listen_for_metrics(tls.as_ref())?;
         let reactors =
@@ -191,7 +194,7 @@ impl StartArgs {
     }
 
     /// Checks the flags, and returns the TLS versions. Errors have etcd's texts.
-    fn check(&self) -> Result<Versions, String> {
+    fn check(&self) -> Result<TlsVersions, String> {
         if !self.resolver_prefix.is_empty() && self.resolver_ttl < 1 {
             return Err(format!("invalid resolver-ttl {}", self.resolver_ttl));
         }
@@ -208,20 +211,20 @@ impl StartArgs {
         versions(min, "").map_err(|why| format!("tls-min-version is invalid: {why}"))?;
         versions("", max).map_err(|why| format!("tls-max-version is invalid: {why}"))?;
         let versions = versions(min, max)?;
-        if versions == Versions::Only13 && !self.listen_cipher_suites.is_empty() {
+        if versions == TlsVersions::Tls13Only && !self.listen_cipher_suites.is_empty() {
             return Err("cipher suites cannot be configured when only TLS1.3 is enabled".to_owned());
         }
         Ok(versions)
     }
 
     /// The certificate for clients of the proxy.
-    fn server_tls(&self, versions: Versions) -> Result<Option<Arc<Tls>>, String> {
+    fn server_tls(&self, versions: TlsVersions) -> Result<Option<Arc<Tls>>, String> {
         let mut settings = tls::Settings {
             cert_file: self.cert_file.clone(),
             key_file: self.key_file.clone(),
             trusted_ca_file: self.trusted_ca_file.clone(),
             crl_file: self.client_crl_file.clone(),
-            suites: Suites(self.listen_cipher_suites.clone()),
+            suites: CipherSuites(self.listen_cipher_suites.clone()),
             versions,
             ..tls::Settings::default()
         };
@@ -231,12 +234,12 @@ impl StartArgs {
             }
             let folder = Path::new(&self.data_dir).join("fixtures").join("proxy");
             let host = urls::split(&self.listen_addr).map_or("", |(host, _)| host).to_owned();
-            let files = self_signed(&folder, &[host], self.self_signed_cert_validity)?;
+            let files = ensure_self_signed(&folder, &[host], self.self_signed_cert_validity)?;
             settings.cert_file = files.cert.display().to_string();
             settings.key_file = files.key.display().to_string();
             settings.is_self_signed = true;
         }
-        if let Some(unknown) = settings.suites.0.iter().find(|name| !is_suite(name)) {
+        if let Some(unknown) = settings.suites.0.iter().find(|name| !is_known_suite(name)) {
             return Err(format!("unexpected TLS cipher suite {}", quote(unknown.as_bytes())));
         }
         tracing::info!("tls-info" = info(&settings), "gRPC proxy server TLS");
@@ -259,7 +262,7 @@ impl StartArgs {
                 ));
             }
         };
-        let listener = listen(&socket::unescape_zone(address), Options::DEFAULT)?;
+        let listener = listen(&socket::unescape_zone(address), SocketOptions::DEFAULT)?;
         tracing::info!(address = url, "gRPC proxy listening for metrics");
         Ok(Some((listener, security)))
     }
@@ -338,8 +341,8 @@ impl StartArgs {
                 }
             }
         }
-        let front = Front::new(REQUEST_BYTES_MAX);
-        let metrics = Arc::new(ProxyMetrics::new(front.calls()).map_err(|error| error.to_string())?);
+        let front = GrpcFrontend::new(REQUEST_BYTES_MAX);
+        let metrics = Arc::new(ProxyMetrics::new(front.call_metrics()).map_err(|error| error.to_string())?);
         let members = Arc::new(Members::new(
             keyspace.clone(),
             self.advertise_client_url.clone(),
@@ -367,7 +370,7 @@ impl StartArgs {
         let _reloader = Reloader::start(certificates).map_err(|error| error.to_string())?;
         let (_stop, stopping) = stop();
         let limits = self.limits();
-        let serve = |listener, port, security, handler, stopping: &Stopping| -> Result<(), String> {
+        let serve = |listener, port, security, handler, stopping: &StopSignal| -> Result<(), String> {
             let listener = Listener::tcp(listener, port)?;
             tokio::spawn(http::serve(
                 listener,
@@ -379,9 +382,15 @@ impl StartArgs {
             ));
             Ok(())
         };
-        serve(listener, Port::Client, security, Handler::other(service), &stopping)?;
+        serve(listener, PortKind::Client, security, Handler::from_responder(service), &stopping)?;
         if let Some((listener, security)) = metrics_listener {
-            serve(listener, Port::Metrics, security, Handler::other(Arc::new(PagesOnly(pages))), &stopping)?;
+            serve(
+                listener,
+                PortKind::Metrics,
+                security,
+                Handler::from_responder(Arc::new(PagesOnly(pages))),
+                &stopping,
+            )?;
             tracing::info!("gRPC proxy server metrics URL serving");
         }
         let registering = members.clone();

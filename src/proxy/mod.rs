@@ -26,7 +26,7 @@ use crate::{
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use detcd_runtime_tokio::{
     process::arguments::arguments,
-    transport::socket::{self, Options},
+    transport::socket::{self, SocketOptions},
 };
 use std::{ffi::OsString, net::TcpListener, process::ExitCode};
 use tokio::task::AbortHandle;
@@ -94,7 +94,7 @@ fn start_log(level: &str) -> Result<(), String> {
 }
 
 /// Binds `host:port`; without a host, all addresses. Errors have Go's texts.
-fn listen(address: &str, options: Options) -> Result<TcpListener, String> {
+fn listen(address: &str, options: SocketOptions) -> Result<TcpListener, String> {
     let address = socket::listen_address(address).map_err(|why| format!("listen tcp: {why}"))?;
     socket::bind(address, &[], options)
 }

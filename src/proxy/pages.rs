@@ -4,10 +4,10 @@ use bytes::Bytes;
 use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse, WatchCreateRequest};
 use detcd_runtime_tokio::{
     api::metrics::ProxyMetrics,
-    protocol::response::{self, Answer},
+    protocol::response::{self, HttpResponse},
     transport::{
         client_tls::ClientTls,
-        socket::{self, Options, Stream},
+        socket::{self, SocketOptions, Stream},
     },
 };
 use std::{io, sync::Arc, time::Duration};
@@ -41,13 +41,13 @@ pub struct Pages {
 }
 
 impl Pages {
-    pub async fn answer(&self, method: &Method, path: &str) -> Answer {
+    pub async fn answer(&self, method: &Method, path: &str) -> HttpResponse {
         match path {
             "/health" | "/proxy/health" if method != Method::GET => response::method_not_allowed("GET"),
             "/health" => response::health(self.check_read().await),
             "/proxy/health" => response::health(self.check().await),
             "/metrics" => self.metrics_of_member().await,
-            "/proxy/metrics" => self.metrics.page(),
+            "/proxy/metrics" => self.metrics.scrape(),
             _ => response::not_found(),
         }
     }
@@ -79,10 +79,10 @@ impl Pages {
     }
 
     /// The metrics of the first endpoint that answers.
-    async fn metrics_of_member(&self) -> Answer {
+    async fn metrics_of_member(&self) -> HttpResponse {
         for link in self.keyspace.upstream.links().iter() {
             if let Ok(Ok(text)) = timeout(METRICS_TIMEOUT, self.fetch(link, "/metrics")).await {
-                let mut answer = response::plain(StatusCode::OK, text);
+                let mut answer = response::plain_text(StatusCode::OK, text);
                 let headers = answer.headers_mut();
                 let kind = HeaderValue::from_static("text/plain; version=0.0.4");
                 headers.insert(header::CONTENT_TYPE, kind);
@@ -90,7 +90,7 @@ impl Pages {
                 return answer;
             }
         }
-        response::text(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error")
+        response::text_line(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error")
     }
 
     async fn fetch(&self, link: &KeptLink, path: &str) -> io::Result<String> {
@@ -98,7 +98,7 @@ impl Pages {
         let host = link.address.server_name();
         let mut stream = match link.address.socket() {
             Some(file) => socket::dial_unix(file).await?,
-            None => Stream::Tcp(socket::dial(host, METRICS_TIMEOUT, Options::DEFAULT).await?),
+            None => Stream::Tcp(socket::dial(host, METRICS_TIMEOUT, SocketOptions::DEFAULT).await?),
         };
         if let Some(tls) = self.tls.as_ref().filter(|_| link.is_secure) {
             stream = tls.connect(host, &["http/1.1"], stream).await?;

@@ -16,10 +16,10 @@ use detcd_proto::{
     v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse},
 };
 use detcd_runtime_tokio::{
-    Running,
+    BoxedFuture,
     api::{
-        grpc::front::{Front, server_streaming, streaming, unary},
-        http::{Client, Respond},
+        grpc::front::{GrpcFrontend, server_streaming, streaming, unary},
+        http::{ClientInfo, Respond},
     },
     process::profile,
     protocol::encoding,
@@ -32,7 +32,7 @@ use tonic::{
 };
 
 pub struct Service {
-    pub front: Front,
+    pub front: GrpcFrontend,
     pub keyspace: Keyspace,
     pub kv: Kv,
     pub watches: Arc<watch::Hub>,
@@ -44,11 +44,15 @@ pub struct Service {
 }
 
 impl Respond for Service {
-    fn respond(self: Arc<Self>, client: Client, request: http::Request<Body>) -> Running<Response<Body>> {
+    fn respond(
+        self: Arc<Self>,
+        client: ClientInfo,
+        request: http::Request<Body>,
+    ) -> BoxedFuture<Response<Body>> {
         Box::pin(async move {
-            if !client.is_call(&request) {
-                if profile::serves(request.uri().path()) {
-                    return detcd_runtime_tokio::api::pprof::answer(request).await.map(Body::new);
+            if !client.is_grpc_call(&request) {
+                if profile::serves_path(request.uri().path()) {
+                    return detcd_runtime_tokio::api::pprof::respond(request).await.map(Body::new);
                 }
                 return page(&self.pages, request).await;
             }
@@ -124,7 +128,7 @@ impl Service {
 pub struct PagesOnly(pub Arc<Pages>);
 
 impl Respond for PagesOnly {
-    fn respond(self: Arc<Self>, _: Client, request: http::Request<Body>) -> Running<Response<Body>> {
+    fn respond(self: Arc<Self>, _: ClientInfo, request: http::Request<Body>) -> BoxedFuture<Response<Body>> {
         Box::pin(async move { page(&self.0, request).await })
     }
 }

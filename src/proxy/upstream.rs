@@ -13,7 +13,7 @@ use crate::{
     },
 };
 use detcd_proto::Message;
-use detcd_runtime_tokio::{api::grpc::front::relayed, protocol::codec::Codec};
+use detcd_runtime_tokio::{api::grpc::front::relay_response, protocol::codec::Codec};
 use http_body_util::{BodyExt as _, Full, Limited};
 use std::{
     error::Error as _,
@@ -291,7 +291,7 @@ impl Upstream {
             }
         });
         match answer.await {
-            Ok(response) => relayed(response, self.response_bytes_max),
+            Ok(response) => relay_response(response, self.response_bytes_max),
             Err(why) => why.into_http(),
         }
     }

@@ -3,10 +3,10 @@ use crate::{config::Settings, go::format_time, urls};
 use detcd_core::{Member, MemberId, SeededBugs, Span};
 use detcd_driver::{
     Connections, Versions,
-    startup::{ArchiveRestore, Asker, Files, Flags, Force, Host, Joining, Remote},
+    startup::{ArchiveRestore, BootstrapRole, Files, Flags, ForceMode, Host, JoinConfig, RemoteCluster},
 };
 use detcd_runtime_tokio::{
-    Running,
+    BoxedFuture,
     disk::OsFileSystem,
     peer::{self, Dialer},
     process::{clock, log::log_line, stop::Stop},
@@ -15,7 +15,7 @@ use std::{net::IpAddr, pin::Pin, time::Duration};
 use tokio::task::JoinHandle;
 
 pub const FILES: Files =
-    Files { system: &OsFileSystem, log: &log_line, bugs: SeededBugs::NONE, memory: &|| None };
+    Files { file_system: &OsFileSystem, log: &log_line, bugs: SeededBugs::NONE, memory_budget: &|| None };
 
 type Answer<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -30,15 +30,19 @@ impl Host for Machine {
         format_time(ms)
     }
 
-    fn sleep(&self, span: Span) -> Running<()> {
+    fn sleep(&self, span: Span) -> BoxedFuture<()> {
         Box::pin(tokio::time::sleep(Duration::from_nanos(span.as_nanos())))
     }
 
-    fn members<'a>(&'a self, url: &'a str, asker: Asker) -> Answer<'a, Option<Remote>> {
+    fn members<'a>(&'a self, url: &'a str, asker: BootstrapRole) -> Answer<'a, Option<RemoteCluster>> {
         Box::pin(peer::member_list(url, asker, &self.0))
     }
 
-    fn versions<'a>(&'a self, members: &'a [Member], asker: Asker) -> Answer<'a, Vec<(MemberId, Versions)>> {
+    fn versions<'a>(
+        &'a self,
+        members: &'a [Member],
+        asker: BootstrapRole,
+    ) -> Answer<'a, Vec<(MemberId, Versions)>> {
         Box::pin(peer::versions(members, asker, &self.0))
     }
 
@@ -67,9 +71,9 @@ pub fn source_address(settings: &Settings) -> Option<IpAddr> {
 
 pub fn flags<'a>(settings: &'a Settings, archive_restore: Option<&'a ArchiveRestore>) -> Flags<'a> {
     let force = match (settings.force_new_cluster, settings.force_new_cluster_once) {
-        (true, _) => Force::Always,
-        (false, true) => Force::Once,
-        (false, false) => Force::Never,
+        (true, _) => ForceMode::Always,
+        (false, true) => ForceMode::Once,
+        (false, false) => ForceMode::Never,
     };
     let (data_dir, wal_dir) = (&settings.data_dir, settings.wal_dir.as_deref());
     Flags { data_dir, wal_dir, archive_restore, force, peer_urls: &settings.advertise_peer_urls }
@@ -87,12 +91,12 @@ pub fn archive_restore(settings: &Settings) -> Result<Option<ArchiveRestore>, St
     }))
 }
 
-pub fn joining(settings: &Settings) -> Result<Joining, String> {
-    let is_new = settings.initial_cluster_is_new;
-    Ok(Joining {
+pub fn joining(settings: &Settings) -> Result<JoinConfig, String> {
+    let is_new_cluster = settings.initial_cluster_is_new;
+    Ok(JoinConfig {
         name: settings.name.clone(),
-        listed: if is_new { settings.bootstrap() } else { settings.listed() }?,
-        is_new,
+        initial_cluster: if is_new_cluster { settings.bootstrap() } else { settings.listed() }?,
+        is_new_cluster,
         max_learners: settings.max_learners,
     })
 }
@@ -108,12 +112,12 @@ impl Connections for Ports {
         self.stop.drain();
     }
 
-    async fn ended(&mut self) {
+    async fn wait_until_drained(&mut self) {
         ended(&mut self.clients).await;
     }
 
-    fn cut(&mut self) {
-        self.stop.cut();
+    fn close_all(&mut self) {
+        self.stop.close_connections();
     }
 }
 

@@ -4,7 +4,7 @@ use crate::{
     urls::{self, is_secure},
 };
 use detcd_runtime_tokio::transport::{
-    socket::{self, Listener, Options, Port},
+    socket::{self, Listener, PortKind, SocketOptions},
     tls::{Security, Tls},
 };
 use std::{
@@ -24,7 +24,7 @@ pub struct BoundSocket {
 /// A socket without TLS that a test has bound.
 impl From<TcpListener> for BoundSocket {
     fn from(socket: TcpListener) -> BoundSocket {
-        Options::DEFAULT.apply(&socket).expect("a TCP socket has these options");
+        SocketOptions::DEFAULT.apply(&socket).expect("a TCP socket has these options");
         BoundSocket { socket, security: Security::Plain }
     }
 }
@@ -51,7 +51,7 @@ impl Listeners {
             [listen_peer_urls, listen_client_urls, listen_client_http_urls, &settings.listen_metrics_urls];
         let all: Vec<String> = lists.into_iter().flatten().cloned().collect();
         let all = urls::addresses(&all).map_err(|why| format!("listen tcp: {why}"))?;
-        let options = Options { reuse_port, ..Options::DEFAULT };
+        let options = SocketOptions { reuse_port, ..SocketOptions::DEFAULT };
         let bind = |urls, tls| bind(urls, tls, &all, options);
         tracing::info!("listen-peer-urls" = ?listen_peer_urls, "configuring peer listeners");
         let tls = certificates.peer.as_ref();
@@ -123,7 +123,7 @@ fn bind(
     urls: &[String],
     tls: Option<&Arc<Tls>>,
     all: &[SocketAddr],
-    options: Options,
+    options: SocketOptions,
 ) -> Result<Vec<BoundSocket>, String> {
     let (secure, plain): (Vec<String>, Vec<String>) = urls.iter().cloned().partition(|url| is_secure(url));
     let secure = urls::addresses(&secure)?;
@@ -133,7 +133,7 @@ fn bind(
         let socket = socket::bind(address, all, options)?;
         let security = match tls.filter(|_| secure.contains(&address)) {
             None => Security::Plain,
-            Some(tls) if plain.contains(&address) => Security::Either(tls.clone()),
+            Some(tls) if plain.contains(&address) => Security::PlainOrTls(tls.clone()),
             Some(tls) => Security::Tls(tls.clone()),
         };
         places.push(BoundSocket { socket, security });
@@ -145,7 +145,7 @@ fn bind(
 pub fn sockets(
     urls: &[String],
     tls: Option<&Arc<Tls>>,
-    port: Port,
+    port: PortKind,
     reactor: &Handle,
 ) -> Result<Vec<(Listener, Security)>, String> {
     let _inside = reactor.enter();
@@ -160,7 +160,7 @@ pub fn sockets(
 /// The bound TCP sockets, registered with this reactor.
 pub fn asynchronous(
     places: &[BoundSocket],
-    port: Port,
+    port: PortKind,
     reactor: &Handle,
 ) -> Result<Vec<(Listener, Security)>, String> {
     let _inside = reactor.enter();

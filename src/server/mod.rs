@@ -99,11 +99,11 @@ pub fn main(args: &[String]) -> ExitCode {
         }
     }
     raise_open_files_limit();
-    if socket::descriptor_limit() <= socket::RESERVE_MIN {
+    if socket::descriptor_limit() <= socket::RESERVED_FDS_MIN {
         // etcd exits here. Released versions of detcd start, so the budget shrinks instead.
         tracing::warn!(
             limit = socket::descriptor_limit(),
-            "recommended-limit" = socket::RESERVE_MIN,
+            "recommended-limit" = socket::RESERVED_FDS_MIN,
             "file descriptor limit of etcd process is too low; please set higher"
         );
     }
@@ -127,7 +127,7 @@ fn note_environment(environment: Result<Environment, EnvironmentError>) -> bool 
             for (name, value) in seen.used {
                 tracing::info!(
                     "variable-name" = name,
-                    "variable-value" = arguments::shown(&name, &value),
+                    "variable-value" = arguments::redacted(&name, &value),
                     "recognized and used environment variable"
                 );
             }
@@ -194,7 +194,7 @@ fn serve(settings: &Settings) -> Result<(), String> {
         let reports = first.spawn(notifier.clone().follow(node.clone()));
         let (number, name) = loop {
             tokio::select! {
-                () = node.expelled() => {
+                () = node.wait_for_removal() => {
                     let error = "the member has been permanently removed from the cluster";
                     tracing::warn!(error, "server error");
                     // Scripts match etcd's text, so the safer advice is a field.
@@ -211,7 +211,7 @@ fn serve(settings: &Settings) -> Result<(), String> {
                 }
                 signal = signals.next() => break signal,
                 // Lets this thread, which has read the data directory, return unused memory to the system.
-                () = threads::keep_tidy() => {}
+                () = threads::trim_memory_periodically() => {}
             }
         };
         tracing::info!(signal = name, "received signal; shutting down");

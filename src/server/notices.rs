@@ -22,7 +22,7 @@ pub fn log_limits(settings: &Settings) {
         );
     }
     let given = settings.quota_backend_bytes;
-    let (bytes, size) = (quota::effective(given), human_size(quota::effective(given)));
+    let (bytes, size) = (quota::effective_bytes(given), human_size(quota::effective_bytes(given)));
     if given < 0 {
         tracing::info!("quota-name" = QUOTA, "quota-size-bytes" = given, "disabled backend quota");
         return;
@@ -48,9 +48,9 @@ pub fn log_limits(settings: &Settings) {
 
 /// Says what the memory limit holds, and warns if the quota promises more.
 pub fn log_memory_limit(settings: &Settings) {
-    let Some(budget) = settings.memory_limit.map(MemoryBudget::of_limit) else { return };
+    let Some(budget) = settings.memory_limit.map(MemoryBudget::from_limit) else { return };
     let size = |bytes: u64| human_size(i64::try_from(bytes).unwrap_or(i64::MAX));
-    let (stored, needed) = MemoryBudget::USUAL_KEY;
+    let (stored, needed) = MemoryBudget::TYPICAL_KEY_BYTES;
     let revisions = budget.state / needed;
     tracing::info!(
         "memory-limit-bytes" = budget.limit,
@@ -58,12 +58,12 @@ pub fn log_memory_limit(settings: &Settings) {
         "revisions-about" = revisions,
         "enabled memory limit"
     );
-    let quota = u64::try_from(quota::effective(settings.quota_backend_bytes));
-    if let Some(quota) = quota.ok().filter(|quota| budget.limit < MemoryBudget::advised(*quota)) {
+    let quota = u64::try_from(quota::effective_bytes(settings.quota_backend_bytes));
+    if let Some(quota) = quota.ok().filter(|quota| budget.limit < MemoryBudget::recommended_limit(*quota)) {
         tracing::warn!(
             "memory-limit-size" = size(budget.limit),
             "quota-size" = size(quota),
-            "advised-memory-limit-bytes" = MemoryBudget::advised(quota),
+            "advised-memory-limit-bytes" = MemoryBudget::recommended_limit(quota),
             "least-average-value-bytes" = (quota / revisions.max(1)).saturating_sub(stored - 256),
             "the quota does not fit the memory limit unless values are large; NOSPACE may come earlier"
         );

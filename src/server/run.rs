@@ -13,13 +13,13 @@ use crate::{
 use detcd_core::{Config, Retention, quota, version};
 use detcd_driver::{
     Node, shut_down,
-    startup::{self, Admitted, OpenFile, Prepared},
+    startup::{self, OpenFile, PreparedDataDir, ResolvedIdentity},
 };
 use detcd_runtime_tokio::{
-    Running, Tokio,
+    BoxedFuture, Tokio,
     api::{
         grpc::Services,
-        http::{self, Clients, Handler, Kind, Traffic},
+        http::{self, ClientListener, Handler, ListenerKind, TrafficKind},
         metrics::Metrics,
         v2,
     },
@@ -33,7 +33,7 @@ use detcd_runtime_tokio::{
         threads::Reactors,
     },
     serve_peers,
-    transport::socket::Port,
+    transport::socket::PortKind,
 };
 use std::{
     future::poll_fn,
@@ -99,33 +99,34 @@ pub async fn start(
         working = Some(notifier.working("Reading the data directory", reactors.first()).await);
         if settings.unsafe_no_fsync {
             tracing::warn!("--unsafe-no-fsync disables fsync: a failure of the machine will cause data loss");
-            disk = disk.without_sync();
+            disk = disk.without_fsync();
         }
         observers = settings.observation.observers(reactors.first())?;
         // Needs the directory's lock: binding replaces the sockets of a running member.
-        peer_sockets = sockets(&settings.listen_peer_urls, peer_tls, Port::Peer, reactors.consensus())?;
-        client_sockets = sockets(&settings.listen_client_urls, client_tls, Port::Client, reactors.first())?;
+        peer_sockets = sockets(&settings.listen_peer_urls, peer_tls, PortKind::Peer, reactors.consensus())?;
+        client_sockets =
+            sockets(&settings.listen_client_urls, client_tls, PortKind::Client, reactors.first())?;
         client_http_sockets =
-            sockets(&settings.listen_client_http_urls, client_tls, Port::Client, reactors.first())?;
+            sockets(&settings.listen_client_http_urls, client_tls, PortKind::Client, reactors.first())?;
         metrics_sockets =
-            sockets(&settings.listen_metrics_urls, client_tls, Port::Metrics, reactors.first())?;
+            sockets(&settings.listen_metrics_urls, client_tls, PortKind::Metrics, reactors.first())?;
         // The import needs the lock of this file, which the member takes over afterwards.
         disk.release_backend();
         Ok(disk)
     };
-    let budget = settings.memory_limit.map(detcd_core::MemoryBudget::of_limit);
+    let budget = settings.memory_limit.map(detcd_core::MemoryBudget::from_limit);
     if let Some(budget) = budget {
-        detcd_runtime_tokio::process::memory::conserve(budget.limit);
+        detcd_runtime_tokio::process::memory::apply_limit(budget.limit);
     }
-    let files = startup::Files { memory: &move || budget, ..FILES };
-    let Prepared { disk, owner, backend } = startup::prepare(files, &machine, flags, lock).await?;
+    let files = startup::Files { memory_budget: &move || budget, ..FILES };
+    let PreparedDataDir { disk, owner, backend } = startup::prepare(files, &machine, flags, lock).await?;
     let (stop, stopping) = stop::stop();
-    let (opener, opening) = peer::opening();
+    let (opener, opening) = peer::startup_gate();
     let peer_threads =
         peer::Threads { consensus: reactors.consensus().clone(), serving: reactors.first().clone() };
     let mut peers = Vec::new();
     for (listener, security) in
-        asynchronous(&listeners.peer, Port::Peer, reactors.consensus())?.into_iter().chain(peer_sockets)
+        asynchronous(&listeners.peer, PortKind::Peer, reactors.consensus())?.into_iter().chain(peer_sockets)
     {
         let address = listener.to_string();
         peers.push((
@@ -143,9 +144,9 @@ pub async fn start(
         notifier.status("Joining the cluster").await;
     }
     // Members that start together ask each other.
-    let Admitted { identity, forcing } = tokio::select! {
+    let ResolvedIdentity { identity, forcing } = tokio::select! {
         biased;
-        admitted = startup::admit(FILES, &machine, flags, owner, joining.as_ref()) => admitted?,
+        admitted = startup::resolve_identity(FILES, &machine, flags, owner, joining.as_ref()) => admitted?,
         () = serve_all(&mut peers) => return Err("the peer port was closed".to_string()),
     };
     let mut config = settings.core_config(identity)?;
@@ -168,11 +169,11 @@ pub async fn start(
     }
     let net = Net::new(identity, machine.0.clone(), peer_threads);
     let recorder = config::recording::start(settings.observation.recording.as_ref())?;
-    let runtime = Tokio::of_server(disk, net.clone(), reactors.clone(), recorder.clone(), archiving);
+    let runtime = Tokio::for_server(disk, net.clone(), reactors.clone(), recorder.clone(), archiving);
     notices::log_memory_limit(settings);
     let node = detcd_runtime_tokio::start(runtime, config, authentication)
         .await
-        .map_err(|fault| flags.locate(&fault))?;
+        .map_err(|fault| flags.format_fault(&fault))?;
     drop(working);
     notices::log_limits(settings);
     notices::log_skipped_defragmentation(&node, settings);
@@ -200,9 +201,9 @@ pub async fn start(
         "now serving peer/client/metrics"
     );
     let mut services = Services::new(node.clone(), stopping.clone(), settings.extensive_metrics)
-        .warning_after(settings.slow_request);
+        .with_slow_threshold(settings.slow_request);
     if let Some(observers) = &observers {
-        services = services.observed_by(observers.clone());
+        services = services.with_observers(observers.clone());
     }
     let metrics = Metrics::new(&services, net.clone(), reloads.clone()).map_err(|error| error.to_string())?;
     let metrics = Arc::new(metrics);
@@ -211,33 +212,34 @@ pub async fn start(
         let handler = Handler::new(services.clone(), settings.access.clone(), metrics.clone(), kind);
         handler.with_v2(v2.clone())
     };
-    let client_listeners =
-        asynchronous(&listeners.client, Port::Client, reactors.first())?.into_iter().chain(client_sockets);
-    let http_listeners = asynchronous(&listeners.client_http, Port::Client, reactors.first())?
+    let client_listeners = asynchronous(&listeners.client, PortKind::Client, reactors.first())?
+        .into_iter()
+        .chain(client_sockets);
+    let http_listeners = asynchronous(&listeners.client_http, PortKind::Client, reactors.first())?
         .into_iter()
         .chain(client_http_sockets);
     let is_split = !settings.listen_client_http_urls.is_empty();
-    let for_clients = if is_split { Traffic::Grpc } else { Traffic::All };
+    let for_clients = if is_split { TrafficKind::Grpc } else { TrafficKind::All };
     let all = client_listeners.map(|listener| (listener, for_clients));
-    let all = all.chain(http_listeners.map(|listener| (listener, Traffic::Http)));
+    let all = all.chain(http_listeners.map(|listener| (listener, TrafficKind::Http)));
     let (mut clients, mut client_addresses) = (Vec::new(), Vec::new());
     for ((listener, security), traffic) in all {
         let address = listener.to_string();
         client_addresses.extend(listener.address());
         let is_first = clients.is_empty();
-        let kind = Clients {
+        let kind = ClientListener {
             traffic,
             gateway: settings.enable_grpc_gateway,
-            certificates_name_users: settings.tls.client.client_cert_auth,
+            client_cert_auth: settings.tls.client.client_cert_auth,
         };
-        let (node, handler) = (node.clone(), handler(Kind::Clients(kind)));
+        let (node, handler) = (node.clone(), handler(ListenerKind::ClientListener(kind)));
         let (connection_reactors, mut stopping) = (reactors.clone(), stopping.clone());
         let (limits, marking) = (settings.transport, marking.clone());
         clients.push(reactors.first().spawn(async move {
             let (forcing, machine, marked) = &*marking;
             tokio::select! {
-                _ = async { node.ready().await; marked.get_or_init(|| forcing.acted(FILES, machine)).await } => {}
-                () = stopping.drained() => return,
+                _ = async { node.ready().await; marked.get_or_init(|| forcing.persist_marker(FILES, machine)).await } => {}
+                () = stopping.wait_for_drain() => return,
             }
             if is_first {
                 let Config { me, cluster_id, .. } = node.config();
@@ -262,11 +264,12 @@ pub async fn start(
             http::serve(listener, security, handler, connection_reactors, stopping, limits).await;
         }));
     }
-    for (listener, security) in
-        asynchronous(&listeners.metrics, Port::Metrics, reactors.first())?.into_iter().chain(metrics_sockets)
+    for (listener, security) in asynchronous(&listeners.metrics, PortKind::Metrics, reactors.first())?
+        .into_iter()
+        .chain(metrics_sockets)
     {
         tracing::info!(address = %listener, "serving metrics");
-        let (handler, connection_reactors) = (handler(Kind::Metrics), reactors.clone());
+        let (handler, connection_reactors) = (handler(ListenerKind::Metrics), reactors.clone());
         let limits = settings.transport;
         let pages = http::serve(listener, security, handler, connection_reactors, stopping.clone(), limits);
         clients.push(reactors.first().spawn(pages));
@@ -289,7 +292,7 @@ pub async fn start(
 }
 
 /// Serves the peer sockets on this task until one is closed.
-async fn serve_all(peers: &mut [(String, Running<()>)]) {
+async fn serve_all(peers: &mut [(String, BoxedFuture<()>)]) {
     poll_fn(|context| {
         let is_closed = peers.iter_mut().any(|(_, serving)| serving.as_mut().poll(context).is_ready());
         if is_closed { Poll::Ready(()) } else { Poll::Pending }
@@ -344,7 +347,7 @@ fn log_settings(settings: &Settings, config: &Config, is_initialized: bool) {
     let retention = format_duration(Duration::from_nanos(retention));
     let discovery = &settings.discovery;
     tracing::info!(
-        "etcd-version" = %version::SERVER,
+        "etcd-version" = %version::SERVER_VERSION,
         "detcd-version" = env!("CARGO_PKG_VERSION"),
         "git-sha" = detcd_build_info::COMMIT,
         "go-version" = config::GO_VERSION,
@@ -372,7 +375,7 @@ fn log_settings(settings: &Settings, config: &Config, is_initialized: bool) {
         "initial-cluster" = settings.initial_cluster,
         "initial-cluster-state" = if settings.initial_cluster_is_new { "new" } else { "existing" },
         "initial-cluster-token" = settings.initial_cluster_token,
-        "quota-backend-bytes" = quota::effective(settings.quota_backend_bytes),
+        "quota-backend-bytes" = quota::effective_bytes(settings.quota_backend_bytes),
         "max-request-bytes" = settings.max_request_bytes,
         "max-concurrent-streams" = settings.transport.concurrent_streams,
         "pre-vote" = settings.pre_vote,

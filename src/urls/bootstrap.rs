@@ -33,7 +33,7 @@ pub fn listed(name: &str, initial_cluster: &str, token: &str) -> Result<Vec<Memb
     let mut members = Vec::new();
     for (name, list) in &by_name {
         let peer_urls = urls::parse(&list.join(","))?;
-        let id = MemberId::of_bootstrap(&peer_urls, token);
+        let id = MemberId::for_initial_member(&peer_urls, token);
         let name = name.to_string();
         members.push(Member { id, name, peer_urls, client_urls: Vec::new(), is_learner: false });
     }

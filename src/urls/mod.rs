@@ -12,7 +12,7 @@ use std::{
 pub fn parse(text: &str) -> Result<Vec<String>, String> {
     let mut urls = BTreeSet::new();
     for url in text.split(',').map(str::trim).filter(|url| !url.is_empty()) {
-        let url = detcd_core::urls::normal(url);
+        let url = detcd_core::urls::normalize(url);
         let checked = detcd_core::urls::check(&url);
         // Listening and dialling need a port.
         let has_port = is_socket(&url) || split(authority(&url)).is_some();
@@ -83,7 +83,7 @@ pub fn same(one: &[String], other: &[String]) -> Result<bool, String> {
         let Some((host, port)) = split(&authority).filter(|_| !is_socket(url)) else {
             return Ok(BTreeSet::from([url.clone()]));
         };
-        let found = Resolver::of_system().addresses_blocking(host)?;
+        let found = Resolver::from_system().addresses_blocking(host)?;
         Ok(found.iter().map(|address| format!("{} {port}", address.ip().to_canonical())).collect())
     };
     let [one, other] = [one, other].map(|urls| urls.iter().map(resolve).collect::<Result<Vec<_>, _>>());

@@ -2,7 +2,7 @@
 
 use crate::support::{Member, TempDir, cluster, started, started_cluster};
 use detcd_core::auth::Principal;
-use detcd_driver::Signer as _;
+use detcd_driver::TokenSigner as _;
 use detcd_proto::{
     authpb::{Permission, UserAddOptions, permission::Type},
     etcdserverpb::{

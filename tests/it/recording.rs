@@ -2,7 +2,7 @@
 use crate::support::{TempDir, alone};
 use bytes::Bytes;
 use detcd_core::{ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Replica, Ticket};
-use detcd_driver::recorder::{self, Group, Replayer, read_head};
+use detcd_driver::recorder::{self, Replayer, TurnGroup, read_header};
 use detcd_proto::etcdserverpb::{
     Compare, InternalRaftRequest, PutRequest, RequestOp, TxnRequest, compare::TargetUnion,
     request_op::Request,
@@ -10,9 +10,9 @@ use detcd_proto::etcdserverpb::{
 use detcd_runtime_tokio::process::recorder::{Recorder, Settings};
 use std::{fs, path::PathBuf, thread, time::Duration};
 
-fn settings(folder: &TempDir, bytes_max: u64) -> Settings {
-    let folder = folder.path().join("recording");
-    Settings { folder, bytes_max, age_max: Duration::ZERO, hides_values: false, build: "test" }
+fn settings(dir: &TempDir, bytes_max: u64) -> Settings {
+    let dir = dir.path().join("recording");
+    Settings { dir, bytes_max, age_max: Duration::ZERO, is_redacted: false, build: "test" }
 }
 
 /// The only member of a cluster, whose disk answers at once.
@@ -108,7 +108,7 @@ fn a_recording_is_complete_after_its_end() {
         turns += 1;
     }
     assert_eq!((turns, replayer.is_torn()), (100, false));
-    let revision = |replica: &Replica| replica.update().view.keyspace.revision();
+    let revision = |replica: &Replica| replica.last_update().view.keyspace.revision();
     assert!(revision(replayer.replica()) > 50);
     assert_eq!(revision(replayer.replica()), revision(&member.replica));
     assert!(!member.put(100, 1), "the recording has ended");
@@ -129,9 +129,9 @@ fn old_files_make_room_and_each_can_be_replayed_alone() {
     let files = files(&folder);
     let bytes: usize = files.iter().map(Bytes::len).sum();
     assert!(files.len() > 1 && bytes as u64 <= BYTES_MAX, "{} files of {bytes} bytes", files.len());
-    assert!(read_head(&files[0]).unwrap().0.group > 0, "the first file is gone");
+    assert!(read_header(&files[0]).unwrap().0.group > 0, "the first file is gone");
     for file in files {
-        let mut replayer = Replayer::new(Group::read(&file).unwrap());
+        let mut replayer = Replayer::new(TurnGroup::read(&file).unwrap());
         while let Some(turn) = replayer.next_turn().unwrap() {
             assert_eq!(replayer.replay(turn).unwrap().differences, []);
         }
@@ -180,7 +180,7 @@ fn a_server_is_recorded_with_every_restart() {
             turns += 1;
         }
         assert!(turns > 5 && !replayer.is_torn());
-        assert!(replayer.replica().update().view.keyspace.get(b"the key", 0).is_some());
+        assert!(replayer.replica().last_update().view.keyspace.get(b"the key", 0).is_some());
     }
 }
 

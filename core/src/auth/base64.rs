@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encoded_bytes_are_decoded() {
+    fn encode_and_decode_round_trip() {
         for (bytes, text) in [
             (&b""[..], ""),
             (b"f", "Zg=="),

@@ -31,13 +31,13 @@ fn table(grants: &[(&str, Type, &[u8], &[u8])]) -> Table {
     table
 }
 
-fn who(table: &Table, name: &str) -> Principal {
+fn principal(table: &Table, name: &str) -> Principal {
     Principal { name: name.to_string(), revision: table.revision() }
 }
 
-fn read(table: &Table, name: &str, key: &[u8], range_end: &[u8]) -> Result<(), ClientError> {
+fn check_read(table: &Table, name: &str, key: &[u8], range_end: &[u8]) -> Result<(), ClientError> {
     let (key, range_end) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(range_end));
-    table.permit_read(&who(table, name), &key, &range_end)
+    table.permit_read(&principal(table, name), &key, &range_end)
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn adjacent_permissions_of_several_roles_cover_a_range() {
         // An empty interval is covered if both ends are in one permission.
         (b"z", b"y"),
     ] {
-        assert_eq!(read(&table, "ann", key, range_end), Ok(()), "{key:?} to {range_end:?}");
+        assert_eq!(check_read(&table, "ann", key, range_end), Ok(()), "{key:?} to {range_end:?}");
     }
     for (key, range_end) in [
         (&b"e"[..], &b""[..]),
@@ -75,7 +75,7 @@ fn adjacent_permissions_of_several_roles_cover_a_range() {
         (b"f", b"h"),
         (b"f", b"b"),
     ] {
-        assert_eq!(read(&table, "ann", key, range_end), DENIED, "{key:?} to {range_end:?}");
+        assert_eq!(check_read(&table, "ann", key, range_end), DENIED, "{key:?} to {range_end:?}");
     }
 }
 
@@ -86,8 +86,8 @@ fn a_range_is_covered_if_every_key_in_it_is() {
     // Probe keys that distinguish any two intervals built from `KEYS` and `ENDS`.
     let mut probes: Vec<Vec<u8>> = Vec::new();
     for key in KEYS.iter().chain(&ENDS[2..]) {
-        for more in [&b""[..], b"\0", b"\0\0", b"z"] {
-            probes.push([key, more].concat());
+        for suffix in [&b""[..], b"\0", b"\0\0", b"z"] {
+            probes.push([key, suffix].concat());
         }
     }
     probes.push(b"zz".to_vec());
@@ -102,8 +102,8 @@ fn a_range_is_covered_if_every_key_in_it_is() {
         }
         let table = table(&grants);
         let (key, end) = (KEYS[rng.below(8) as usize], ENDS[rng.below(9) as usize]);
-        let wanted = KeyRange::new(Bytes::from_static(key), Bytes::from_static(end));
-        if wanted.is_empty() {
+        let requested_range = KeyRange::new(Bytes::from_static(key), Bytes::from_static(end));
+        if requested_range.is_empty() {
             continue;
         }
         let is_granted = |probe: &[u8]| {
@@ -112,9 +112,9 @@ fn a_range_is_covered_if_every_key_in_it_is() {
             })
         };
         let is_open_at_the_end = end != b"\0" || grants.iter().any(|(_, _, _, end)| *end == b"\0");
-        let covered =
-            is_open_at_the_end && probes.iter().all(|probe| !wanted.contains(probe) || is_granted(probe));
-        assert_eq!(read(&table, "ann", key, end).is_ok(), covered, "{wanted:?} by {grants:?}");
+        let covered = is_open_at_the_end
+            && probes.iter().all(|probe| !requested_range.contains(probe) || is_granted(probe));
+        assert_eq!(check_read(&table, "ann", key, end).is_ok(), covered, "{requested_range:?} by {grants:?}");
     }
 }
 
@@ -125,45 +125,48 @@ fn the_user_is_checked_before_its_permissions() {
     let anonymous = Principal::default();
     assert_eq!(table.permit_read(&anonymous, &key, &Bytes::new()), Err(ClientError::UserEmpty));
     assert_eq!(table.permit_admin(&anonymous), Err(ClientError::UserEmpty));
-    assert_eq!(read(&table, "gone", b"a", b""), DENIED);
-    assert_eq!(table.permit_admin(&who(&table, "gone")), Err(ClientError::UserNotFound));
-    assert_eq!(table.permit_admin(&who(&table, "ann")), DENIED);
-    let (old, old_root) = (who(&table, "ann"), who(&table, "root"));
+    assert_eq!(check_read(&table, "gone", b"a", b""), DENIED);
+    assert_eq!(table.permit_admin(&principal(&table, "gone")), Err(ClientError::UserNotFound));
+    assert_eq!(table.permit_admin(&principal(&table, "ann")), DENIED);
+    let (old, old_root) = (principal(&table, "ann"), principal(&table, "root"));
     table.add_role("another").unwrap();
     assert_eq!(table.permit_read(&old, &key, &Bytes::new()), Err(ClientError::AuthOldRevision));
     assert_eq!(table.permit_admin(&old_root), Ok(()), "root's requests need no current revision");
-    let later = Principal { revision: table.revision() + 1, ..who(&table, "ann") };
+    let later = Principal { revision: table.revision() + 1, ..principal(&table, "ann") };
     assert_eq!(table.permit_read(&later, &key, &Bytes::new()), Ok(()));
     for other in [&old, &later] {
-        assert_eq!(table.permit_current(other), Err(ClientError::AuthOldRevision));
+        assert_eq!(table.require_current_revision(other), Err(ClientError::AuthOldRevision));
     }
     assert_eq!(
-        (table.permit_current(&anonymous), table.permit_current(&who(&table, "ann"))),
+        (
+            table.require_current_revision(&anonymous),
+            table.require_current_revision(&principal(&table, "ann"))
+        ),
         (Ok(()), Ok(()))
     );
-    assert_eq!(read(&table, "root", b"", b"\0"), Ok(()));
+    assert_eq!(check_read(&table, "root", b"", b"\0"), Ok(()));
     table.disable();
-    assert_eq!(table.permit_current(&later), Ok(()));
+    assert_eq!(table.require_current_revision(&later), Ok(()));
     assert_eq!(table.permit_read(&anonymous, &key, &Bytes::new()), Ok(()));
-    assert_eq!((table.permit_admin(&anonymous), table.permit_known(&anonymous)), (Ok(()), Ok(())));
+    assert_eq!((table.permit_admin(&anonymous), table.require_authenticated(&anonymous)), (Ok(()), Ok(())));
 }
 
 #[test]
 fn users_may_list_their_own_roles() {
     let table = table(&[]);
-    let ann = who(&table, "ann");
+    let ann = principal(&table, "ann");
     assert_eq!(table.permit_user_get(&ann, "ann"), Ok(()));
     assert_eq!(table.permit_user_get(&ann, "root"), DENIED);
     assert_eq!(table.permit_role_get(&ann, "s"), Ok(()));
     assert_eq!(table.permit_role_get(&ann, "root"), DENIED);
     assert_eq!(table.permit_role_get(&Principal::default(), "s"), Err(ClientError::UserEmpty));
-    assert_eq!(table.permit_user_get(&who(&table, "root"), "ann"), Ok(()));
+    assert_eq!(table.permit_user_get(&principal(&table, "root"), "ann"), Ok(()));
 }
 
 #[test]
 fn previous_values_need_permission_to_read() {
     let table = table(&[("r", Type::Write, b"a", b"c"), ("s", Type::Read, b"b", b"")]);
-    let (ann, leases) = (who(&table, "ann"), lease::Table::new());
+    let (ann, leases) = (principal(&table, "ann"), lease::Table::new());
     let put = |key: &'static [u8], prev_kv| PutRequest { key: key.into(), prev_kv, ..Default::default() };
     assert_eq!(table.permit_put(&ann, &leases, &put(b"a", false)), Ok(()));
     assert_eq!(table.permit_put(&ann, &leases, &put(b"a", true)), DENIED);
@@ -176,7 +179,7 @@ fn previous_values_need_permission_to_read() {
 #[test]
 fn a_transaction_is_checked_in_both_branches_at_any_depth() {
     let table = table(&[("r", Type::Write, b"w", b""), ("s", Type::Read, b"r", b"")]);
-    let (ann, mut leases) = (who(&table, "ann"), lease::Table::new());
+    let (ann, mut leases) = (principal(&table, "ann"), lease::Table::new());
     leases.grant(7, 10);
     leases.attach(7, b"foreign");
     let op = |request| RequestOp { request: Some(request) };
@@ -186,31 +189,31 @@ fn a_transaction_is_checked_in_both_branches_at_any_depth() {
         op(Request::RequestPut(PutRequest { key: key.into(), lease, prev_kv, ..Default::default() }))
     };
     let nested = |txn| op(Request::RequestTxn(txn));
-    let guard = |key: &'static str| Compare { key: key.into(), ..Default::default() };
-    let fine = TxnRequest {
-        compare: [guard("r")].into(),
+    let compare = |key: &'static str| Compare { key: key.into(), ..Default::default() };
+    let permitted_txn = TxnRequest {
+        compare: [compare("r")].into(),
         success: [put("w", 0, false), range("r")].into(),
         failure: [nested(TxnRequest { success: [range("r")].into(), ..Default::default() })].into(),
     };
-    assert_eq!(table.permit_txn(&ann, &leases, &fine), Ok(()));
-    let mut wrong = Vec::new();
-    wrong.push(TxnRequest { compare: [guard("w")].into(), ..Default::default() });
+    assert_eq!(table.permit_txn(&ann, &leases, &permitted_txn), Ok(()));
+    let mut denied_txns = Vec::new();
+    denied_txns.push(TxnRequest { compare: [compare("w")].into(), ..Default::default() });
     for op in [range("w"), put("r", 0, false), put("w", 0, true), put("w", 7, false)] {
         let then = TxnRequest { success: [op.clone()].into(), ..Default::default() };
         let otherwise = TxnRequest { failure: [op].into(), ..Default::default() };
-        wrong.push(TxnRequest { failure: [nested(otherwise.clone())].into(), ..Default::default() });
-        wrong.extend([then, otherwise]);
+        denied_txns.push(TxnRequest { failure: [nested(otherwise.clone())].into(), ..Default::default() });
+        denied_txns.extend([then, otherwise]);
     }
-    for txn in wrong {
+    for txn in denied_txns {
         assert_eq!(table.permit_txn(&ann, &leases, &txn), DENIED, "{txn:?}");
-        assert_eq!(table.permit_txn(&who(&table, "root"), &leases, &txn), Ok(()));
+        assert_eq!(table.permit_txn(&principal(&table, "root"), &leases, &txn), Ok(()));
     }
 }
 
 #[test]
 fn a_lease_needs_the_permissions_of_its_keys() {
     let table = table(&[("r", Type::Write, b"w", b""), ("s", Type::Read, b"r", b"")]);
-    let (ann, mut leases) = (who(&table, "ann"), lease::Table::new());
+    let (ann, mut leases) = (principal(&table, "ann"), lease::Table::new());
     for (id, key) in [(1, "w"), (2, "r")] {
         leases.grant(id, 10);
         leases.attach(id, key.as_bytes());
@@ -220,7 +223,7 @@ fn a_lease_needs_the_permissions_of_its_keys() {
         assert_eq!(table.permit_lease_change(&ann, &leases, id), change);
         assert_eq!(table.permit_put(&ann, &leases, &put(id)), change);
         assert_eq!(table.permit_lease_keys(&ann, leases.get(id).unwrap().keys()), keys);
-        assert_eq!(table.permit_lease_change(&who(&table, "root"), &leases, id), Ok(()));
+        assert_eq!(table.permit_lease_change(&principal(&table, "root"), &leases, id), Ok(()));
     }
     assert_eq!(table.permit_lease_change(&ann, &leases, 3), Ok(()), "the lease does not exist");
 }
@@ -242,7 +245,7 @@ fn checking_a_lease_by_intervals_equals_checking_each_key() {
         let (table, mut leases) = (table(&grants), lease::Table::new());
         leases.grant(1, 10);
         (0..4).for_each(|_| assert!(leases.attach(1, &key())));
-        let (ann, lease) = (who(&table, "ann"), leases.get(1).unwrap());
+        let (ann, lease) = (principal(&table, "ann"), leases.get(1).unwrap());
         let expected = table.permit_lease_keys(&ann, lease.keys());
         assert_eq!(table.permit_lease_read(&ann, lease), expected, "{grants:?} {lease:?}");
         assert_eq!(table.permit_lease_change(&ann, &leases, 1), expected);

@@ -15,7 +15,7 @@ struct Interval {
 }
 
 impl Interval {
-    fn of(range: &KeyRange) -> Interval {
+    fn from_range(range: &KeyRange) -> Interval {
         let end = match &range.end {
             End::Single => Some(successor(&range.start)),
             End::Open => None,
@@ -24,7 +24,7 @@ impl Interval {
         Interval { start: range.start.clone(), end }
     }
 
-    fn goes_beyond(&self, key: &[u8]) -> bool {
+    fn ends_after(&self, key: &[u8]) -> bool {
         self.end.as_ref().is_none_or(|end| end[..] > *key)
     }
 }
@@ -35,16 +35,19 @@ fn successor(key: &[u8]) -> Bytes {
 }
 
 impl Ranges {
-    pub fn of(ranges: impl IntoIterator<Item = KeyRange>) -> Ranges {
-        let mut intervals: Vec<Interval> =
-            ranges.into_iter().filter(|range| !range.is_empty()).map(|range| Interval::of(&range)).collect();
+    pub fn from_ranges(ranges: impl IntoIterator<Item = KeyRange>) -> Ranges {
+        let mut intervals: Vec<Interval> = ranges
+            .into_iter()
+            .filter(|range| !range.is_empty())
+            .map(|range| Interval::from_range(&range))
+            .collect();
         intervals.sort_by(|a, b| a.start.cmp(&b.start));
         let mut merged: Vec<Interval> = Vec::new();
         for next in intervals {
             match merged.last_mut() {
                 Some(last) if last.end.as_ref().is_none_or(|end| *end >= next.start) => {
                     let reaches_further = match &next.end {
-                        Some(end) => !last.goes_beyond(end),
+                        Some(end) => !last.ends_after(end),
                         None => true,
                     };
                     if reaches_further {
@@ -57,38 +60,43 @@ impl Ranges {
         Ranges(merged)
     }
 
-    fn around(&self, key: &[u8]) -> Option<&Interval> {
-        let behind = self.0.partition_point(|interval| interval.start[..] <= *key);
-        let interval = self.0.get(behind.checked_sub(1)?)?;
-        interval.goes_beyond(key).then_some(interval)
+    fn interval_containing(&self, key: &[u8]) -> Option<&Interval> {
+        let next_index = self.0.partition_point(|interval| interval.start[..] <= *key);
+        let interval = self.0.get(next_index.checked_sub(1)?)?;
+        interval.ends_after(key).then_some(interval)
     }
 }
 
 /// The furthest end of the intervals that contain `key`. `None` if such an interval is unbounded, or no interval
 /// contains `key`.
-pub fn end_around<'a>(sets: impl Iterator<Item = &'a Ranges>, key: &[u8]) -> Option<&'a Bytes> {
-    let mut ends = sets.filter_map(|set| set.around(key)).map(|interval| interval.end.as_ref());
+pub fn furthest_end<'a>(sets: impl Iterator<Item = &'a Ranges>, key: &[u8]) -> Option<&'a Bytes> {
+    let mut ends = sets.filter_map(|set| set.interval_containing(key)).map(|interval| interval.end.as_ref());
     let first = ends.next()??;
     ends.try_fold(first, |furthest, end| Some(furthest.max(end?)))
 }
 
 /// Whether the union of `sets` covers `requested_range`. As in etcd, an empty range is covered if one interval contains
 /// both its ends.
-pub fn cover<'a, I: Iterator<Item = &'a Ranges>>(sets: impl Fn() -> I, wanted: &KeyRange) -> bool {
-    let (mut reached, end) = match &wanted.end {
-        End::Single => return sets().any(|set| set.around(&wanted.start).is_some()),
-        End::Open => (&wanted.start, None),
-        End::Before(end) => (&wanted.start, Some(end)),
+pub fn is_covered<'a, I: Iterator<Item = &'a Ranges>>(
+    sets: impl Fn() -> I,
+    requested_range: &KeyRange,
+) -> bool {
+    let (mut covered_until, end) = match &requested_range.end {
+        End::Single => return sets().any(|set| set.interval_containing(&requested_range.start).is_some()),
+        End::Open => (&requested_range.start, None),
+        End::Before(end) => (&requested_range.start, Some(end)),
     };
-    if wanted.is_empty() {
+    if requested_range.is_empty() {
         let end = end.expect("only an interval with an end can be empty");
-        return sets().any(|set| set.around(&wanted.start).is_some_and(|interval| interval.start < *end));
+        return sets().any(|set| {
+            set.interval_containing(&requested_range.start).is_some_and(|interval| interval.start < *end)
+        });
     }
     loop {
         let mut furthest: Option<&Interval> = None;
-        for interval in sets().filter_map(|set| set.around(reached)) {
+        for interval in sets().filter_map(|set| set.interval_containing(covered_until)) {
             let Some(end) = &interval.end else { return true };
-            if furthest.is_none_or(|furthest| !furthest.goes_beyond(end)) {
+            if furthest.is_none_or(|furthest| !furthest.ends_after(end)) {
                 furthest = Some(interval);
             }
         }
@@ -96,6 +104,6 @@ pub fn cover<'a, I: Iterator<Item = &'a Ranges>>(sets: impl Fn() -> I, wanted: &
         if end.is_some_and(|end| next >= end) {
             return true;
         }
-        reached = next;
+        covered_until = next;
     }
 }

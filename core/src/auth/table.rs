@@ -3,7 +3,7 @@
 use super::{ROOT, ranges::Ranges};
 use crate::{
     ClientError, KeyRange,
-    saved::{Damaged, Reader, Saved, Writer},
+    saved::{Reader, Saved, SavedStateError, Writer},
     store::tree::{Counted, Tree},
 };
 use alloc::{
@@ -43,7 +43,7 @@ impl User {
     }
 
     pub fn is_root(&self) -> bool {
-        self.place(ROOT).is_ok()
+        self.search_role(ROOT).is_ok()
     }
 
     /// The bcrypt hash as text; empty if the user cannot log in by password.
@@ -57,30 +57,30 @@ impl User {
     }
 
     pub fn has_role(&self, role: &str) -> bool {
-        self.place(role).is_ok()
+        self.search_role(role).is_ok()
     }
 
     pub fn record(&self) -> &authpb::User {
         &self.0
     }
 
-    fn place(&self, role: &str) -> Result<usize, usize> {
-        self.0.roles.binary_search_by(|held| held.as_str().cmp(role))
+    fn search_role(&self, role: &str) -> Result<usize, usize> {
+        self.0.roles.binary_search_by(|existing| existing.as_str().cmp(role))
     }
 }
 
 impl Role {
     fn new(record: authpb::Role) -> Role {
-        let of = |kind: permission::Type| {
+        let ranges_for = |kind: permission::Type| {
             let both = permission::Type::Readwrite;
-            let holds = move |permission: &&Permission| {
+            let grants_access = move |permission: &&Permission| {
                 permission.perm_type == i32::from(kind) || permission.perm_type == i32::from(both)
             };
             let range =
                 |permission: &Permission| KeyRange::new(permission.key.clone(), permission.range_end.clone());
-            Ranges::of(record.key_permission.iter().filter(holds).map(range))
+            Ranges::from_ranges(record.key_permission.iter().filter(grants_access).map(range))
         };
-        let (read, write) = (of(permission::Type::Read), of(permission::Type::Write));
+        let (read, write) = (ranges_for(permission::Type::Read), ranges_for(permission::Type::Write));
         Role { record, read, write }
     }
 
@@ -101,7 +101,7 @@ impl Default for Table {
 }
 
 impl Table {
-    pub fn restored(
+    pub fn from_records(
         is_enabled: bool,
         revision: u64,
         users: impl IntoIterator<Item = authpb::User>,
@@ -149,7 +149,7 @@ impl Table {
         self.roles.iter()
     }
 
-    fn raise_revision(&mut self) {
+    fn increment_revision(&mut self) {
         self.revision += 1;
     }
 
@@ -157,17 +157,17 @@ impl Table {
     /// twice.
     pub fn count_last_change_again(&mut self) {
         if self.is_enabled {
-            self.raise_revision();
+            self.increment_revision();
         }
     }
 
     /// For `SeededBug::DeletedRoleStaysWithUsers`: undoes the changes of users since `before`.
-    pub(crate) fn keep_users_of(&mut self, before: Table) {
+    pub(crate) fn revert_users_to(&mut self, before: Table) {
         self.users = before.users;
     }
 
     /// For `SeededBug::RevokedRangeStays`: undoes the changes of roles since `before`.
-    pub(crate) fn keep_roles_of(&mut self, before: Table) {
+    pub(crate) fn revert_roles_to(&mut self, before: Table) {
         self.roles = before.roles;
     }
 
@@ -187,7 +187,7 @@ impl Table {
     pub fn disable(&mut self) -> bool {
         let was_enabled = core::mem::take(&mut self.is_enabled);
         if was_enabled {
-            self.raise_revision();
+            self.increment_revision();
         }
         was_enabled
     }
@@ -204,7 +204,7 @@ impl Table {
         let options = Some(options.unwrap_or_default());
         let user = authpb::User { name: name.clone(), password, roles: Vec::new(), options };
         self.users.insert(name, User(user));
-        self.raise_revision();
+        self.increment_revision();
         Ok(())
     }
 
@@ -223,7 +223,7 @@ impl Table {
             return Err(ClientError::InvalidAuthMgmt);
         }
         self.users.remove(name.as_bytes()).ok_or(ClientError::UserNotFound)?;
-        self.raise_revision();
+        self.increment_revision();
         Ok(())
     }
 
@@ -233,7 +233,7 @@ impl Table {
             user.0.password = if user.has_no_password() { Bytes::new() } else { password };
         });
         changed.ok_or(ClientError::UserNotFound)?;
-        self.raise_revision();
+        self.increment_revision();
         Ok(())
     }
 
@@ -243,9 +243,9 @@ impl Table {
         if role != ROOT && self.role(role).is_none() {
             return Err(ClientError::RoleNotFound);
         }
-        if let Err(place) = user.place(role) {
+        if let Err(place) = user.search_role(role) {
             self.users.edit(name.as_bytes(), |user| user.0.roles.insert(place, role.to_string()));
-            self.raise_revision();
+            self.increment_revision();
         }
         Ok(())
     }
@@ -255,9 +255,9 @@ impl Table {
             return Err(ClientError::InvalidAuthMgmt);
         }
         let user = self.user(name).ok_or(ClientError::UserNotFound)?;
-        let place = user.place(role).map_err(|_| ClientError::RoleNotGranted)?;
+        let place = user.search_role(role).map_err(|_| ClientError::RoleNotGranted)?;
         self.users.edit(name.as_bytes(), |user| user.0.roles.remove(place));
-        self.raise_revision();
+        self.increment_revision();
         Ok(())
     }
 
@@ -271,7 +271,7 @@ impl Table {
         let name = Bytes::copy_from_slice(name.as_bytes());
         let record = authpb::Role { name: name.clone(), key_permission: Vec::new() };
         self.roles.insert(name, Role::new(record));
-        self.raise_revision();
+        self.increment_revision();
         Ok(())
     }
 
@@ -286,7 +286,7 @@ impl Table {
         for holder in holders {
             self.users.edit(&holder[..], |user| user.0.roles.retain(|role| role != name));
         }
-        self.raise_revision();
+        self.increment_revision();
         Ok(())
     }
 
@@ -305,15 +305,15 @@ impl Table {
         }
         let role = self.role(role).ok_or(ClientError::RoleNotFound)?;
         let mut record = role.record.clone();
-        let held = &mut record.key_permission;
-        let first = held.partition_point(|other| other.key < permission.key);
-        match held.get_mut(first) {
+        let existing = &mut record.key_permission;
+        let first = existing.partition_point(|other| other.key < permission.key);
+        match existing.get_mut(first) {
             Some(other) if other.key == permission.key && other.range_end == permission.range_end => {
                 other.perm_type = permission.perm_type;
             }
             _ => {
-                let behind = held.partition_point(|other| other.key <= permission.key);
-                held.insert(behind, permission);
+                let insert_at = existing.partition_point(|other| other.key <= permission.key);
+                existing.insert(insert_at, permission);
             }
         }
         self.replace_role(record);
@@ -324,7 +324,7 @@ impl Table {
         let role = self.role(role).ok_or(ClientError::RoleNotFound)?;
         let mut record = role.record.clone();
         let before = record.key_permission.len();
-        record.key_permission.retain(|held| held.key != key || held.range_end != range_end);
+        record.key_permission.retain(|existing| existing.key != key || existing.range_end != range_end);
         if record.key_permission.len() == before {
             return Err(ClientError::PermissionNotGranted);
         }
@@ -334,7 +334,7 @@ impl Table {
 
     fn replace_role(&mut self, record: authpb::Role) {
         self.roles.insert(record.name.clone(), Role::new(record));
-        self.raise_revision();
+        self.increment_revision();
     }
 }
 
@@ -348,7 +348,7 @@ impl Saved for User {
             authpb::User { password: Bytes::new(), ..self.0.clone() }.save(to);
         }
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         Saved::load(from).map(User)
     }
 }
@@ -357,7 +357,7 @@ impl Saved for Role {
     fn save(&self, to: &mut Writer<'_>) {
         self.record.save(to);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         Saved::load(from).map(Role::new)
     }
 }

@@ -25,7 +25,7 @@ fn roles(table: &Table, user: &str) -> Vec<String> {
 }
 
 #[test]
-fn exactly_the_changes_raise_the_revision() {
+fn only_effective_changes_increment_the_revision() {
     let mut table = table_with_ann();
     assert_eq!(table.revision(), 1 + 5);
     assert_eq!(table.grant_role("ann", "r"), Ok(()), "held already");
@@ -76,11 +76,11 @@ fn invalid_changes_are_rejected_with_etcds_errors() {
     assert_eq!(table.delete_role("none"), Err(ClientError::RoleNotFound));
     assert_eq!(table.grant_permission("r", None), Err(ClientError::PermissionNotGiven));
     for (key, range_end) in [(&b""[..], &b"a"[..]), (b"", b"\0"), (b"b", b"b"), (b"b", b"a")] {
-        let wrong = permission(Type::Write, key, range_end);
-        assert_eq!(table.grant_permission("none", wrong), Err(ClientError::InvalidAuthMgmt));
+        let invalid_permission = permission(Type::Write, key, range_end);
+        assert_eq!(table.grant_permission("none", invalid_permission), Err(ClientError::InvalidAuthMgmt));
     }
-    let right = permission(Type::Write, b"b", b"\0");
-    assert_eq!(table.grant_permission("none", right), Err(ClientError::RoleNotFound));
+    let valid_permission = permission(Type::Write, b"b", b"\0");
+    assert_eq!(table.grant_permission("none", valid_permission), Err(ClientError::RoleNotFound));
     assert_eq!(table.revoke_permission("none", b"b", b"\0"), Err(ClientError::RoleNotFound));
     assert_eq!(table.revoke_permission("r", b"b", b"\0"), Err(ClientError::PermissionNotGranted));
 }
@@ -110,7 +110,7 @@ fn a_user_without_password_never_gets_one() {
 #[test]
 fn permissions_are_ordered_by_key_and_replaced_as_in_etcd() {
     let mut table = table_with_ann();
-    let listed = |table: &Table| -> Vec<(i32, Vec<u8>, Vec<u8>)> {
+    let list_permissions = |table: &Table| -> Vec<(i32, Vec<u8>, Vec<u8>)> {
         let permissions = table.role("r").unwrap().permissions().iter();
         permissions.map(|p| (p.perm_type, p.key.to_vec(), p.range_end.to_vec())).collect()
     };
@@ -123,15 +123,15 @@ fn permissions_are_ordered_by_key_and_replaced_as_in_etcd() {
     let [a, b, c] = [b"a".to_vec(), b"b".to_vec(), b"c".to_vec()];
     let mut expected =
         vec![(read, a, b"z".to_vec()), (read, b.clone(), Vec::new()), (write, b.clone(), c.clone())];
-    assert_eq!(listed(&table), expected);
+    assert_eq!(list_permissions(&table), expected);
     // The first permission with key `b` has another range end, so the grant adds a duplicate instead of replacing.
     table.grant_permission("r", permission(Type::Readwrite, b"b", b"c")).unwrap();
     expected.push((both, b.clone(), c));
-    assert_eq!(listed(&table), expected);
+    assert_eq!(list_permissions(&table), expected);
     table.grant_permission("r", permission(Type::Write, b"b", b"")).unwrap();
     expected[1].0 = write;
-    assert_eq!(listed(&table), expected);
+    assert_eq!(list_permissions(&table), expected);
     table.revoke_permission("r", b"b", b"c").unwrap();
     expected.truncate(2);
-    assert_eq!(listed(&table), expected, "both are revoked");
+    assert_eq!(list_permissions(&table), expected, "both are revoked");
 }

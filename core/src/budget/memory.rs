@@ -1,9 +1,9 @@
 //! The parts into which a member divides its memory limit.
-use crate::{View, store::Heap};
+use crate::{View, store::HeapUsage};
 use alloc::{format, string::String};
 
 /// The process's fixed memory overhead: threads, buffers and metrics.
-const PROGRAM_BYTES: u64 = 12 << 20;
+const PROCESS_OVERHEAD_BYTES: u64 = 12 << 20;
 
 /// The shares of a member's memory limit, in bytes. The simulator randomizes each share independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,18 +28,18 @@ pub struct MemoryBudget {
 
 impl MemoryBudget {
     /// The database size and the [`MemoryBudget::peak_state_bytes`] of a 60-byte key with a 256-byte value.
-    pub const USUAL_KEY: (u64, u64) = (364, 342);
+    pub const TYPICAL_KEY_BYTES: (u64, u64) = (364, 342);
 
     /// The memory limit that the manual's sizing table and the Helm chart recommend. It fits a full quota of 64-byte
     /// values.
-    pub fn advised(quota: u64) -> u64 {
+    pub fn recommended_limit(quota: u64) -> u64 {
         quota.saturating_mul(3).saturating_add(256 << 20)
     }
 
-    pub fn of_limit(limit: u64) -> MemoryBudget {
+    pub fn from_limit(limit: u64) -> MemoryBudget {
         MemoryBudget {
             limit,
-            state: (limit - PROGRAM_BYTES.min(limit / 2)) / 4 * 3,
+            state: (limit - PROCESS_OVERHEAD_BYTES.min(limit / 2)) / 4 * 3,
             hot: limit / 24,
             log: limit / 64,
             checkpoint_entries: limit / 4096,
@@ -53,41 +53,44 @@ impl MemoryBudget {
     /// these.
     ///
     /// Tombstones count only once: a compaction keeps the tombstones at its own revision, and NOSPACE must still clear.
-    pub fn need(heap: Heap, has_peers: bool) -> u64 {
+    pub fn peak_state_bytes(heap: HeapUsage, has_peers: bool) -> u64 {
         // Loading a snapshot sorts the records, which takes about half as much memory as their trees.
-        let loaded = heap.index - heap.tombstones;
-        let snapshot = if has_peers { loaded + heap.trees.min(loaded) / 2 } else { 0 };
-        heap.index + heap.deletion.max(heap.trees).max(snapshot)
+        let loaded_bytes = heap.index_bytes - heap.tombstone_bytes;
+        let snapshot = if has_peers { loaded_bytes + heap.tree_bytes.min(loaded_bytes) / 2 } else { 0 };
+        heap.index_bytes + heap.delete_all_bytes.max(heap.tree_bytes).max(snapshot)
     }
 
     /// The lowest memory limit, rounded up to a MiB, at which a member with these [`MemoryBudget::peak_state_bytes`]
     /// accepts writes.
-    pub fn limit_for(need: u64) -> u64 {
-        (need.div_ceil(super::ROOM_PERCENT * 3).saturating_mul(400) + PROGRAM_BYTES).next_multiple_of(1 << 20)
+    pub fn required_limit(peak_state_bytes: u64) -> u64 {
+        (peak_state_bytes.div_ceil(super::ALARM_CLEAR_PERCENT * 3).saturating_mul(400)
+            + PROCESS_OVERHEAD_BYTES)
+            .next_multiple_of(1 << 20)
     }
 
     /// The error message for a state of size `heap` that exceeds the memory limit. `view` supplies the member count.
-    pub fn refusal(&self, heap: Heap, view: &View) -> String {
-        let need = MemoryBudget::need(heap, view.members.len() > 1) + heap.values;
+    pub fn over_limit_message(&self, heap: HeapUsage, view: &View) -> String {
+        let peak_state_bytes =
+            MemoryBudget::peak_state_bytes(heap, view.members.len() > 1) + heap.value_bytes;
         format!(
             "the data needs a memory limit of about {} MiB, and the limit is {} MiB: raise the limit of the cgroup, or the server's --memory-limit-bytes",
-            MemoryBudget::limit_for(need) >> 20,
+            MemoryBudget::required_limit(peak_state_bytes) >> 20,
             self.limit >> 20
         )
     }
 
     /// The maximum memory that loading a state may use, in bytes.
-    pub fn for_loading(&self) -> u64 {
+    pub fn loading_bytes_max(&self) -> u64 {
         self.state.midpoint(self.limit).min(self.limit)
     }
 
     /// A large response is rejected if it would raise memory usage above this many bytes.
-    pub fn for_requests(&self) -> u64 {
+    pub fn admission_threshold(&self) -> u64 {
         self.limit / 100 * 75
     }
 
     /// Requests that need fewer bytes than this skip the memory usage check.
-    pub fn small_request(&self) -> u64 {
+    pub fn small_request_bytes(&self) -> u64 {
         self.limit / 512
     }
 

@@ -8,26 +8,26 @@ pub use disk::{DiskBudget, DiskDemand, DiskPlan, DiskUsage};
 pub use memory::MemoryBudget;
 
 /// The NOSPACE alarm is cleared once usage falls below this percentage of the budget.
-const ROOM_PERCENT: u64 = 90;
+const ALARM_CLEAR_PERCENT: u64 = 90;
 
 /// How much of a budget the replicated state uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fill {
+pub enum FillLevel {
     #[default]
-    Roomy,
+    HasRoom,
     /// The hysteresis band: NOSPACE is neither raised nor cleared.
-    Nearly,
+    NearlyFull,
     Full,
 }
 
-impl Fill {
-    pub fn of(needed: u64, budget: u64) -> Fill {
+impl FillLevel {
+    pub fn from_usage(needed: u64, budget: u64) -> FillLevel {
         if needed >= budget {
-            Fill::Full
-        } else if needed >= budget - budget / 100 * (100 - ROOM_PERCENT) {
-            Fill::Nearly
+            FillLevel::Full
+        } else if needed >= budget - budget / 100 * (100 - ALARM_CLEAR_PERCENT) {
+            FillLevel::NearlyFull
         } else {
-            Fill::Roomy
+            FillLevel::HasRoom
         }
     }
 }

@@ -4,7 +4,7 @@ use alloc::{string::String, vec::Vec};
 const MB: u64 = 1_000_000;
 
 #[test]
-fn the_manual_has_the_advised_sizes() {
+fn the_manual_lists_the_recommended_sizes() {
     let mib =
         |cell: &str| cell.chars().filter(char::is_ascii_digit).collect::<String>().parse::<u64>().unwrap();
     let lines = include_str!("../../../docs/operating/memory.md").lines();
@@ -12,47 +12,68 @@ fn the_manual_has_the_advised_sizes() {
     let rows: Vec<Vec<u64>> = rows.map(|row| row.trim_matches('|').split('|').map(mib).collect()).collect();
     assert_eq!(rows.len(), 4);
     for row in rows {
-        let (quota, (stored, needed)) = (row[0] << 20, MemoryBudget::USUAL_KEY);
-        assert_eq!(row[1] << 20, MemoryBudget::advised(quota));
-        assert_eq!(row[2], DiskBudget::default().advised(quota).div_ceil(1 << 20));
-        assert!(quota / (stored - 256 + 64) * needed < MemoryBudget::of_limit(row[1] << 20).state);
+        let (quota, (stored, needed)) = (row[0] << 20, MemoryBudget::TYPICAL_KEY_BYTES);
+        assert_eq!(row[1] << 20, MemoryBudget::recommended_limit(quota));
+        assert_eq!(row[2], DiskBudget::default().recommended_capacity(quota).div_ceil(1 << 20));
+        assert!(quota / (stored - 256 + 64) * needed < MemoryBudget::from_limit(row[1] << 20).state);
     }
 }
 
 #[test]
-fn the_limit_that_a_refusal_names_has_room() {
+fn the_suggested_memory_limit_fits_the_state() {
     for need in (20..4_000).map(|mb| mb * MB + 7) {
-        let budget = MemoryBudget::of_limit(MemoryBudget::limit_for(need));
-        assert_eq!(Fill::of(need, budget.state), Fill::Roomy, "{need}");
+        let budget = MemoryBudget::from_limit(MemoryBudget::required_limit(need));
+        assert_eq!(FillLevel::from_usage(need, budget.state), FillLevel::HasRoom, "{need}");
     }
 }
 
 fn plan(capacity: u64, data: u64, usage: DiskUsage) -> DiskPlan {
-    let free = capacity - usage.newest - usage.older - usage.wal - usage.unlinked;
-    let demand = DiskDemand { data, spilled: usage.unlinked, may_checkpoint: true, ..DiskDemand::default() };
+    let free =
+        capacity - usage.newest_checkpoint - usage.older_checkpoints - usage.wal - usage.unlinked_bytes;
+    let demand = DiskDemand {
+        data,
+        spilled_bytes: usage.unlinked_bytes,
+        may_checkpoint: true,
+        ..DiskDemand::default()
+    };
     DiskBudget::default().plan(&DiskUsage { free, capacity, ..usage }, &demand, false)
 }
 
 #[test]
-fn a_disk_that_an_earlier_version_filled_gives_up_the_older_checkpoint() {
-    let full = DiskUsage { newest: 110 * MB, older: 110 * MB, wal: 115 * MB, ..DiskUsage::default() };
+fn an_already_full_disk_drops_the_older_checkpoint() {
+    let full = DiskUsage {
+        newest_checkpoint: 110 * MB,
+        older_checkpoints: 110 * MB,
+        wal: 115 * MB,
+        ..DiskUsage::default()
+    };
     let first = plan(335 * MB, 3 * MB, full);
-    assert!(first.drops_older && !first.wants_checkpoint && first.allowance == 0);
-    let second = plan(335 * MB, 3 * MB, DiskUsage { older: 0, ..full });
-    assert!(second.wants_checkpoint && second.fill == Fill::Roomy);
+    assert!(first.drops_older_checkpoints && !first.wants_checkpoint && first.growth_allowance == 0);
+    let second = plan(335 * MB, 3 * MB, DiskUsage { older_checkpoints: 0, ..full });
+    assert!(second.wants_checkpoint && second.fill == FillLevel::HasRoom);
 }
 
 #[test]
 fn stale_spill_files_make_a_checkpoint_due() {
-    let with =
-        |unlinked| plan(100_000 * MB, 5 * MB, DiskUsage { newest: 5 * MB, unlinked, ..DiskUsage::default() });
-    assert!(!with(20 * MB).wants_checkpoint);
-    assert!(with(40 * MB).wants_checkpoint);
+    let plan_with_spills = |unlinked_bytes| {
+        plan(
+            100_000 * MB,
+            5 * MB,
+            DiskUsage { newest_checkpoint: 5 * MB, unlinked_bytes, ..DiskUsage::default() },
+        )
+    };
+    assert!(!plan_with_spills(20 * MB).wants_checkpoint);
+    assert!(plan_with_spills(40 * MB).wants_checkpoint);
 }
 
 #[test]
 fn a_quiet_member_keeps_both_checkpoints() {
-    let usage = DiskUsage { newest: 1_000 * MB, older: 1_000 * MB, wal: 400 * MB, ..DiskUsage::default() };
+    let usage = DiskUsage {
+        newest_checkpoint: 1_000 * MB,
+        older_checkpoints: 1_000 * MB,
+        wal: 400 * MB,
+        ..DiskUsage::default()
+    };
     let quiet = plan(8_000 * MB, 1_000 * MB, usage);
-    assert!(!quiet.drops_older && !quiet.wants_checkpoint && !quiet.is_urgent);
+    assert!(!quiet.drops_older_checkpoints && !quiet.wants_checkpoint && !quiet.is_urgent);
 }

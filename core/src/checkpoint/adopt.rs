@@ -3,10 +3,10 @@
 //! The backend reflects the entries up to its consistent index; the WAL has the later entries. Up to etcd 3.5, members
 //! published their names and URLs only to the v2 store. The import applies every committed entry, so the new WAL starts
 //! after the commit index.
-use super::{Loaded, LogPosition, MemberFiles, replay::apply_entry, snap};
+use super::{LoadedState, LogPosition, MemberFiles, replay::apply_entry, snap};
 use crate::{
     ClusterId, Config, Member, MemberId, Span,
-    raft::membership::{Membership, widened},
+    raft::membership::{Membership, to_conf_change_v2},
     state::{State, v2_published},
     wal,
 };
@@ -24,48 +24,53 @@ use detcd_proto::{
 };
 
 /// Builds a member's initial files from etcd's, or returns why they cannot be imported.
-pub fn adopt(
-    loaded: Loaded,
-    log: &wal::Replayed,
+pub fn import_etcd_member(
+    loaded: LoadedState,
+    wal: &wal::ReplayedWal,
     snapshot: Option<&raftpb::Snapshot>,
 ) -> Result<MemberFiles, String> {
-    let metadata = log.metadata;
-    let held = loaded.log_position.index;
-    let commit = log.hard_state.commit.max(held);
-    let first = log.entries.first().map_or(held + 1, |entry| entry.index);
-    if first > held + 1 {
-        return Err(format!("the log begins at entry {first}, and the backend holds entries up to {held}"));
+    let metadata = wal.metadata;
+    let consistent_index = loaded.log_position.index;
+    let commit = wal.hard_state.commit.max(consistent_index);
+    let first = wal.entries.first().map_or(consistent_index + 1, |entry| entry.index);
+    if first > consistent_index + 1 {
+        return Err(format!(
+            "the log begins at entry {first}, and the backend holds entries up to {consistent_index}"
+        ));
     }
-    if log.last_index() < commit && commit > held {
-        return Err(format!("the log ends at entry {}, and entry {commit} is committed", log.last_index()));
+    if wal.last_index() < commit && commit > consistent_index {
+        return Err(format!("the log ends at entry {}, and entry {commit} is committed", wal.last_index()));
     }
-    if held == 0 && loaded.view.keyspace.revision() > 1 {
+    if consistent_index == 0 && loaded.view.keyspace.revision() > 1 {
         return Err("the backend holds keys and does not say which log entries made them".to_string());
     }
-    let known = |entry: &&Entry| entry.index <= held;
-    let mut log_position = log_position_of(&loaded, log, snapshot)?;
+    let is_applied = |entry: &&Entry| entry.index <= consistent_index;
+    let mut log_position = backend_log_position(&loaded, wal, snapshot)?;
 
-    let document = snapshot.and_then(|snapshot| snap::read_document(snapshot.data.as_deref()?));
+    let document = snapshot.and_then(|snapshot| snap::decode_v2_store(snapshot.data.as_deref()?));
     let mut state = State::from_view(&permissive_config(&metadata), loaded.view);
     for Member { id, name, client_urls, .. } in document.into_iter().flat_map(|document| document.members) {
         if state.members.get(id).is_some_and(|member| member.client_urls.is_empty()) {
-            state.members.publish(id, Attributes { name, client_urls });
+            state.members.set_attributes(id, Attributes { name, client_urls });
         }
     }
-    for entry in log.entries.iter().filter(known) {
+    for entry in wal.entries.iter().filter(is_applied) {
         let request = entry.data.clone().and_then(|data| Request::decode(data).ok());
-        if let Some(told) = request.as_ref().and_then(v2_published)
+        if let Some(publish_request) = request.as_ref().and_then(v2_published)
             && entry.r#type == EntryType::EntryNormal as i32
         {
-            state.members.publish(MemberId(told.member_id), told.member_attributes.unwrap_or_default());
+            state.members.set_attributes(
+                MemberId(publish_request.member_id),
+                publish_request.member_attributes.unwrap_or_default(),
+            );
         }
     }
 
-    let rest = log.entries.iter().filter(|entry| entry.index > held && entry.index <= commit);
+    let rest = wal.entries.iter().filter(|entry| entry.index > consistent_index && entry.index <= commit);
     apply_entries(&mut state, &mut log_position, rest)?;
     // A member that has not applied any entry has yet to learn its membership from its peers.
     if log_position.index > 0
-        && !Membership::of(&log_position.conf_state).contains(MemberId(metadata.node_id))
+        && !Membership::from_conf_state(&log_position.conf_state).contains(MemberId(metadata.node_id))
     {
         return Err(format!("member {:x} is not in its own cluster", metadata.node_id));
     }
@@ -73,23 +78,27 @@ pub fn adopt(
     let view = state.view();
     let LogPosition { index, term, .. } = log_position;
     let mut writer = wal::Writer::create(&metadata, u64::MAX);
-    let hard_state = HardState { term: log.hard_state.term.max(term), commit: index, ..log.hard_state };
+    let hard_state = HardState { term: wal.hard_state.term.max(term), commit: index, ..wal.hard_state };
     writer.save(&[], Some(&hard_state));
     if index > 0 {
-        writer.mark(&walpb::Snapshot { index, term, conf_state: Some(log_position.conf_state.clone()) });
+        writer.mark_checkpoint(&walpb::Snapshot {
+            index,
+            term,
+            conf_state: Some(log_position.conf_state.clone()),
+        });
     }
-    let rest: Vec<Entry> = log.entries.iter().filter(|entry| entry.index > index).cloned().collect();
+    let rest: Vec<Entry> = wal.entries.iter().filter(|entry| entry.index > index).cloned().collect();
     writer.save(&rest, Some(&hard_state));
-    let segment = writer.take().ok_or("nothing was written")?;
+    let segment = writer.take_write().ok_or("nothing was written")?;
     let snap = (snap::file_name(term, index), snap::encode(&snap::message(&view, &log_position)));
     Ok(MemberFiles { view, log_position, segment, snap })
 }
 
-impl Loaded {
+impl LoadedState {
     /// The empty state that precedes the first log entry.
-    pub fn nothing(metadata: &Metadata) -> Loaded {
+    pub fn empty(metadata: &Metadata) -> LoadedState {
         let state = State::new(&permissive_config(metadata));
-        Loaded { view: state.view(), log_position: LogPosition::default(), storage_version: None }
+        LoadedState { view: state.view(), log_position: LogPosition::default(), storage_version: None }
     }
 }
 
@@ -100,7 +109,7 @@ pub fn apply_entries<'a>(
     entries: impl Iterator<Item = &'a Entry>,
 ) -> Result<(), String> {
     let mut changes = Vec::new();
-    log_position.conf_state = Membership::of(&log_position.conf_state).conf_state();
+    log_position.conf_state = Membership::from_conf_state(&log_position.conf_state).conf_state();
     for entry in entries {
         if is_v2_write(entry) {
             (log_position.index, log_position.term) = (entry.index, entry.term);
@@ -121,9 +130,9 @@ pub fn is_v2_write(entry: &Entry) -> bool {
 }
 
 /// The backend's log position. Fields that older backends lack come from the WAL or the `.snap` file.
-fn log_position_of(
-    loaded: &Loaded,
-    log: &wal::Replayed,
+fn backend_log_position(
+    loaded: &LoadedState,
+    wal: &wal::ReplayedWal,
     snapshot: Option<&raftpb::Snapshot>,
 ) -> Result<LogPosition, String> {
     let mut log_position = loaded.log_position.clone();
@@ -133,34 +142,34 @@ fn log_position_of(
     let metadata =
         snapshot.map(|snapshot| &snapshot.metadata).filter(|metadata| metadata.index <= log_position.index);
     if log_position.term == 0 {
-        let entry = log.entries.iter().find(|entry| entry.index == log_position.index);
-        let of_snapshot = metadata.filter(|metadata| metadata.index == log_position.index);
+        let entry = wal.entries.iter().find(|entry| entry.index == log_position.index);
+        let matching_metadata = metadata.filter(|metadata| metadata.index == log_position.index);
         log_position.term = entry
             .map(|entry| entry.term)
-            .or(of_snapshot.map(|metadata| metadata.term))
+            .or(matching_metadata.map(|metadata| metadata.term))
             .ok_or("missing term information")?;
     }
-    let (begun, from) = metadata.map_or((Membership::default(), 0), |metadata| {
-        (Membership::of(&metadata.conf_state), metadata.index)
+    let (initial_membership, from) = metadata.map_or((Membership::default(), 0), |metadata| {
+        (Membership::from_conf_state(&metadata.conf_state), metadata.index)
     });
     // Prefer the membership in the WAL: a restored backend still lists the members of its source cluster.
-    let is_told = log.entries.first().map_or(from > 0, |first| first.index <= from + 1);
-    if is_told {
-        let mut membership = begun;
+    let has_membership_history = wal.entries.first().map_or(from > 0, |first| first.index <= from + 1);
+    if has_membership_history {
+        let mut membership = initial_membership;
         for entry in
-            log.entries.iter().filter(|entry| entry.index > from && entry.index <= log_position.index)
+            wal.entries.iter().filter(|entry| entry.index > from && entry.index <= log_position.index)
         {
             let data = entry.data.clone().unwrap_or_default();
             let change = match EntryType::try_from(entry.r#type) {
                 Ok(EntryType::EntryConfChange) => {
-                    ConfChange::decode(data).ok().map(|change| widened(&change))
+                    ConfChange::decode(data).ok().map(|change| to_conf_change_v2(&change))
                 }
                 Ok(EntryType::EntryConfChangeV2) => ConfChangeV2::decode(data).ok(),
                 Ok(EntryType::EntryNormal) | Err(_) => continue,
             };
             let change = change.ok_or_else(|| format!("entry {} of the log cannot be read", entry.index))?;
             // A conf change that was rejected when it was first applied is ignored here too.
-            membership = membership.changed(&change).unwrap_or(membership);
+            membership = membership.with_change(&change).unwrap_or(membership);
         }
         log_position.conf_state = membership.conf_state();
     } else if log_position.conf_state.voters.is_empty() {

@@ -3,7 +3,7 @@ use super::{LogPosition, View};
 use crate::{
     json,
     lease::Lease,
-    state::member_json::{self, Described},
+    state::member_json::{self, MemberContext},
     store::{Record, revision_key},
     version::Version,
 };
@@ -58,7 +58,7 @@ impl Bucket {
         }
     }
 
-    pub fn named(name: &[u8]) -> Option<Bucket> {
+    pub fn from_name(name: &[u8]) -> Option<Bucket> {
         Bucket::ALL.into_iter().find(|bucket| bucket.name().as_bytes() == name)
     }
 }
@@ -77,8 +77,8 @@ impl Row<'_> {
         match self {
             Row::Change(record) => {
                 let key = 17 + usize::from(record.is_tombstone());
-                let all = usize::try_from(record.stored_len()).expect("a record is in memory");
-                (key, all - key - super::page::ELEMENT)
+                let total_len = usize::try_from(record.stored_len()).expect("a record is in memory");
+                (key, total_len - key - super::page::ELEMENT_BYTES)
             }
             Row::Lease(id, lease) => (8, stored_lease(id, lease).encoded_len()),
             Row::Pair(key, value) => (key.len(), value.len()),
@@ -87,7 +87,7 @@ impl Row<'_> {
 
     pub fn write_key(self, out: &mut Vec<u8>) {
         match self {
-            Row::Change(record) => record.stored_key(out),
+            Row::Change(record) => record.write_backend_key(out),
             Row::Lease(id, _) => out.extend_from_slice(&id.to_be_bytes()),
             Row::Pair(key, _) => out.extend_from_slice(key),
         }
@@ -95,7 +95,7 @@ impl Row<'_> {
 
     pub fn write_value(self, out: &mut Vec<u8>) {
         match self {
-            Row::Change(record) => record.stored_value(out),
+            Row::Change(record) => record.write_backend_value(out),
             Row::Lease(id, lease) => stored_lease(id, lease).encode(out).expect("a Vec grows as needed"),
             Row::Pair(_, value) => out.extend_from_slice(value),
         }
@@ -113,15 +113,15 @@ type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// A view as bbolt buckets. Key and lease rows are encoded on demand; the small remaining buckets are encoded up front.
 #[derive(Debug)]
-pub struct Contents {
+pub struct BackendContents {
     view: View,
     /// The encoded rows of each bucket; empty for the key and lease buckets.
     pairs: Vec<Pairs>,
 }
 
-impl Contents {
-    pub fn new(view: View, log_position: &LogPosition) -> Contents {
-        let mut contents = Contents { view, pairs: Vec::new() };
+impl BackendContents {
+    pub fn new(view: View, log_position: &LogPosition) -> BackendContents {
+        let mut contents = BackendContents { view, pairs: Vec::new() };
         contents.pairs = Bucket::ALL
             .into_iter()
             .map(|bucket| {
@@ -136,11 +136,11 @@ impl Contents {
     /// Iterates over a bucket's rows and their positions, starting at position `from`. Skips compacted rows.
     pub fn rows(&self, bucket: Bucket, from: usize) -> Rows<'_> {
         match bucket {
-            Bucket::Key => {
-                Box::new(self.view.keyspace.surviving(from).map(|(at, record)| (at, Row::Change(record))))
-            }
+            Bucket::Key => Box::new(
+                self.view.keyspace.surviving_records(from).map(|(at, record)| (at, Row::Change(record))),
+            ),
             Bucket::Lease => {
-                let leases = self.view.leases.by_bits(from).enumerate();
+                let leases = self.view.leases.iter_by_unsigned_id(from).enumerate();
                 Box::new(leases.map(move |(at, (id, lease))| (from + at, Row::Lease(*id, lease))))
             }
             bucket => {
@@ -188,28 +188,28 @@ impl Contents {
             Bucket::Members => members
                 .iter()
                 .map(|member| {
-                    let described = Described { member: member.clone(), is_promote: false };
-                    pair(&format!("{:x}", member.id.0), &member_json::encode(&described))
+                    let context = MemberContext { member: member.clone(), is_promote: false };
+                    pair(&format!("{:x}", member.id.0), &member_json::encode(&context))
                 })
                 .collect(),
             Bucket::MembersRemoved => {
                 removed.iter().map(|id| pair(&format!("{:x}", id.0), b"removed")).collect()
             }
-            Bucket::Meta => self.meta(log_position),
+            Bucket::Meta => self.meta_rows(log_position),
         }
     }
 
-    fn meta(&self, log_position: &LogPosition) -> Pairs {
+    fn meta_rows(&self, log_position: &LogPosition) -> Pairs {
         let mut pairs = Pairs::from([
             pair("consistent_index", &log_position.index.to_be_bytes()),
             pair("term", &log_position.term.to_be_bytes()),
             pair("confState", conf_state_json(&log_position.conf_state).as_bytes()),
         ]);
         // A checkpoint has no compacted revisions, so the scheduled compaction is always finished.
-        let bound = self.view.keyspace.compact_revision();
-        if bound >= 0 {
+        let compact_revision = self.view.keyspace.compact_revision();
+        if compact_revision >= 0 {
             for name in ["scheduledCompactRev", "finishedCompactRev"] {
-                pairs.push(pair(name, &revision_key(bound)));
+                pairs.push(pair(name, &revision_key(compact_revision)));
             }
         }
         if let Some(version) = self.view.storage_version() {

@@ -1,7 +1,7 @@
 //! Damaged and malicious files are rejected with a reason, in bounded time and memory, without a panic.
 use super::{
     LogPosition, View,
-    page::{ELEMENT, HEADER, PAGE},
+    page::{ELEMENT_BYTES, PAGE_BYTES, PAGE_HEADER_BYTES},
     snap,
     testing::{image, load},
 };
@@ -30,7 +30,7 @@ fn view() -> View {
     state.view()
 }
 
-fn good() -> Vec<u8> {
+fn valid_image() -> Vec<u8> {
     image(&view(), &LogPosition { index: 9, term: 2, ..LogPosition::default() })
 }
 
@@ -39,39 +39,42 @@ fn read_u64(file: &[u8], at: usize) -> u64 {
 }
 
 /// The offset of the first branch page, which is the root of the key bucket.
-fn branch(file: &[u8]) -> usize {
-    let pages = file.len() / PAGE;
-    let page = (2..pages).find(|page| file[page * PAGE + 8] == 1).expect("there is a branch");
-    page * PAGE
+fn branch_offset(file: &[u8]) -> usize {
+    let pages = file.len() / PAGE_BYTES;
+    let page = (2..pages).find(|page| file[page * PAGE_BYTES + 8] == 1).expect("there is a branch");
+    page * PAGE_BYTES
 }
 
 #[test]
 fn loops_and_pages_used_twice_are_rejected() {
-    let file = good();
-    let branch = branch(&file);
-    let own = (branch / PAGE) as u64;
-    for (target, why) in
-        [(own, "it is used twice"), (0, "a page that cannot be there"), (1, "a page that cannot be there")]
-    {
-        let mut bad = file.clone();
-        bad[branch + HEADER + 8..branch + HEADER + 16].copy_from_slice(&target.to_le_bytes());
-        assert_eq!(load(&bad).expect_err("damaged").why, why);
+    let file = valid_image();
+    let branch_offset = branch_offset(&file);
+    let branch_page_id = (branch_offset / PAGE_BYTES) as u64;
+    for (target, reason) in [
+        (branch_page_id, "it is used twice"),
+        (0, "a page that cannot be there"),
+        (1, "a page that cannot be there"),
+    ] {
+        let mut corrupted = file.clone();
+        corrupted[branch_offset + PAGE_HEADER_BYTES + 8..branch_offset + PAGE_HEADER_BYTES + 16]
+            .copy_from_slice(&target.to_le_bytes());
+        assert_eq!(load(&corrupted).expect_err("damaged").reason, reason);
     }
     // Point the branch's second child at the same page as its first.
-    let mut bad = file.clone();
-    let first = read_u64(&file, branch + HEADER + 8);
-    let second = branch + HEADER + ELEMENT + 8;
-    bad[second..second + 8].copy_from_slice(&first.to_le_bytes());
-    assert!(load(&bad).is_err());
-    let mut bad = file.clone();
-    bad[second..second + 8].copy_from_slice(&u64::MAX.to_le_bytes());
-    assert_eq!(load(&bad).expect_err("damaged").why, "a page that cannot be there");
+    let mut corrupted = file.clone();
+    let first = read_u64(&file, branch_offset + PAGE_HEADER_BYTES + 8);
+    let second = branch_offset + PAGE_HEADER_BYTES + ELEMENT_BYTES + 8;
+    corrupted[second..second + 8].copy_from_slice(&first.to_le_bytes());
+    assert!(load(&corrupted).is_err());
+    let mut corrupted = file.clone();
+    corrupted[second..second + 8].copy_from_slice(&u64::MAX.to_le_bytes());
+    assert_eq!(load(&corrupted).expect_err("damaged").reason, "a page that cannot be there");
 }
 
 #[test]
 fn a_truncated_file_is_rejected() {
-    let file = good();
-    for len in (0..file.len()).step_by(PAGE / 2) {
+    let file = valid_image();
+    for len in (0..file.len()).step_by(PAGE_BYTES / 2) {
         assert!(load(&file[..len]).is_err(), "{len} bytes");
     }
     assert!(load(&file).is_ok());
@@ -81,11 +84,11 @@ fn a_truncated_file_is_rejected() {
 }
 
 #[test]
-fn one_sound_meta_page_is_enough() {
+fn one_valid_meta_page_is_enough() {
     for damaged in [&[0][..], &[1], &[0, 1]] {
-        let mut file = good();
+        let mut file = valid_image();
         for page in damaged {
-            file[page * PAGE + 40] ^= 1;
+            file[page * PAGE_BYTES + 40] ^= 1;
         }
         assert_eq!(load(&file).is_ok(), damaged.len() == 1, "{damaged:?}");
     }
@@ -93,22 +96,22 @@ fn one_sound_meta_page_is_enough() {
 
 #[test]
 fn pages_with_impossible_sizes_are_rejected() {
-    let file = good();
-    let leaf = 2 * PAGE;
+    let file = valid_image();
+    let leaf = 2 * PAGE_BYTES;
     for (at, bytes) in [
         // Corrupt, in turn: the element count; the first element's key length, value length and offset; the overflow
         // count; the flags; the page id.
         (10, &[0xff, 0xff][..]),
-        (HEADER + 8, &[0xff, 0xff, 0xff, 0xff]),
-        (HEADER + 12, &[0xff, 0xff, 0xff, 0xff]),
-        (HEADER + 4, &[0xff, 0xff, 0xff, 0xff]),
+        (PAGE_HEADER_BYTES + 8, &[0xff, 0xff, 0xff, 0xff]),
+        (PAGE_HEADER_BYTES + 12, &[0xff, 0xff, 0xff, 0xff]),
+        (PAGE_HEADER_BYTES + 4, &[0xff, 0xff, 0xff, 0xff]),
         (12, &[0xff, 0xff, 0xff, 0xff]),
         (8, &[0x10]),
         (0, &[77]),
     ] {
-        let mut bad = file.clone();
-        bad[leaf + at..leaf + at + bytes.len()].copy_from_slice(bytes);
-        let damage = load(&bad).expect_err("damaged");
+        let mut corrupted = file.clone();
+        corrupted[leaf + at..leaf + at + bytes.len()].copy_from_slice(bytes);
+        let damage = load(&corrupted).expect_err("damaged");
         assert_eq!(damage.page, 2, "{damage}");
     }
 }
@@ -121,23 +124,23 @@ proptest! {
     fn changed_bytes_cause_no_panic(
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>(), any::<bool>()), 1..20),
     ) {
-        let mut file = good();
-        for (at, byte, in_head) in changes {
+        let mut file = valid_image();
+        for (at, byte, in_header) in changes {
             // Bias the corruption towards the start of a page, where the headers are; the rest is mostly data.
             let at = at.index(file.len());
-            let at = if in_head { at / PAGE * PAGE + at % 128 } else { at };
+            let at = if in_header { at / PAGE_BYTES * PAGE_BYTES + at % 128 } else { at };
             file[at] = byte;
         }
         if let Ok(loaded) = load(&file) {
-            let again = load(&image(&loaded.view, &loaded.log_position));
-            prop_assert!(again.is_ok(), "{:?}", again.err());
+            let reloaded = load(&image(&loaded.view, &loaded.log_position));
+            prop_assert!(reloaded.is_ok(), "{:?}", reloaded.err());
         }
     }
 
     #[test]
-    fn random_bytes_are_rejected_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..3 * PAGE)) {
+    fn random_bytes_are_rejected_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..3 * PAGE_BYTES)) {
         prop_assert!(load(&bytes).is_err());
         prop_assert!(snap::decode(&bytes).is_err());
-        snap::read_document(&bytes);
+        snap::decode_v2_store(&bytes);
     }
 }

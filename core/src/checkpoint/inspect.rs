@@ -1,9 +1,9 @@
 //! Inspects a backend file for `etcdutl`: hashes its rows as stored, and loads its state.
-use super::{Damage, Loaded, Loading, Sink, Walk};
+use super::{Damage, LoadedState, PageWalker, RowSink, StateBuilder};
 use crate::{SeededBugs, crc32c, store::parse_revision};
 
 #[derive(Clone, Debug)]
-pub struct Inspected {
+pub struct Inspection {
     /// CRC-32C over all buckets and rows.
     pub hash: u32,
     /// The revision of the last change, 0 if there is none.
@@ -12,47 +12,47 @@ pub struct Inspected {
     pub size: u64,
     /// The file has buckets or metadata that this server does not know.
     pub has_unknown_data: bool,
-    pub loaded: Loaded,
+    pub loaded: LoadedState,
 }
 
 #[derive(Debug)]
-pub struct Inspecting {
+pub struct InspectSink {
     hash: u32,
     revision: i64,
-    in_keys: bool,
+    in_key_bucket: bool,
     has_unknown_data: bool,
-    loading: Loading,
+    builder: StateBuilder,
 }
 
-impl Sink for Inspecting {
-    fn enter(&mut self, bucket: &[u8]) -> bool {
+impl RowSink for InspectSink {
+    fn enter_bucket(&mut self, bucket: &[u8]) -> bool {
         self.hash = crc32c::chain(self.hash, bucket);
-        self.in_keys = bucket == b"key";
-        self.has_unknown_data |= !self.loading.enter(bucket);
+        self.in_key_bucket = bucket == b"key";
+        self.has_unknown_data |= !self.builder.enter_bucket(bucket);
         true
     }
 
-    fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
-        self.note(key, value);
-        self.loading.row(key, value)
+    fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
+        self.hash_row(key, value);
+        self.builder.visit_row(key, value)
     }
 
-    fn row_at(&mut self, key: &[u8], value: &[u8], offset: u64) -> Result<(), &'static str> {
-        self.note(key, value);
-        self.loading.row_at(key, value, offset)
-    }
-}
-
-impl AsMut<Loading> for Inspecting {
-    fn as_mut(&mut self) -> &mut Loading {
-        &mut self.loading
+    fn visit_row_at(&mut self, key: &[u8], value: &[u8], offset: u64) -> Result<(), &'static str> {
+        self.hash_row(key, value);
+        self.builder.visit_row_at(key, value, offset)
     }
 }
 
-impl Inspecting {
-    fn note(&mut self, key: &[u8], value: &[u8]) {
+impl AsMut<StateBuilder> for InspectSink {
+    fn as_mut(&mut self) -> &mut StateBuilder {
+        &mut self.builder
+    }
+}
+
+impl InspectSink {
+    fn hash_row(&mut self, key: &[u8], value: &[u8]) {
         self.hash = crc32c::chain(crc32c::chain(self.hash, key), value);
-        if self.in_keys
+        if self.in_key_bucket
             && let Some(((main, _), _)) = parse_revision(key)
         {
             self.revision = main;
@@ -60,21 +60,21 @@ impl Inspecting {
     }
 }
 
-pub type Inspector = Walk<Inspecting>;
+pub type Inspector = PageWalker<InspectSink>;
 
 impl Inspector {
     pub fn new(file_len: u64) -> Inspector {
-        let loading = Loading::new(file_len, SeededBugs::NONE);
-        let inspecting =
-            Inspecting { hash: 0, revision: 0, in_keys: false, has_unknown_data: false, loading };
-        Walk::through(file_len, inspecting)
+        let builder = StateBuilder::new(file_len, SeededBugs::NONE);
+        let sink =
+            InspectSink { hash: 0, revision: 0, in_key_bucket: false, has_unknown_data: false, builder };
+        PageWalker::with_sink(file_len, sink)
     }
 
-    pub fn finish(self) -> Result<Inspected, Damage> {
+    pub fn finish(self) -> Result<Inspection, Damage> {
         let size = self.size();
-        let Inspecting { hash, revision, has_unknown_data, loading, .. } = self.into_sink()?;
-        let has_unknown_data = has_unknown_data || loading.has_unknown_data();
-        let loaded = loading.finish().map_err(|why| Damage { page: 0, why })?;
-        Ok(Inspected { hash, revision, size, has_unknown_data, loaded })
+        let InspectSink { hash, revision, has_unknown_data, builder, .. } = self.into_sink()?;
+        let has_unknown_data = has_unknown_data || builder.has_unknown_data();
+        let loaded = builder.finish().map_err(|reason| Damage { page: 0, reason })?;
+        Ok(Inspection { hash, revision, size, has_unknown_data, loaded })
     }
 }

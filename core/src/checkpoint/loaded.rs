@@ -1,12 +1,12 @@
 //! Builds the replicated state from the rows of a bbolt file.
 #![deny(clippy::indexing_slicing)]
-use super::{INDEX_MAX, LogPosition, Sink, View, contents::Bucket};
+use super::{INDEX_MAX, LogPosition, RowSink, View, contents::Bucket};
 use crate::{
     KeyRange, Member, MemberId, SeededBugs, auth,
     json::{self, Value},
     lease,
     state::member_json,
-    store::{Restoring, parse_revision},
+    store::{KeyspaceLoader, parse_revision},
     version::Version,
 };
 use alloc::{
@@ -21,7 +21,7 @@ use detcd_proto::{Message, authpb, etcdserverpb::AlarmMember, leasepb, raftpb::C
 const TTL_MAX: i64 = 9_000_000_000;
 
 #[derive(Clone, Debug)]
-pub struct Loaded {
+pub struct LoadedState {
     pub view: View,
     /// Fields of the log position that the file lacks are zero: etcd up to 3.4 stores only the index, and 3.5 stores no
     /// conf state before the first conf change.
@@ -31,13 +31,13 @@ pub struct Loaded {
 }
 
 #[derive(Debug)]
-pub struct Loading {
+pub struct StateBuilder {
     bucket: Option<Bucket>,
     /// The buckets found in the file, including empty buckets.
     buckets: BTreeSet<Bucket>,
-    pub(super) keyspace: Restoring,
-    scheduled: Option<i64>,
-    finished: Option<i64>,
+    pub(super) keyspace: KeyspaceLoader,
+    scheduled_compaction: Option<i64>,
+    finished_compaction: Option<i64>,
     leases: lease::Table,
     auth_enabled: bool,
     auth_revision: u64,
@@ -54,16 +54,16 @@ pub struct Loading {
     has_unknown_data: bool,
 }
 
-type Checked = Result<(), &'static str>;
+type RowResult = Result<(), &'static str>;
 
-impl Loading {
-    pub fn new(file_len: u64, bugs: SeededBugs) -> Loading {
-        Loading {
+impl StateBuilder {
+    pub fn new(file_len: u64, bugs: SeededBugs) -> StateBuilder {
+        StateBuilder {
             bucket: None,
             buckets: BTreeSet::new(),
-            keyspace: Restoring::new(file_len, bugs),
-            scheduled: None,
-            finished: None,
+            keyspace: KeyspaceLoader::new(file_len, bugs),
+            scheduled_compaction: None,
+            finished_compaction: None,
             leases: lease::Table::with_bugs(bugs),
             auth_enabled: false,
             auth_revision: 0,
@@ -84,21 +84,21 @@ impl Loading {
         self.has_unknown_data
     }
 
-    pub fn finish(mut self) -> Result<Loaded, &'static str> {
-        for needed in [Bucket::Key, Bucket::Meta] {
-            if !self.buckets.contains(&needed) {
+    pub fn finish(mut self) -> Result<LoadedState, &'static str> {
+        for required_bucket in [Bucket::Key, Bucket::Meta] {
+            if !self.buckets.contains(&required_bucket) {
                 return Err("no bucket of keys or none of metadata: not a file of etcd's");
             }
         }
         if self.members.keys().any(|id| self.removed.contains(id)) {
             return Err("a member that was removed");
         }
-        let keyspace = self.keyspace.finish(self.scheduled, self.finished)?;
+        let keyspace = self.keyspace.finish(self.scheduled_compaction, self.finished_compaction)?;
         for record in keyspace.range(&KeyRange::all(), 0).filter(|record| record.lease() != 0) {
             // A key can refer to a lease that no longer exists, so attaching may fail.
             self.leases.attach(record.lease(), record.key());
         }
-        let auth = auth::Table::restored(
+        let auth = auth::Table::from_records(
             self.auth_enabled,
             // The auth revision starts at 1, even if the file does not store it.
             self.auth_revision.max(1),
@@ -106,7 +106,7 @@ impl Loading {
             self.roles,
         );
         let alarm = |(member_id, alarm)| AlarmMember { member_id, alarm };
-        Ok(Loaded {
+        Ok(LoadedState {
             view: View {
                 keyspace,
                 leases: self.leases,
@@ -122,7 +122,7 @@ impl Loading {
         })
     }
 
-    fn lease(&mut self, key: &[u8], value: &[u8]) -> Checked {
+    fn load_lease(&mut self, key: &[u8], value: &[u8]) -> RowResult {
         let lease = leasepb::Lease::decode(value).map_err(|_| "a lease that cannot be read")?;
         if key != lease.id.to_be_bytes() {
             return Err("a lease under another's id");
@@ -136,7 +136,7 @@ impl Loading {
         Ok(())
     }
 
-    fn meta(&mut self, key: &[u8], value: &[u8]) -> Checked {
+    fn load_meta_row(&mut self, key: &[u8], value: &[u8]) -> RowResult {
         let revision = || match parse_revision(value) {
             Some(((main, _), false)) => Ok(Some(main)),
             _ => Err("a compaction that cannot be read"),
@@ -146,10 +146,10 @@ impl Loading {
             b"term" => self.log_position.term = number(value, INDEX_MAX)?,
             b"confState" => {
                 self.log_position.conf_state =
-                    conf_state(value).ok_or("a configuration that cannot be read")?;
+                    parse_conf_state(value).ok_or("a configuration that cannot be read")?;
             }
-            b"scheduledCompactRev" => self.scheduled = revision()?,
-            b"finishedCompactRev" => self.finished = revision()?,
+            b"scheduledCompactRev" => self.scheduled_compaction = revision()?,
+            b"finishedCompactRev" => self.finished_compaction = revision()?,
             b"storageVersion" => self.storage_version = Some(text(value)?),
             // Other etcd versions may store additional meta keys.
             _ => self.has_unknown_data = true,
@@ -157,7 +157,7 @@ impl Loading {
         Ok(())
     }
 
-    fn auth(&mut self, key: &[u8], value: &[u8]) -> Checked {
+    fn load_auth_row(&mut self, key: &[u8], value: &[u8]) -> RowResult {
         match key {
             b"authEnabled" => self.auth_enabled = value == [1],
             b"authRevision" => self.auth_revision = number(value, INDEX_MAX)?,
@@ -166,7 +166,7 @@ impl Loading {
         Ok(())
     }
 
-    fn cluster(&mut self, key: &[u8], value: &[u8]) -> Checked {
+    fn load_cluster_row(&mut self, key: &[u8], value: &[u8]) -> RowResult {
         match key {
             b"clusterVersion" => {
                 let text = text(value)?;
@@ -184,47 +184,47 @@ impl Loading {
         Ok(())
     }
 
-    fn member(&mut self, key: &[u8], value: &[u8]) -> Checked {
-        let described = member_json::decode(value).ok_or("a member that cannot be read")?;
-        if member_id(key)? != described.member.id {
+    fn load_member(&mut self, key: &[u8], value: &[u8]) -> RowResult {
+        let context = member_json::decode(value).ok_or("a member that cannot be read")?;
+        if member_id(key)? != context.member.id {
             return Err("a member under another's id");
         }
-        self.members.insert(described.member.id, described.member);
+        self.members.insert(context.member.id, context.member);
         Ok(())
     }
 }
 
-impl AsMut<Loading> for Loading {
-    fn as_mut(&mut self) -> &mut Loading {
+impl AsMut<StateBuilder> for StateBuilder {
+    fn as_mut(&mut self) -> &mut StateBuilder {
         self
     }
 }
 
-impl Sink for Loading {
-    fn enter(&mut self, bucket: &[u8]) -> bool {
+impl RowSink for StateBuilder {
+    fn enter_bucket(&mut self, bucket: &[u8]) -> bool {
         // Skip unknown buckets, which other etcd versions may have.
-        self.bucket = Bucket::named(bucket);
+        self.bucket = Bucket::from_name(bucket);
         self.buckets.extend(self.bucket);
         self.bucket.is_some()
     }
 
-    fn row_at(&mut self, key: &[u8], value: &[u8], offset: u64) -> Checked {
+    fn visit_row_at(&mut self, key: &[u8], value: &[u8], offset: u64) -> RowResult {
         if self.bucket == Some(Bucket::Key) {
             self.keyspace.push_at(key, value, Some(offset))
         } else {
-            self.row(key, value)
+            self.visit_row(key, value)
         }
     }
 
-    fn row(&mut self, key: &[u8], value: &[u8]) -> Checked {
+    fn visit_row(&mut self, key: &[u8], value: &[u8]) -> RowResult {
         let Some(bucket) = self.bucket else { return Ok(()) };
         match bucket {
             Bucket::Key => return self.keyspace.push(key, value),
-            Bucket::Lease => return self.lease(key, value),
-            Bucket::Meta => return self.meta(key, value),
-            Bucket::Auth => return self.auth(key, value),
-            Bucket::Cluster => return self.cluster(key, value),
-            Bucket::Members => return self.member(key, value),
+            Bucket::Lease => return self.load_lease(key, value),
+            Bucket::Meta => return self.load_meta_row(key, value),
+            Bucket::Auth => return self.load_auth_row(key, value),
+            Bucket::Cluster => return self.load_cluster_row(key, value),
+            Bucket::Members => return self.load_member(key, value),
             Bucket::MembersRemoved => {
                 self.removed.insert(member_id(key)?);
             }
@@ -234,12 +234,12 @@ impl Sink for Loading {
             }
             Bucket::AuthUsers => {
                 let user = authpb::User::decode(value).map_err(|_| "a user that cannot be read")?;
-                named(key, &user.name)?;
+                check_name(key, &user.name)?;
                 self.users.push(user);
             }
             Bucket::AuthRoles => {
                 let role = authpb::Role::decode(value).map_err(|_| "a role that cannot be read")?;
-                named(key, &role.name)?;
+                check_name(key, &role.name)?;
                 self.roles.push(role);
             }
         }
@@ -256,7 +256,7 @@ fn text(value: &[u8]) -> Result<String, &'static str> {
     core::str::from_utf8(value).map(String::from).map_err(|_| "a text that is none")
 }
 
-fn named(key: &[u8], name: &[u8]) -> Checked {
+fn check_name(key: &[u8], name: &[u8]) -> RowResult {
     if key == name { Ok(()) } else { Err("a user or role under another's name") }
 }
 
@@ -265,7 +265,7 @@ fn member_id(key: &[u8]) -> Result<MemberId, &'static str> {
     hex.filter(|id| *id != 0).map(MemberId).ok_or("an id that is none")
 }
 
-fn conf_state(value: &[u8]) -> Option<ConfState> {
+fn parse_conf_state(value: &[u8]) -> Option<ConfState> {
     let json = json::parse(value)?;
     let ids = |name: &str| match json.get(name) {
         None | Some(Value::Null) => Some(Vec::new()),

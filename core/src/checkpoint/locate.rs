@@ -1,29 +1,29 @@
 //! Reads the log position of a backend file without loading its keys.
-use super::{Damage, INDEX_MAX, Sink, Walk, page::u64_at};
+use super::{Damage, INDEX_MAX, PageWalker, RowSink, page::u64_at};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Located {
+pub struct BackendPosition {
     /// The index of the last entry applied to the backend; 0 if there is none.
     pub index: u64,
     /// The term of the last applied entry; 0 if the file lacks it, as before etcd 3.5.
     pub term: u64,
     /// Whether the file was modified after its creation. A running etcd commits transactions to it, whereas
     /// [`Image`](super::Image) writes it only once.
-    pub is_changed: bool,
+    pub is_modified: bool,
 }
 
 #[derive(Debug, Default)]
-pub struct Locating {
+pub struct PositionSink {
     index: u64,
     term: u64,
 }
 
-impl Sink for Locating {
-    fn enter(&mut self, bucket: &[u8]) -> bool {
+impl RowSink for PositionSink {
+    fn enter_bucket(&mut self, bucket: &[u8]) -> bool {
         bucket == b"meta"
     }
 
-    fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
+    fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
         let number = || u64_at(value, 0).map(u64::swap_bytes).filter(|number| *number <= INDEX_MAX);
         match key {
             b"consistent_index" => self.index = number().ok_or("a log index that is none")?,
@@ -34,17 +34,17 @@ impl Sink for Locating {
     }
 }
 
-pub type Locator = Walk<Locating>;
+pub type PositionReader = PageWalker<PositionSink>;
 
-impl Locator {
-    pub fn new(file_len: u64) -> Locator {
-        Walk::through(file_len, Locating::default())
+impl PositionReader {
+    pub fn new(file_len: u64) -> PositionReader {
+        PageWalker::with_sink(file_len, PositionSink::default())
     }
 
-    pub fn finish(self) -> Result<Located, Damage> {
+    pub fn finish(self) -> Result<BackendPosition, Damage> {
         // A new bbolt file has transaction ids 0 and 1 in its two meta pages.
-        let is_changed = self.transaction() > 1;
-        let Locating { index, term } = self.into_sink()?;
-        Ok(Located { index, term, is_changed })
+        let is_modified = self.transaction_id() > 1;
+        let PositionSink { index, term } = self.into_sink()?;
+        Ok(BackendPosition { index, term, is_modified })
     }
 }

@@ -37,17 +37,17 @@ mod round_trip_tests;
 #[cfg(test)]
 mod testing;
 
-pub use adopt::{adopt, is_v2_write};
-pub use hash::Hashing;
-pub use image::{Image, PADDING_ONE_IN, Planning};
-pub use inspect::{Inspected, Inspecting, Inspector};
-pub use loaded::{Loaded, Loading};
-pub use loader::{Damage, Loader, Sink, Walk};
-pub use locate::{Located, Locating, Locator};
+pub use adopt::{import_etcd_member, is_v2_write};
+pub use hash::BackendHasher;
+pub use image::{Image, ImagePlanner, PADDING_DIVISOR};
+pub use inspect::{InspectSink, Inspection, Inspector};
+pub use loaded::{LoadedState, StateBuilder};
+pub use loader::{Damage, Loader, PageWalker, RowSink};
+pub use locate::{BackendPosition, PositionReader, PositionSink};
 pub use new_cluster::{MemberFiles, new_cluster};
 pub use replay::Replay;
-pub use salvage::{SalvageOptions, Salvaged, members_in_log, salvage, voters_in_log};
-pub use sums::{Beginning, Summing, Sums};
+pub use salvage::{SalvageOptions, SalvagedState, members_in_wal, salvage, voters_in_wal};
+pub use sums::{Checksummer, Checksums, ImagePrefix};
 
 pub use crate::view::LogPosition;
 

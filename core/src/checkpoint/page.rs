@@ -3,23 +3,23 @@
 use alloc::vec::Vec;
 
 /// The size of written pages, in bytes. Files with other page sizes can be read.
-pub const PAGE: usize = 4096;
+pub const PAGE_BYTES: usize = 4096;
 /// The header of a page: id u64, flags u16, count u16, overflow pages u32.
-pub const HEADER: usize = 16;
+pub const PAGE_HEADER_BYTES: usize = 16;
 /// The size of an element header in a leaf or branch page, in bytes.
-pub const ELEMENT: usize = 16;
+pub const ELEMENT_BYTES: usize = 16;
 /// The size of a meta page's fields, without the page header, in bytes.
-pub const META: usize = 64;
+pub const META_BODY_BYTES: usize = 64;
 /// The size of a bucket header (root page id and sequence), in bytes.
-pub const BUCKET: usize = 16;
+pub const BUCKET_HEADER_BYTES: usize = 16;
 /// A bucket whose only page would be no longer than this is stored inline.
-pub const INLINE_MAX: usize = PAGE / 4;
+pub const INLINE_BYTES_MAX: usize = PAGE_BYTES / 4;
 
-pub const BRANCH: u16 = 0x01;
-pub const LEAF: u16 = 0x02;
+pub const BRANCH_FLAG: u16 = 0x01;
+pub const LEAF_FLAG: u16 = 0x02;
 const META_FLAG: u16 = 0x04;
 /// Flag of a leaf's element: the value is a bucket.
-pub const IS_BUCKET: u32 = 0x01;
+pub const BUCKET_FLAG: u32 = 0x01;
 
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
@@ -60,7 +60,7 @@ pub struct Meta {
     pub root: u64,
     /// The number of pages, used or free.
     pub high_water: u64,
-    pub transaction: u64,
+    pub transaction_id: u64,
 }
 
 impl Meta {
@@ -73,25 +73,25 @@ impl Meta {
         out.extend_from_slice(&VERSION.to_le_bytes());
         out.extend_from_slice(&self.page_size.to_le_bytes());
         out.extend_from_slice(&0u32.to_le_bytes());
-        for number in [self.root, 0, NO_FREELIST, self.high_water, self.transaction] {
+        for number in [self.root, 0, NO_FREELIST, self.high_water, self.transaction_id] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        let sum = fnv1a(out.get(meta..).expect("just written"));
-        out.extend_from_slice(&sum.to_le_bytes());
-        out.resize(start + PAGE, 0);
+        let checksum = fnv1a(out.get(meta..).expect("just written"));
+        out.extend_from_slice(&checksum.to_le_bytes());
+        out.resize(start + PAGE_BYTES, 0);
     }
 
     /// Parses a meta page. Returns `None` if it is truncated, or its magic, version or checksum is wrong.
     pub fn read(page: &[u8]) -> Option<Meta> {
-        let meta = page.get(HEADER..HEADER + META)?;
-        let (summed, sum) = meta.split_at_checked(META - 8)?;
-        let is_sound =
-            u32_at(meta, 0)? == MAGIC && u32_at(meta, 4)? == VERSION && u64_at(sum, 0)? == fnv1a(summed);
-        is_sound.then_some(Meta {
+        let meta = page.get(PAGE_HEADER_BYTES..PAGE_HEADER_BYTES + META_BODY_BYTES)?;
+        let (body, checksum) = meta.split_at_checked(META_BODY_BYTES - 8)?;
+        let is_valid =
+            u32_at(meta, 0)? == MAGIC && u32_at(meta, 4)? == VERSION && u64_at(checksum, 0)? == fnv1a(body);
+        is_valid.then_some(Meta {
             page_size: u32_at(meta, 8)?,
             root: u64_at(meta, 16)?,
             high_water: u64_at(meta, 40)?,
-            transaction: u64_at(meta, 48)?,
+            transaction_id: u64_at(meta, 48)?,
         })
     }
 }
@@ -112,7 +112,7 @@ pub enum Element<'a> {
     Pair {
         key: &'a [u8],
         value: &'a [u8],
-        value_at: usize,
+        value_offset: usize,
     },
     Bucket {
         key: &'a [u8],
@@ -122,20 +122,20 @@ pub enum Element<'a> {
 
 impl<'a> Elements<'a> {
     /// `page` includes the header and all overflow pages.
-    pub fn of(page: &'a [u8]) -> Result<Elements<'a>, &'static str> {
+    pub fn parse(page: &'a [u8]) -> Result<Elements<'a>, &'static str> {
         let header = Header::read(page).ok_or("a page that is cut off")?;
         let is_leaf = match header.flags {
-            LEAF => true,
-            BRANCH => false,
+            LEAF_FLAG => true,
+            BRANCH_FLAG => false,
             _ => return Err("neither leaf nor branch"),
         };
         let elements = Elements { page, count: header.count.into(), is_leaf };
         // The entries' total size must fit in the page. Otherwise overlapping entries could expand a small page into a
         // lot of data.
-        let mut left = page.len().checked_sub(HEADER).ok_or("a page that is cut off")?;
+        let mut left = page.len().checked_sub(PAGE_HEADER_BYTES).ok_or("a page that is cut off")?;
         for at in 0..elements.count {
             let (key, value) = elements.sizes(at).ok_or("more entries than fit")?;
-            let size = (ELEMENT + key).checked_add(value).ok_or("an entry longer than its page")?;
+            let size = (ELEMENT_BYTES + key).checked_add(value).ok_or("an entry longer than its page")?;
             left = left.checked_sub(size).ok_or("entries longer than their page")?;
         }
         Ok(elements)
@@ -149,15 +149,15 @@ impl<'a> Elements<'a> {
         !self.is_leaf
     }
 
-    fn place(&self, at: usize) -> usize {
-        HEADER + at * ELEMENT
+    fn element_offset(&self, at: usize) -> usize {
+        PAGE_HEADER_BYTES + at * ELEMENT_BYTES
     }
 
     fn sizes(&self, at: usize) -> Option<(usize, usize)> {
-        let place = self.place(at);
-        let (key_at, value_at) = if self.is_leaf { (8, Some(12)) } else { (4, None) };
-        let size = |at: usize| u32_at(self.page, place + at).map(|size| size as usize);
-        Some((size(key_at)?, value_at.map_or(Some(0), size)?))
+        let element_offset = self.element_offset(at);
+        let (key_at, value_offset) = if self.is_leaf { (8, Some(12)) } else { (4, None) };
+        let size = |at: usize| u32_at(self.page, element_offset + at).map(|size| size as usize);
+        Some((size(key_at)?, value_offset.map_or(Some(0), size)?))
     }
 
     pub fn get(&self, at: usize) -> Result<Element<'a>, &'static str> {
@@ -165,21 +165,22 @@ impl<'a> Elements<'a> {
     }
 
     fn read(&self, at: usize) -> Option<Element<'a>> {
-        let place = self.place(at);
+        let element_offset = self.element_offset(at);
         let (key_len, value_len) = self.sizes(at)?;
-        let distance = u32_at(self.page, if self.is_leaf { place + 4 } else { place })? as usize;
-        let start = place.checked_add(distance)?;
+        let key_offset =
+            u32_at(self.page, if self.is_leaf { element_offset + 4 } else { element_offset })? as usize;
+        let start = element_offset.checked_add(key_offset)?;
         let end = start.checked_add(key_len)?;
         let key = self.page.get(start..end)?;
         if !self.is_leaf {
-            return Some(Element::Child { key, page: u64_at(self.page, place + 8)? });
+            return Some(Element::Child { key, page: u64_at(self.page, element_offset + 8)? });
         }
         let value = self.page.get(end..end.checked_add(value_len)?)?;
-        let is_bucket = u32_at(self.page, place)? & IS_BUCKET != 0;
+        let is_bucket = u32_at(self.page, element_offset)? & BUCKET_FLAG != 0;
         Some(if is_bucket {
             Element::Bucket { key, value }
         } else {
-            Element::Pair { key, value, value_at: end }
+            Element::Pair { key, value, value_offset: end }
         })
     }
 }
@@ -197,7 +198,7 @@ pub fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 }
 
 fn fnv1a(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3))
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |checksum, byte| {
+        (checksum ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
+    })
 }

@@ -1,9 +1,9 @@
 //! Applies committed entries to a loaded state, without clock, leader or quota.
-use super::{Loaded, LogPosition, View, adopt::permissive_config};
+use super::{LoadedState, LogPosition, View, adopt::permissive_config};
 use crate::{
-    raft::membership::{Membership, widened},
-    state::{Event, State},
-    store::{Change, ColdRecords, Holder, Keyspace, Relocating},
+    raft::membership::{Membership, to_conf_change_v2},
+    state::{ApplyEvent, State},
+    store::{Change, ColdRecords, Keyspace, RelocationOptions, RelocationTarget},
     wal::LearnerLimit,
 };
 use alloc::{
@@ -20,7 +20,7 @@ pub struct Replay {
 }
 
 impl Replay {
-    pub fn new(loaded: Loaded) -> Replay {
+    pub fn new(loaded: LoadedState) -> Replay {
         let state = State::from_view(&permissive_config(&Metadata::default()), loaded.view);
         Replay { state, log_position: loaded.log_position }
     }
@@ -28,7 +28,7 @@ impl Replay {
     /// Sets the two member settings that affect the result of applying an entry.
     pub fn configure(&mut self, lease_ttl_min: i64, learner_limits: Vec<LearnerLimit>) {
         self.state.set_lease_ttl_min(lease_ttl_min);
-        self.state.members.remember_limits(learner_limits);
+        self.state.members.restore_learner_limits(learner_limits);
     }
 
     /// Applies the next entry, and appends its events to `changes`.
@@ -46,8 +46,12 @@ impl Replay {
 
     /// Replaces records on the heap with their file-backed copies in `cold`.
     pub fn relocate(&mut self, cold: ColdRecords) {
-        self.state.store.relocate(Holder::Spill, cold, Relocating { visits: 0, keeps_live: false });
-        self.state.store.relocate_step(Holder::Spill, usize::MAX, 0);
+        self.state.store.relocate(
+            RelocationTarget::Spill,
+            cold,
+            RelocationOptions { visits: 0, keeps_live_on_heap: false },
+        );
+        self.state.store.relocate_step(RelocationTarget::Spill, usize::MAX, 0);
     }
 
     pub fn view(&self) -> View {
@@ -70,12 +74,13 @@ pub(super) fn apply_entry(
     changes: &mut Vec<Change>,
 ) -> Result<(), String> {
     match state.apply(entry, changes).event {
-        Event::Unsupported(why) => {
-            return Err(format!("entry {} of the log cannot be carried out: {why}", entry.index));
+        ApplyEvent::Unsupported(reason) => {
+            return Err(format!("entry {} of the log cannot be carried out: {reason}", entry.index));
         }
-        Event::Membership(change) => {
-            let changed = Membership::of(&log_position.conf_state).changed(&widened(&change));
-            log_position.conf_state = changed.map_err(|why| why.to_string())?.conf_state();
+        ApplyEvent::MembershipChanged(change) => {
+            let changed = Membership::from_conf_state(&log_position.conf_state)
+                .with_change(&to_conf_change_v2(&change));
+            log_position.conf_state = changed.map_err(|reason| reason.to_string())?.conf_state();
         }
         _ => {}
     }

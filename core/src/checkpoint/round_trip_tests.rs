@@ -1,13 +1,13 @@
 //! Every reachable state must survive a round trip through a checkpoint unchanged.
 use super::{
-    Hashing, Loaded, LogPosition, Sink, Walk,
+    BackendHasher, LoadedState, LogPosition, PageWalker, RowSink,
     testing::{image, load, walk},
 };
 use crate::{
     ClusterId, Config, Member, MemberId, View, crc32c,
     state::{
         State,
-        member_json::{self, Described},
+        member_json::{self, MemberContext},
     },
 };
 use alloc::{boxed::Box, format, string::String, vec, vec::Vec};
@@ -41,20 +41,20 @@ impl World {
         World { state: State::new(&config()), index: 0 }
     }
 
-    fn entry(&mut self, kind: i32, data: Vec<u8>) {
+    fn apply_entry(&mut self, kind: i32, data: Vec<u8>) {
         self.index += 1;
         let entry = Entry { index: self.index, term: 3, r#type: kind, data: Some(data.into()) };
         self.state.apply(&entry, &mut Vec::new());
     }
 
-    fn ask(&mut self, request: Ask) {
-        self.entry(0, request.encode_to_vec());
+    fn apply_request(&mut self, request: Ask) {
+        self.apply_entry(0, request.encode_to_vec());
     }
 
-    fn change(&mut self, kind: i32, id: u64) {
-        let described = Described { member: member(id), is_promote: false };
-        let context = Some(member_json::encode(&described).into());
-        self.entry(1, ConfChange { id: 1, r#type: kind, node_id: id, context }.encode_to_vec());
+    fn apply_conf_change(&mut self, kind: i32, id: u64) {
+        let description = MemberContext { member: member(id), is_promote: false };
+        let context = Some(member_json::encode(&description).into());
+        self.apply_entry(1, ConfChange { id: 1, r#type: kind, node_id: id, context }.encode_to_vec());
     }
 
     /// Applies the request that `kind` selects; `a` and `b` choose its arguments.
@@ -71,12 +71,12 @@ impl World {
         let id = LEASES[usize::from(a) % LEASES.len()];
         let member = u64::from(a % 5) + 1;
         match kind % 24 {
-            0..8 => self.ask(Ask { put: Some(put), ..Ask::default() }),
-            8 | 9 => self.ask(Ask { delete_range: Some(delete), ..Ask::default() }),
+            0..8 => self.apply_request(Ask { put: Some(put), ..Ask::default() }),
+            8 | 9 => self.apply_request(Ask { delete_range: Some(delete), ..Ask::default() }),
             10 => {
                 let op = |request| pb::RequestOp { request: Some(request) };
                 let success = vec![op(Request::RequestDeleteRange(delete)), op(Request::RequestPut(put))];
-                self.ask(Ask {
+                self.apply_request(Ask {
                     txn: Some(pb::TxnRequest { success, ..Default::default() }),
                     ..Ask::default()
                 });
@@ -84,20 +84,21 @@ impl World {
             11 => {
                 let revision = revision - i64::from(b % 6);
                 let compaction = Some(pb::CompactionRequest { revision, physical: false });
-                self.ask(Ask { compaction, ..Ask::default() });
+                self.apply_request(Ask { compaction, ..Ask::default() });
             }
             12 => {
                 self.state.store.compact_step(usize::from(b % 9));
             }
             13 | 14 => {
                 let lease_grant = Some(pb::LeaseGrantRequest { id, ttl: i64::from(b) + 5 });
-                self.ask(Ask { lease_grant, ..Ask::default() });
+                self.apply_request(Ask { lease_grant, ..Ask::default() });
             }
-            15 => self.ask(Ask { lease_revoke: Some(pb::LeaseRevokeRequest { id }), ..Ask::default() }),
+            15 => self
+                .apply_request(Ask { lease_revoke: Some(pb::LeaseRevokeRequest { id }), ..Ask::default() }),
             16 => {
                 let checkpoints = vec![pb::LeaseCheckpoint { id, remaining_ttl: i64::from(b % 9) }];
                 let lease_checkpoint = Some(pb::LeaseCheckpointRequest { checkpoints });
-                self.ask(Ask { lease_checkpoint, ..Ask::default() });
+                self.apply_request(Ask { lease_checkpoint, ..Ask::default() });
             }
             17 => {
                 let alarm = pb::AlarmRequest {
@@ -106,27 +107,27 @@ impl World {
                     // A NOSPACE alarm would stop all later writes.
                     alarm: if a == 0 { 2 } else { 0 },
                 };
-                self.ask(Ask { alarm: Some(alarm), ..Ask::default() });
+                self.apply_request(Ask { alarm: Some(alarm), ..Ask::default() });
             }
-            18 => self.change([0, 1, 3][usize::from(b % 3)], member),
+            18 => self.apply_conf_change([0, 1, 3][usize::from(b % 3)], member),
             19 => {
                 let ver = format!("3.{}.0", b % 8);
                 let version = Some(Box::new(mb::ClusterVersionSetRequest { ver: ver.clone() }));
-                self.ask(Ask { cluster_version_set: version, ..Ask::default() });
+                self.apply_request(Ask { cluster_version_set: version, ..Ask::default() });
                 let downgrade = mb::DowngradeInfoSetRequest { enabled: a.is_multiple_of(2), ver };
-                self.ask(Ask { downgrade_info_set: Some(Box::new(downgrade)), ..Ask::default() });
+                self.apply_request(Ask { downgrade_info_set: Some(Box::new(downgrade)), ..Ask::default() });
             }
             20 => {
                 let options = Some(UserAddOptions { no_password: b.is_multiple_of(2) });
                 let hashed_password = String::from("aGFzaA==");
                 let add = pb::AuthUserAddRequest { name, options, hashed_password, ..Default::default() };
-                self.ask(Ask { auth_user_add: Some(Box::new(add)), ..Ask::default() });
+                self.apply_request(Ask { auth_user_add: Some(Box::new(add)), ..Ask::default() });
             }
             21 => {
                 let add = pb::AuthRoleAddRequest { name: format!("r{}", b % 3) };
-                self.ask(Ask { auth_role_add: Some(Box::new(add)), ..Ask::default() });
+                self.apply_request(Ask { auth_role_add: Some(Box::new(add)), ..Ask::default() });
                 let grant = pb::AuthUserGrantRoleRequest { user: name, role: format!("r{}", b % 3) };
-                self.ask(Ask { auth_user_grant_role: Some(Box::new(grant)), ..Ask::default() });
+                self.apply_request(Ask { auth_user_grant_role: Some(Box::new(grant)), ..Ask::default() });
             }
             22 => {
                 let perm = Permission {
@@ -136,13 +137,16 @@ impl World {
                 };
                 let name = format!("r{}", a % 3);
                 let grant = pb::AuthRoleGrantPermissionRequest { name, perm: Some(perm) };
-                self.ask(Ask { auth_role_grant_permission: Some(Box::new(grant)), ..Ask::default() });
+                self.apply_request(Ask {
+                    auth_role_grant_permission: Some(Box::new(grant)),
+                    ..Ask::default()
+                });
             }
             _ => {
                 let member_attributes =
                     Some(mb::Attributes { name: name.clone(), client_urls: vec![format!("http://c{b}")] });
                 let set = mb::ClusterMemberAttrSetRequest { member_id: member, member_attributes };
-                self.ask(Ask { cluster_member_attr_set: Some(Box::new(set)), ..Ask::default() });
+                self.apply_request(Ask { cluster_member_attr_set: Some(Box::new(set)), ..Ask::default() });
             }
         }
     }
@@ -160,7 +164,7 @@ fn config() -> Config {
 }
 
 /// Dumps every part of a view to a string, for comparison.
-fn described(view: &View) -> String {
+fn description(view: &View) -> String {
     let keyspace = view.keyspace.without_hashes();
     let mut out = format!("{keyspace:?} {}\n", keyspace.bytes_total());
     let readable = keyspace.compact_revision().max(0)..=keyspace.revision();
@@ -177,57 +181,59 @@ fn described(view: &View) -> String {
 }
 
 fn hash(view: &View, log_position: &LogPosition, budget: usize) -> u32 {
-    let mut hashing = Hashing::new(view.clone(), log_position);
+    let mut hasher = BackendHasher::new(view.clone(), log_position);
     loop {
-        if let Some(hash) = hashing.step(budget) {
+        if let Some(hash) = hasher.step(budget) {
             return hash;
         }
     }
 }
 
 /// Computes the backend hash from a file's rows, to cross-check `BackendHasher`.
-struct Summing {
-    sum: u32,
+struct HashSink {
+    checksum: u32,
     in_meta: bool,
 }
 
-impl Sink for Summing {
-    fn enter(&mut self, bucket: &[u8]) -> bool {
-        self.sum = crc32c::chain(self.sum, bucket);
+impl RowSink for HashSink {
+    fn enter_bucket(&mut self, bucket: &[u8]) -> bool {
+        self.checksum = crc32c::chain(self.checksum, bucket);
         self.in_meta = bucket == b"meta";
         true
     }
 
-    fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
-        let told_apart = [&b"term"[..], b"consistent_index", b"storageVersion"];
-        if !(self.in_meta && told_apart.contains(&key)) {
-            self.sum = crc32c::chain(self.sum, &[key, value].concat());
+    fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
+        let excluded_keys = [&b"term"[..], b"consistent_index", b"storageVersion"];
+        if !(self.in_meta && excluded_keys.contains(&key)) {
+            self.checksum = crc32c::chain(self.checksum, &[key, value].concat());
         }
         Ok(())
     }
 }
 
-fn check(mut world: World) {
+fn check_round_trip(mut world: World) {
     let (view, log_position) = (world.state.view(), world.log_position());
     let file = image(&view, &log_position);
-    let Loaded { view: again, log_position: stood, storage_version } = load(&file).expect("our own file");
-    assert_eq!(stood, log_position);
+    let LoadedState { view: reloaded, log_position: loaded_position, storage_version } =
+        load(&file).expect("our own file");
+    assert_eq!(loaded_position, log_position);
     assert_eq!(storage_version.as_deref(), view.storage_version());
-    let summed = walk(Walk::through(file.len() as u64, Summing { sum: 0, in_meta: false }), &file);
-    let summed = summed.and_then(Walk::into_sink).expect("our own file").sum;
-    assert_eq!(hash(&view, &log_position, 3), summed);
-    assert_eq!(hash(&again, &log_position, usize::MAX), summed);
+    let file_hash =
+        walk(PageWalker::with_sink(file.len() as u64, HashSink { checksum: 0, in_meta: false }), &file);
+    let file_hash = file_hash.and_then(PageWalker::into_sink).expect("our own file").checksum;
+    assert_eq!(hash(&view, &log_position, 3), file_hash);
+    assert_eq!(hash(&reloaded, &log_position, usize::MAX), file_hash);
     // The image omits compacted records, so finish the physical compaction before comparing.
     while !world.state.store.compact_step(usize::MAX) {}
     let view = world.state.view();
-    assert_eq!(described(&State::from_view(&config(), again.clone()).view()), described(&view));
+    assert_eq!(description(&State::from_view(&config(), reloaded.clone()).view()), description(&view));
     assert!(image(&view, &log_position) == file, "the same state, the same bytes");
-    assert!(image(&again, &log_position) == file, "the round trip changes nothing");
+    assert!(image(&reloaded, &log_position) == file, "the round trip changes nothing");
 }
 
 #[test]
 fn an_empty_state_survives_the_round_trip() {
-    check(World::new());
+    check_round_trip(World::new());
 }
 
 /// Exercises a three-level B+tree: a leaf holds about thirty of these records, and a branch about a hundred leaves.
@@ -240,7 +246,7 @@ fn many_and_large_values_survive_the_round_trip() {
         let value = vec![key as u8; len].into();
         let put =
             pb::PutRequest { key: format!("{key:08}").into_bytes().into(), value, ..Default::default() };
-        world.ask(Ask { put: Some(put), ..Ask::default() });
+        world.apply_request(Ask { put: Some(put), ..Ask::default() });
     };
     for len in [0, 1, 3990, 4000, 4096, 5000, 100_000, 1_400_000, 7, 12_300] {
         put(&mut world, len);
@@ -250,9 +256,12 @@ fn many_and_large_values_survive_the_round_trip() {
     }
     for id in 1..1000 {
         let id = if id % 3 == 0 { -id } else { id };
-        world.ask(Ask { lease_grant: Some(pb::LeaseGrantRequest { id, ttl: 100 }), ..Ask::default() });
+        world.apply_request(Ask {
+            lease_grant: Some(pb::LeaseGrantRequest { id, ttl: 100 }),
+            ..Ask::default()
+        });
     }
-    check(world);
+    check_round_trip(world);
 }
 
 /// The names of users and roles are the only bbolt keys whose length a client chooses.
@@ -262,9 +271,12 @@ fn names_of_any_length_survive_the_round_trip() {
         let mut world = World::new();
         for first in 'a'..='e' {
             let name = format!("{first}{}", "r".repeat(len));
-            world.ask(Ask { auth_role_add: Some(pb::AuthRoleAddRequest { name }.into()), ..Ask::default() });
+            world.apply_request(Ask {
+                auth_role_add: Some(pb::AuthRoleAddRequest { name }.into()),
+                ..Ask::default()
+            });
         }
-        check(world);
+        check_round_trip(world);
     }
 }
 
@@ -275,34 +287,34 @@ proptest! {
         for (kind, a, b) in steps {
             world.step(kind, a, b);
         }
-        check(world);
+        check_round_trip(world);
     }
 }
 
 /// A compaction interrupted by a restart continues on the loaded keyspace; its hash is unknown.
 #[test]
 fn an_interrupted_compaction_continues_after_loading() {
-    use crate::store::{Restoring, Store, revision_key};
+    use crate::store::{KeyspaceLoader, Store, revision_key};
     let mut world = World::new();
     for key in 0..60 {
         let put = pb::PutRequest { key: vec![b'k', key % 7].into(), ..Default::default() };
-        world.ask(Ask { put: Some(put), ..Ask::default() });
+        world.apply_request(Ask { put: Some(put), ..Ask::default() });
     }
     let keyspace = world.state.store.keyspace().clone();
-    let mut restoring = Restoring::default();
+    let mut builder = KeyspaceLoader::default();
     let (mut key, mut value) = (Vec::new(), Vec::new());
-    for (_, record) in keyspace.surviving(0) {
+    for (_, record) in keyspace.surviving_records(0) {
         key.clear();
         value.clear();
-        record.stored_key(&mut key);
-        record.stored_value(&mut value);
-        restoring.push(&key, &value).expect("a row of our own");
+        record.write_backend_key(&mut key);
+        record.write_backend_value(&mut value);
+        builder.push(&key, &value).expect("a row of our own");
     }
-    let restored = restoring.finish(Some(30), Some(10)).expect("sound marks");
+    let restored = builder.finish(Some(30), Some(10)).expect("sound marks");
     assert_eq!(restored.compact_revision(), 30);
-    assert_eq!(restored.records(), keyspace.records());
+    assert_eq!(restored.record_count(), keyspace.record_count());
     let mut store = Store::from_keyspace(restored, crate::SeededBugs::NONE);
-    assert!(store.is_compacting() && store.compacted_physically() == 10);
+    assert!(store.is_compacting() && store.physical_compact_revision() == 10);
     world.state.store.compact(30).expect("a valid revision");
     let pending = store.keyspace().hash_kv(30).expect("readable");
     while !store.compact_step(3) {}
@@ -311,25 +323,25 @@ fn an_interrupted_compaction_continues_after_loading() {
     assert_eq!(store.keyspace().hash_kv(30), clean.hash_kv(30));
     assert_eq!(Ok(pending), clean.hash_kv(30));
     assert_eq!(store.keyspace().hash_kv(0), clean.hash_kv(0));
-    assert_eq!(store.keyspace().records(), clean.records());
+    assert_eq!(store.keyspace().record_count(), clean.record_count());
     assert_eq!(revision_key(30).len(), 17);
 }
 
 /// A restore with a revision bump leaves a row without a key-value pair, and compacts all earlier revisions.
 #[test]
-fn a_row_without_a_pair_only_takes_up_its_revision() {
+fn a_revision_bump_row_only_advances_the_revision() {
     use crate::{
         KeyRange,
-        store::{Restoring, revision_key},
+        store::{KeyspaceLoader, revision_key},
     };
-    let mut restoring = Restoring::default();
-    restoring.push(&revision_key(1_000_000), b"").expect("etcd writes it");
-    let keyspace = restoring.finish(Some(1_000_000), None).expect("sound marks");
+    let mut builder = KeyspaceLoader::default();
+    builder.push(&revision_key(1_000_000), b"").expect("etcd writes it");
+    let keyspace = builder.finish(Some(1_000_000), None).expect("sound marks");
     assert_eq!((keyspace.revision(), keyspace.compact_revision()), (1_000_000, 1_000_000));
     assert_eq!(keyspace.range(&KeyRange::new(vec![0].into(), vec![0].into()), 0).count(), 0);
     let mut view = World::new().state.view();
     view.keyspace = keyspace;
     let loaded = load(&image(&view, &LogPosition::default())).expect("our own file");
-    assert_eq!(described(&loaded.view), described(&view));
-    assert_eq!(loaded.view.keyspace.records(), 1);
+    assert_eq!(description(&loaded.view), description(&view));
+    assert_eq!(loaded.view.keyspace.record_count(), 1);
 }

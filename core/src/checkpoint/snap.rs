@@ -12,15 +12,15 @@ use core::{fmt, fmt::Write as _};
 use detcd_proto::{Message, raftpb, snappb};
 
 /// The directory of checkpoint files, relative to the data directory.
-pub const FOLDER: &str = "member/snap";
+pub const SNAP_DIR: &str = "member/snap";
 /// Incomplete files have names with this prefix.
-pub const DRAFT: &str = "tmp";
+pub const TEMP_PREFIX: &str = "tmp";
 /// The suffix appended to the names of unreadable files.
-pub const BROKEN: &str = ".broken";
+pub const BROKEN_SUFFIX: &str = ".broken";
 /// The name of etcd's own backend file.
-pub const BACKEND: &str = "db";
+pub const BACKEND_FILE: &str = "db";
 /// The name of the checksum file for the [`BACKEND_FILE`] that a member writes at shutdown.
-pub const BACKEND_SUMS: &str = "db.sums";
+pub const BACKEND_CHECKSUMS_FILE: &str = "db.sums";
 
 /// The name of etcd's `TERM-INDEX.snap` file.
 pub fn file_name(term: u64, index: u64) -> String {
@@ -33,7 +33,7 @@ pub fn image_name(index: u64) -> String {
 }
 
 /// The name of a checkpoint's checksum file.
-pub fn sums_name(index: u64) -> String {
+pub fn checksums_name(index: u64) -> String {
     format!("{}.snap.db.sums", Hex(index))
 }
 
@@ -73,14 +73,14 @@ impl core::error::Error for Damage {}
 pub fn message(view: &View, log_position: &LogPosition) -> raftpb::Snapshot {
     let version = view.cluster_version.as_deref().map(String::as_str);
     raftpb::Snapshot {
-        data: Some(document(&view.members, &view.removed, version).into_bytes().into()),
+        data: Some(encode_v2_store(&view.members, &view.removed, version).into_bytes().into()),
         metadata: log_position.metadata(),
     }
 }
 
 pub fn encode(snapshot: &raftpb::Snapshot) -> Vec<u8> {
     let data = snapshot.encode_to_vec();
-    snappb::Snapshot { crc: crc32c::of(&data), data: Some(data.into()) }.encode_to_vec()
+    snappb::Snapshot { crc: crc32c::checksum(&data), data: Some(data.into()) }.encode_to_vec()
 }
 
 pub fn decode(file: &[u8]) -> Result<raftpb::Snapshot, Damage> {
@@ -92,7 +92,7 @@ pub fn decode(file: &[u8]) -> Result<raftpb::Snapshot, Damage> {
     if data.is_empty() || outer.crc == 0 {
         return Err(Damage::Empty);
     }
-    if crc32c::of(&data) != outer.crc {
+    if crc32c::checksum(&data) != outer.crc {
         return Err(Damage::Crc);
     }
     let snapshot = raftpb::Snapshot::decode(data).map_err(|_| Damage::Unreadable)?;
@@ -105,7 +105,7 @@ pub fn decode(file: &[u8]) -> Result<raftpb::Snapshot, Damage> {
 
 /// The membership and cluster version in a snapshot's v2 store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Document {
+pub struct V2Membership {
     /// The cluster's members, sorted by id.
     pub members: Vec<Member>,
     pub removed: BTreeSet<MemberId>,
@@ -113,41 +113,43 @@ pub struct Document {
 }
 
 /// Reads the v2 store in a snapshot's data.
-pub fn read_document(data: &[u8]) -> Option<Document> {
+pub fn decode_v2_store(data: &[u8]) -> Option<V2Membership> {
     let json = json::parse(data)?;
-    let folder = children(json.get("Root")?)?.get("0").and_then(children);
-    let Some(folder) = folder else { return Some(Document::default()) };
-    let mut found = Document::default();
-    let of = |name: &str| folder.get(name).and_then(children).and_then(Value::as_object).unwrap_or_default();
-    for (id, node) in of("members") {
+    let dir = children(json.get("Root")?)?.get("0").and_then(children);
+    let Some(dir) = dir else { return Some(V2Membership::default()) };
+    let mut membership = V2Membership::default();
+    let children_of =
+        |name: &str| dir.get(name).and_then(children).and_then(Value::as_object).unwrap_or_default();
+    for (id, node) in children_of("members") {
         let id = MemberId(u64::from_str_radix(id, 16).ok().filter(|id| *id != 0)?);
         let attributes = children(node)?;
-        let part = |name: &str| attributes.get(name).map_or(Some("{}"), |node| node.get("Value")?.as_str());
-        let raft = json::parse(part("raftAttributes")?.as_bytes())?;
-        let own = member_json::attributes(part("attributes")?.as_bytes())?;
-        found.members.push(Member {
+        let attribute_json =
+            |name: &str| attributes.get(name).map_or(Some("{}"), |node| node.get("Value")?.as_str());
+        let raft = json::parse(attribute_json("raftAttributes")?.as_bytes())?;
+        let published = member_json::decode_attributes(attribute_json("attributes")?.as_bytes())?;
+        membership.members.push(Member {
             id,
-            name: own.name,
+            name: published.name,
             peer_urls: raft.get("peerURLs").and_then(Value::as_strings).unwrap_or_default(),
-            client_urls: own.client_urls,
+            client_urls: published.client_urls,
             is_learner: raft.get("isLearner").and_then(Value::as_bool).unwrap_or(false),
         });
     }
-    found.members.sort_by_key(|member| member.id);
-    found.members.dedup_by_key(|member| member.id);
-    for (id, _) in of("removed_members") {
-        found.removed.insert(MemberId(u64::from_str_radix(id, 16).ok()?));
+    membership.members.sort_by_key(|member| member.id);
+    membership.members.dedup_by_key(|member| member.id);
+    for (id, _) in children_of("removed_members") {
+        membership.removed.insert(MemberId(u64::from_str_radix(id, 16).ok()?));
     }
-    found.cluster_version =
-        folder.get("version").and_then(|node| node.get("Value")).and_then(Value::as_str).map(String::from);
-    Some(found)
+    membership.cluster_version =
+        dir.get("version").and_then(|node| node.get("Value")).and_then(Value::as_str).map(String::from);
+    Some(membership)
 }
 
 /// Whether the v2 store in a snapshot contains user keys.
 pub fn has_v2_keys(data: &[u8]) -> bool {
     let json = json::parse(data);
-    let folder = json.as_ref().and_then(|json| children(json.get("Root")?)?.get("1").and_then(children));
-    folder.and_then(Value::as_object).is_some_and(|keys| !keys.is_empty())
+    let dir = json.as_ref().and_then(|json| children(json.get("Root")?)?.get("1").and_then(children));
+    dir.and_then(Value::as_object).is_some_and(|keys| !keys.is_empty())
 }
 
 fn children(node: &Value) -> Option<&Value> {
@@ -155,59 +157,59 @@ fn children(node: &Value) -> Option<&Value> {
 }
 
 /// Encodes the v2 store as JSON. Older etcd versions recover from it; newer versions only check that it exists.
-fn document(members: &[Member], removed: &BTreeSet<MemberId>, version: Option<&str>) -> String {
-    let mut tree = Writer { out: String::with_capacity(8 * EVENTS), index: 0 };
+fn encode_v2_store(members: &[Member], removed: &BTreeSet<MemberId>, version: Option<&str>) -> String {
+    let mut tree = V2StoreWriter { out: String::with_capacity(8 * EVENT_HISTORY_CAPACITY), index: 0 };
     tree.out.push_str("{\"Root\":");
-    tree.open("/", 0);
-    tree.name("0");
-    tree.open("/0", 0);
-    tree.name("members");
-    let made = tree.count();
-    tree.open("/0/members", made);
-    let mut named: Vec<(String, &Member)> =
+    tree.open_dir("/", 0);
+    tree.write_child_name("0");
+    tree.open_dir("/0", 0);
+    tree.write_child_name("members");
+    let created_index = tree.next_index();
+    tree.open_dir("/0/members", created_index);
+    let mut members_by_hex_id: Vec<(String, &Member)> =
         members.iter().map(|member| (format!("{:x}", member.id.0), member)).collect();
-    named.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-    for (id, member) in named {
+    members_by_hex_id.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+    for (id, member) in members_by_hex_id {
         let path = format!("/0/members/{id}");
-        tree.name(&id);
-        let made = tree.count();
-        tree.open(&path, made);
+        tree.write_child_name(&id);
+        let created_index = tree.next_index();
+        tree.open_dir(&path, created_index);
         if !member.name.is_empty() || !member.client_urls.is_empty() {
-            tree.leaf(&path, "attributes", &own_attributes(member));
+            tree.write_leaf(&path, "attributes", &published_attributes(member));
         }
-        tree.leaf(&path, "raftAttributes", &raft_attributes(member));
-        tree.close();
+        tree.write_leaf(&path, "raftAttributes", &raft_attributes(member));
+        tree.close_dir();
     }
-    tree.close();
+    tree.close_dir();
     if !removed.is_empty() {
-        tree.name("removed_members");
-        let made = tree.count();
-        tree.open("/0/removed_members", made);
+        tree.write_child_name("removed_members");
+        let created_index = tree.next_index();
+        tree.open_dir("/0/removed_members", created_index);
         let mut ids: Vec<String> = removed.iter().map(|id| format!("{:x}", id.0)).collect();
         ids.sort_unstable();
         for id in ids {
-            tree.leaf("/0/removed_members", &id, "");
+            tree.write_leaf("/0/removed_members", &id, "");
         }
-        tree.close();
+        tree.close_dir();
     }
     if let Some(version) = version {
-        tree.leaf("/0", "version", version);
+        tree.write_leaf("/0", "version", version);
     }
-    tree.close();
-    tree.name("1");
-    tree.open("/1", 0);
-    tree.close();
-    tree.close();
-    let Writer { mut out, index } = tree;
+    tree.close_dir();
+    tree.write_child_name("1");
+    tree.open_dir("/1", 0);
+    tree.close_dir();
+    tree.close_dir();
+    let V2StoreWriter { mut out, index } = tree;
     out.push_str(",\"WatcherHub\":{\"EventHistory\":{\"Queue\":{\"Events\":[null");
-    out.push_str(&",null".repeat(EVENTS - 1));
+    out.push_str(&",null".repeat(EVENT_HISTORY_CAPACITY - 1));
     write!(
         out,
-        "],\"Size\":0,\"Front\":0,\"Back\":0,\"Capacity\":{EVENTS}}},\"StartIndex\":{index},\"LastIndex\":{index}}}}},\
+        "],\"Size\":0,\"Front\":0,\"Back\":0,\"Capacity\":{EVENT_HISTORY_CAPACITY}}},\"StartIndex\":{index},\"LastIndex\":{index}}}}},\
          \"CurrentIndex\":{index},\"Stats\":{{"
     )
     .expect("a String grows as needed");
-    for counter in COUNTERS {
+    for counter in STATS_COUNTERS {
         write!(out, "\"{counter}\":0,").expect("a String grows as needed");
     }
     out.push_str("\"watchers\":0},\"CurrentVersion\":2}");
@@ -215,10 +217,10 @@ fn document(members: &[Member], removed: &BTreeSet<MemberId>, version: Option<&s
 }
 
 /// The capacity of the v2 store's event history. Its empty slots, five bytes each, make up most of the JSON.
-const EVENTS: usize = 1000;
+const EVENT_HISTORY_CAPACITY: usize = 1000;
 
 /// The names of the v2 store's statistics counters.
-const COUNTERS: [&str; 15] = [
+const STATS_COUNTERS: [&str; 15] = [
     "getsSuccess",
     "getsFail",
     "setsSuccess",
@@ -247,7 +249,7 @@ fn raft_attributes(member: &Member) -> String {
     out
 }
 
-fn own_attributes(member: &Member) -> String {
+fn published_attributes(member: &Member) -> String {
     let mut out = String::with_capacity(ATTRIBUTES_BYTES);
     out.push('{');
     if !member.name.is_empty() {
@@ -266,36 +268,36 @@ fn own_attributes(member: &Member) -> String {
 }
 
 /// Writes the v2 store's nodes as JSON, each with the store index at which it was created.
-struct Writer {
+struct V2StoreWriter {
     out: String,
     index: u64,
 }
 
-impl Writer {
-    fn count(&mut self) -> u64 {
+impl V2StoreWriter {
+    fn next_index(&mut self) -> u64 {
         self.index += 1;
         self.index
     }
 
     /// Writes the JSON key of a child node.
-    fn name(&mut self, name: &str) {
+    fn write_child_name(&mut self, name: &str) {
         if !self.out.ends_with('{') {
             self.out.push(',');
         }
-        self.quote(name);
+        self.write_quoted(name);
         self.out.push(':');
     }
 
     /// Writes a quoted name or path. These never need escaping.
-    fn quote(&mut self, plain: &str) {
+    fn write_quoted(&mut self, plain: &str) {
         self.out.push('"');
         self.out.push_str(plain);
         self.out.push('"');
     }
 
-    fn head(&mut self, path: &str, index: u64, value: &str) {
+    fn write_node_header(&mut self, path: &str, index: u64, value: &str) {
         self.out.push_str("{\"Path\":");
-        self.quote(path);
+        self.write_quoted(path);
         write!(
             self.out,
             ",\"CreatedIndex\":{index},\"ModifiedIndex\":{index},\"ExpireTime\":\"0001-01-01T00:00:00Z\",\"Value\":"
@@ -306,19 +308,19 @@ impl Writer {
     }
 
     /// Opens a directory node of the v2 store.
-    fn open(&mut self, path: &str, index: u64) {
-        self.head(path, index, "");
+    fn open_dir(&mut self, path: &str, index: u64) {
+        self.write_node_header(path, index, "");
         self.out.push('{');
     }
 
-    fn close(&mut self) {
+    fn close_dir(&mut self) {
         self.out.push_str("}}");
     }
 
-    fn leaf(&mut self, folder: &str, name: &str, value: &str) {
-        self.name(name);
-        let index = self.count();
-        self.head(&format!("{folder}/{name}"), index, value);
+    fn write_leaf(&mut self, dir: &str, name: &str, value: &str) {
+        self.write_child_name(name);
+        let index = self.next_index();
+        self.write_node_header(&format!("{dir}/{name}"), index, value);
         self.out.push_str("null}");
     }
 }
@@ -329,17 +331,19 @@ mod tests {
     use alloc::vec;
 
     #[test]
-    fn names_are_etcds() {
+    fn file_names_match_etcd() {
         assert_eq!(file_name(2, 63), "0000000000000002-000000000000003f.snap");
         assert_eq!(parse_name(&file_name(2, 63)), Some((2, 63)));
         assert_eq!(parse_image_name(&image_name(63)), Some(63));
-        for other in [&sums_name(63), "db", "0000000000000002-000000000000003F.snap", "2-3f.snap", "tmp1"] {
+        for other in
+            [&checksums_name(63), "db", "0000000000000002-000000000000003F.snap", "2-3f.snap", "tmp1"]
+        {
             assert_eq!((parse_name(other), parse_image_name(other)), (None, None), "{other}");
         }
     }
 
     #[test]
-    fn the_document_tells_the_members() {
+    fn membership_round_trips_through_the_v2_store() {
         let member = |id, name: &str, is_learner| Member {
             id: MemberId(id),
             name: name.into(),
@@ -347,19 +351,23 @@ mod tests {
             client_urls: if name.is_empty() { Vec::new() } else { vec!["http://c".into()] },
             is_learner,
         };
-        let full = Document {
+        let full = V2Membership {
             members: vec![member(1, "a\"<", false), member(2, "", true), member(u64::MAX, "c", false)],
             removed: [MemberId(0xabc), MemberId(7)].into_iter().collect(),
             cluster_version: Some("3.7.0".into()),
         };
-        for said in [Document::default(), full] {
-            let text = document(&said.members, &said.removed, said.cluster_version.as_deref());
-            assert_eq!(read_document(text.as_bytes()), Some(said));
+        for membership in [V2Membership::default(), full] {
+            let text = encode_v2_store(
+                &membership.members,
+                &membership.removed,
+                membership.cluster_version.as_deref(),
+            );
+            assert_eq!(decode_v2_store(text.as_bytes()), Some(membership));
         }
         for bad in ["", "{}", "[]", "{\"Root\":{}}"] {
-            assert_eq!(read_document(bad.as_bytes()), None, "{bad}");
+            assert_eq!(decode_v2_store(bad.as_bytes()), None, "{bad}");
         }
-        let none = document(&[], &BTreeSet::new(), None);
+        let none = encode_v2_store(&[], &BTreeSet::new(), None);
         let one = r#"{"Root":{"Children":{"1":{"Children":{"a":{"Value":"v"}}}}}}"#;
         assert_eq!((has_v2_keys(none.as_bytes()), has_v2_keys(one.as_bytes())), (false, true));
     }

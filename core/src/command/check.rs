@@ -35,26 +35,26 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), ClientError> {
 /// `max_ops` limits each of the compare, success and failure lists. A nested transaction's limit is reduced by its
 /// parent's longest list.
 pub fn txn(request: &TxnRequest, max_ops: usize) -> Result<(), ClientError> {
-    shape(request, max_ops)?;
+    check_txn_structure(request, max_ops)?;
     overlap::check(&request.success)?;
     overlap::check(&request.failure)
 }
 
-fn shape(request: &TxnRequest, max_ops: usize) -> Result<(), ClientError> {
+fn check_txn_structure(request: &TxnRequest, max_ops: usize) -> Result<(), ClientError> {
     let ops = request.compare.len().max(request.success.len()).max(request.failure.len());
-    let left = max_ops.checked_sub(ops).ok_or(ClientError::TooManyOps)?;
-    if request.compare.iter().any(|guard| guard.key.is_empty()) {
+    let nested_ops_max = max_ops.checked_sub(ops).ok_or(ClientError::TooManyOps)?;
+    if request.compare.iter().any(|compare| compare.key.is_empty()) {
         return Err(ClientError::EmptyKey);
     }
-    request.success.iter().chain(&request.failure).try_for_each(|op| operation(op, left))
+    request.success.iter().chain(&request.failure).try_for_each(|op| check_operation(op, nested_ops_max))
 }
 
-fn operation(op: &RequestOp, max_ops: usize) -> Result<(), ClientError> {
+fn check_operation(op: &RequestOp, max_ops: usize) -> Result<(), ClientError> {
     match &op.request {
         Some(Request::RequestRange(request)) => range(request),
         Some(Request::RequestPut(request)) => put(request),
         Some(Request::RequestDeleteRange(request)) => delete_range(request),
-        Some(Request::RequestTxn(request)) => shape(request, max_ops),
+        Some(Request::RequestTxn(request)) => check_txn_structure(request, max_ops),
         // etcd rejects an empty operation with `KeyNotFound`.
         None => Err(ClientError::KeyNotFound),
     }

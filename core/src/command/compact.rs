@@ -3,7 +3,7 @@ use crate::{ClientError, query::header, store::Store};
 use detcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 
 /// Fails with [`ClientError::Compacted`] or [`ClientError::FutureRev`]. A request with `physical` set waits until
-/// [`Store::compacted_physically`] reaches the revision.
+/// [`Store::physical_compact_revision`] reaches the revision.
 pub fn apply(store: &mut Store, request: &CompactionRequest) -> Result<CompactionResponse, ClientError> {
     store.compact(request.revision)?;
     Ok(CompactionResponse { header: header(store.keyspace().revision()) })

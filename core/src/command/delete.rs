@@ -1,8 +1,8 @@
 //! Applies `DeleteRange` requests.
-use super::job::{Command, Job, Slice};
+use super::job::{Command, Job, StepContext};
 use crate::{
     KeyRange, Reply,
-    deferred::Read,
+    deferred::DeferredRead,
     lease,
     query::header,
     store::{Change, Store},
@@ -24,29 +24,32 @@ pub fn apply(
 }
 
 /// Deletes keys until the budget runs out. Resuming needs no cursor, because deleted keys are no longer in the range.
-pub(super) fn execute(slice: &mut Slice<'_>, request: &DeleteRangeRequest) -> Poll<DeleteRangeResponse> {
-    let Slice { write, leases, reads, deleted: paused, budget } = slice;
+pub(super) fn execute(
+    slice: &mut StepContext<'_>,
+    request: &DeleteRangeRequest,
+) -> Poll<DeleteRangeResponse> {
+    let StepContext { write, leases, reads, deleted_count: paused, budget } = slice;
     let range = KeyRange::new(request.key.clone(), request.range_end.clone());
-    let before = paused.take().unwrap_or_else(|| {
+    let deleted_before = paused.take().unwrap_or_else(|| {
         let keyspace = write.keyspace();
-        reads.operation(|| match request.prev_kv {
+        reads.record_operation(|| match request.prev_kv {
             false => None,
-            true if range.is_single() => keyspace.get(&request.key, 0).cloned().map(Read::Pair),
+            true if range.is_single() => keyspace.get(&request.key, 0).cloned().map(DeferredRead::Pair),
             true => {
                 let (key, range_end) = (request.key.clone(), request.range_end.clone());
-                let previous = RangeRequest { key, range_end, ..RangeRequest::default() };
-                Some(Read::Range(Box::new((keyspace.clone(), previous))))
+                let prev_kvs_request = RangeRequest { key, range_end, ..RangeRequest::default() };
+                Some(DeferredRead::Range(Box::new((keyspace.clone(), prev_kvs_request))))
             }
         });
         0
     });
     let max = (**budget).max(1);
-    let records = write.delete_first(&range, max);
+    let records = write.delete_range_limited(&range, max);
     for record in records.iter().filter(|record| record.lease() != 0) {
         leases.detach(record.lease(), record.key());
     }
     **budget = budget.saturating_sub(records.len().max(1));
-    let deleted = before + records.len();
+    let deleted = deleted_before + records.len();
     if records.len() == max && !range.is_single() {
         **paused = Some(deleted);
         return Poll::Pending;

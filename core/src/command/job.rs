@@ -2,10 +2,10 @@
 use super::{delete, txn};
 use crate::{
     ClientError, Reply, SeededBug,
-    deferred::Reads,
+    deferred::DeferredReads,
     lease,
     query::header,
-    store::{Change, Store, Write},
+    store::{Change, Store, WriteTxn},
 };
 use alloc::vec::Vec;
 use core::{mem, task::Poll};
@@ -21,10 +21,10 @@ pub enum Command {
 
 impl Command {
     /// Whether the request alone, without a keyspace lookup, shows that the command fits in a work budget of `visits`.
-    pub fn is_within(&self, visits: usize) -> bool {
+    pub fn fits_budget(&self, visits: usize) -> bool {
         match self {
             Command::Delete(request) => request.range_end.is_empty(),
-            Command::Txn(request) => txn::is_within(request, visits, &mut { visits }),
+            Command::Txn(request) => txn::fits_budget(request, visits, &mut { visits }),
             Command::Revoke(_) => false,
         }
     }
@@ -35,26 +35,26 @@ impl Command {
 #[derive(Clone, Debug)]
 pub struct Job {
     command: Command,
-    txn: txn::Progress,
-    deleted: Option<usize>,
+    txn: txn::TxnProgress,
+    deleted_count: Option<usize>,
     changes: Vec<Change>,
-    reads: Reads,
+    reads: DeferredReads,
 }
 
 /// The mutable state that a job's operations use during one call of [`Job::step`].
-pub(super) struct Slice<'a> {
-    pub write: Write<'a>,
+pub(super) struct StepContext<'a> {
+    pub write: WriteTxn<'a>,
     pub leases: &'a mut lease::Table,
-    pub reads: &'a mut Reads,
+    pub reads: &'a mut DeferredReads,
     /// The number of keys that a paused delete or lease revocation processed in earlier steps.
-    pub deleted: &'a mut Option<usize>,
+    pub deleted_count: &'a mut Option<usize>,
     /// The remaining work budget. Each operation, and each key compared or deleted, costs one unit.
     pub budget: &'a mut usize,
 }
 
 impl Job {
-    pub fn new(command: Command, reads: Reads) -> Job {
-        Job { command, txn: txn::Progress::default(), deleted: None, changes: Vec::new(), reads }
+    pub fn new(command: Command, reads: DeferredReads) -> Job {
+        Job { command, txn: txn::TxnProgress::default(), deleted_count: None, changes: Vec::new(), reads }
     }
 
     /// Runs until the job completes or `budget` is exhausted. A job that fails has written nothing.
@@ -67,20 +67,21 @@ impl Job {
         if let Command::Txn(request) = &self.command {
             core::task::ready!(self.txn.plan(store, leases, request, budget))?;
         }
-        let Job { command, txn, deleted, changes, reads } = self;
-        let mut slice = Slice { write: store.resume(mem::take(changes)), leases, reads, deleted, budget };
+        let Job { command, txn, deleted_count, changes, reads } = self;
+        let mut context =
+            StepContext { write: store.resume(mem::take(changes)), leases, reads, deleted_count, budget };
         let reply = match command {
-            Command::Delete(request) => delete::execute(&mut slice, request).map(Reply::DeleteRange),
-            Command::Txn(request) => txn.execute(&mut slice, request).map(|mut response| {
-                response.header = header(slice.write.revision());
+            Command::Delete(request) => delete::execute(&mut context, request).map(Reply::DeleteRange),
+            Command::Txn(request) => txn.execute(&mut context, request).map(|mut response| {
+                response.header = header(context.write.revision());
                 Reply::Txn(response)
             }),
-            Command::Revoke(id) => revoke(&mut slice, *id),
+            Command::Revoke(id) => revoke(&mut context, *id),
         };
-        *changes = slice.write.finish();
+        *changes = context.write.finish();
         if reply.is_ready()
             && store.bugs.has(SeededBug::DupOrGhostEvent)
-            && is_txn_of_several(command, changes)
+            && is_multi_change_txn(command, changes)
         {
             changes.extend(changes.last().cloned());
         }
@@ -101,7 +102,7 @@ impl Job {
     }
 
     /// Returns the command, changes and deferred reads of a completed job.
-    pub fn finish(self) -> (Command, Vec<Change>, Reads) {
+    pub fn finish(self) -> (Command, Vec<Change>, DeferredReads) {
         (self.command, self.changes, self.reads)
     }
 
@@ -111,31 +112,31 @@ impl Job {
         store: &mut Store,
         leases: &mut lease::Table,
     ) -> Result<(Reply, Vec<Change>), ClientError> {
-        let mut job = Job::new(command, Reads::new(true));
+        let mut job = Job::new(command, DeferredReads::new(true));
         let (reply, _) = job.complete(store, leases);
         let (_, changes, reads) = job.finish();
         Ok((reads.attach_to(reply?).complete(), changes))
     }
 }
 
-fn is_txn_of_several(command: &Command, changes: &[Change]) -> bool {
+fn is_multi_change_txn(command: &Command, changes: &[Change]) -> bool {
     matches!(command, Command::Txn(_)) && changes.len() > 1
 }
 
 /// Deletes all keys of the lease in one revision, then the lease.
-fn revoke(slice: &mut Slice<'_>, id: i64) -> Poll<Reply> {
-    let visited = slice.deleted.get_or_insert(0);
-    let lease = slice.leases.get(id).expect("the lease stays until its keys are deleted");
+fn revoke(context: &mut StepContext<'_>, id: i64) -> Poll<Reply> {
+    let visited = context.deleted_count.get_or_insert(0);
+    let lease = context.leases.get(id).expect("the lease stays until its keys are deleted");
     let left = lease.keys().len() - *visited;
-    let keys = lease.keys_from(*visited).take(*slice.budget);
-    let pairs: Vec<_> = keys.filter_map(|key| slice.write.keyspace().get(key, 0).cloned()).collect();
-    slice.write.reserve(left);
-    slice.write.delete_pairs(&pairs);
-    let done = left.min(*slice.budget);
-    (*visited, *slice.budget) = (*visited + done, *slice.budget - done);
+    let keys = lease.keys_from(*visited).take(*context.budget);
+    let pairs: Vec<_> = keys.filter_map(|key| context.write.keyspace().get(key, 0).cloned()).collect();
+    context.write.reserve(left);
+    context.write.delete_pairs(&pairs);
+    let done = left.min(*context.budget);
+    (*visited, *context.budget) = (*visited + done, *context.budget - done);
     if done < left {
         return Poll::Pending;
     }
-    slice.leases.revoke(id);
-    Poll::Ready(Reply::LeaseRevoke(LeaseRevokeResponse { header: header(slice.write.revision()) }))
+    context.leases.revoke(id);
+    Poll::Ready(Reply::LeaseRevoke(LeaseRevokeResponse { header: header(context.write.revision()) }))
 }

@@ -2,7 +2,7 @@
 use super::{Command, Job, check, txn};
 use crate::{
     KeyRange, Rng, SeededBugs,
-    deferred::Reads,
+    deferred::DeferredReads,
     lease,
     store::{Record, Store},
 };
@@ -14,11 +14,11 @@ use detcd_proto::etcdserverpb::{
     request_op::Request,
 };
 
-const KEYS: u64 = 40;
+const KEY_COUNT: u64 = 40;
 const LEASE: i64 = 7;
 
 fn key(rng: &mut Rng) -> Bytes {
-    vec![1 + rng.below(KEYS) as u8].into()
+    vec![1 + rng.below(KEY_COUNT) as u8].into()
 }
 
 fn interval(rng: &mut Rng) -> (Bytes, Bytes) {
@@ -59,14 +59,14 @@ fn transaction(rng: &mut Rng, depth: u64) -> TxnRequest {
     }
 }
 
-fn filled(rng: &mut Rng) -> (Store, lease::Table) {
+fn populated_store(rng: &mut Rng) -> (Store, lease::Table) {
     let (mut store, mut leases) = (Store::new(SeededBugs::NONE), lease::Table::new());
     leases.grant(LEASE, 60);
-    for _ in 0..2 * KEYS {
+    for _ in 0..2 * KEY_COUNT {
         let success = vec![RequestOp { request: Some(Request::RequestPut(put(rng))) }];
         txn::apply(&mut store, &mut leases, &TxnRequest { success, ..Default::default() }).unwrap();
     }
-    store.take_written();
+    store.take_write_stats();
     (store, leases)
 }
 
@@ -76,11 +76,11 @@ fn contents(store: &Store, leases: &lease::Table) -> (Vec<Record>, Option<Vec<By
 }
 
 #[test]
-fn the_result_does_not_depend_on_the_slices_and_no_slice_writes_more_than_its_budget() {
+fn pausing_preserves_the_result_and_respects_the_budget() {
     let mut pauses = 0;
     for seed in 0..1500 {
         let rng = &mut Rng::from_seed(seed);
-        let (mut store, mut leases) = filled(rng);
+        let (mut store, mut leases) = populated_store(rng);
         let command = match rng.below(8) {
             0 => Command::Delete(delete(rng)),
             1 => Command::Revoke(LEASE),
@@ -89,22 +89,22 @@ fn the_result_does_not_depend_on_the_slices_and_no_slice_writes_more_than_its_bu
         if matches!(&command, Command::Txn(request) if check::txn(request, 128).is_err()) {
             continue;
         }
-        let (mut whole_store, mut whole_leases) = (store.clone(), leases.clone());
-        let whole = Job::run(command.clone(), &mut whole_store, &mut whole_leases);
+        let (mut expected_store, mut expected_leases) = (store.clone(), leases.clone());
+        let expected = Job::run(command.clone(), &mut expected_store, &mut expected_leases);
 
-        let mut job = Job::new(command, Reads::new(true));
+        let mut job = Job::new(command, DeferredReads::new(true));
         let reply = loop {
             let budget = 1 + rng.below(4) as usize;
             let step = job.step(&mut store, &mut leases, &mut { budget });
-            assert!(store.take_written().records <= budget, "seed {seed}");
+            assert!(store.take_write_stats().records <= budget, "seed {seed}");
             match step {
                 Poll::Ready(reply) => break reply,
                 Poll::Pending => pauses += 1,
             }
         };
         let (_, changes, reads) = job.finish();
-        assert_eq!(reply.map(|reply| (reads.attach_to(reply).complete(), changes)), whole, "seed {seed}");
-        assert_eq!(contents(&store, &leases), contents(&whole_store, &whole_leases), "seed {seed}");
+        assert_eq!(reply.map(|reply| (reads.attach_to(reply).complete(), changes)), expected, "seed {seed}");
+        assert_eq!(contents(&store, &leases), contents(&expected_store, &expected_leases), "seed {seed}");
     }
     assert!(pauses > 5_000, "{pauses}");
 }

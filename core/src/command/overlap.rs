@@ -8,19 +8,19 @@ use detcd_proto::etcdserverpb::{DeleteRangeRequest, RequestOp, request_op::Reque
 
 /// Fails with [`ClientError::DuplicateKey`] if a branch puts a key twice, or both puts and deletes it.
 pub(super) fn check(branch: &[RequestOp]) -> Result<(), ClientError> {
-    Writes::of(branch).map(|_| ())
+    WriteSet::from_branch(branch).map(|_| ())
 }
 
 /// The keys that a branch writes.
 #[derive(Default)]
-struct Writes<'a> {
+struct WriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Intervals<'a>,
 }
 
-impl<'a> Writes<'a> {
-    fn of(branch: &'a [RequestOp]) -> Result<Writes<'a>, ClientError> {
-        let mut writes = Writes::default();
+impl<'a> WriteSet<'a> {
+    fn from_branch(branch: &'a [RequestOp]) -> Result<WriteSet<'a>, ClientError> {
+        let mut writes = WriteSet::default();
         for op in branch {
             if let Some(Request::RequestDeleteRange(delete)) = &op.request {
                 writes.deletes.add(delete);
@@ -28,17 +28,17 @@ impl<'a> Writes<'a> {
         }
         for op in branch {
             if let Some(Request::RequestTxn(nested)) = &op.request {
-                let then = Writes::of(&nested.success)?;
-                let otherwise = Writes::of(&nested.failure)?;
-                for key in &then.puts {
+                let success_writes = WriteSet::from_branch(&nested.success)?;
+                let failure_writes = WriteSet::from_branch(&nested.failure)?;
+                for key in &success_writes.puts {
                     writes.put(key)?;
                 }
                 // Only one of the two branches runs, so both may put the same key.
-                for key in otherwise.puts.difference(&then.puts) {
+                for key in failure_writes.puts.difference(&success_writes.puts) {
                     writes.put(key)?;
                 }
-                writes.deletes.join(then.deletes);
-                writes.deletes.join(otherwise.deletes);
+                writes.deletes.merge(success_writes.deletes);
+                writes.deletes.merge(failure_writes.deletes);
             }
         }
         for op in branch {
@@ -61,7 +61,7 @@ impl<'a> Writes<'a> {
 /// A set of deleted keys, stored as single keys and disjoint intervals.
 #[derive(Default)]
 struct Intervals<'a> {
-    points: BTreeSet<&'a [u8]>,
+    single_keys: BTreeSet<&'a [u8]>,
     /// Maps each interval's start to its exclusive end.
     spans: BTreeMap<&'a [u8], &'a [u8]>,
 }
@@ -69,7 +69,7 @@ struct Intervals<'a> {
 impl<'a> Intervals<'a> {
     fn add(&mut self, delete: &'a DeleteRangeRequest) {
         if delete.range_end.is_empty() {
-            self.points.insert(&delete.key);
+            self.single_keys.insert(&delete.key);
         } else {
             self.add_span(&delete.key, &delete.range_end);
         }
@@ -80,22 +80,22 @@ impl<'a> Intervals<'a> {
         if end <= start {
             return;
         }
-        if let Some((before, its_end)) = self.spans.range(..=start).next_back()
-            && *its_end >= start
+        if let Some((before, span_end)) = self.spans.range(..=start).next_back()
+            && *span_end >= start
         {
             start = before;
-            end = end.max(its_end);
+            end = end.max(span_end);
         }
-        while let Some((covered, its_end)) = self.spans.range(start..=end).next() {
-            end = end.max(its_end);
+        while let Some((covered, span_end)) = self.spans.range(start..=end).next() {
+            end = end.max(span_end);
             let covered = *covered;
             self.spans.remove(covered);
         }
         self.spans.insert(start, end);
     }
 
-    fn join(&mut self, other: Intervals<'a>) {
-        self.points.extend(other.points);
+    fn merge(&mut self, other: Intervals<'a>) {
+        self.single_keys.extend(other.single_keys);
         for (start, end) in other.spans {
             self.add_span(start, end);
         }
@@ -103,6 +103,6 @@ impl<'a> Intervals<'a> {
 
     fn contains(&self, key: &'a [u8]) -> bool {
         let span = || self.spans.range(..=key).next_back();
-        self.points.contains(key) || span().is_some_and(|(_, end)| key < *end)
+        self.single_keys.contains(key) || span().is_some_and(|(_, end)| key < *end)
     }
 }

@@ -31,7 +31,7 @@ impl Member {
 
 fn replay(content: &[u8]) -> Member {
     let mut reader = Reader::new(SeededBugs::NONE);
-    reader.segment(SegmentName { seq: 0, first_index: 0 }, content, true).expect("the log is sound");
+    reader.read_segment(SegmentName { seq: 0, first_index: 0 }, content, true).expect("the log is sound");
     let mut member = Member { store: Store::new(SeededBugs::NONE), leases: lease::Table::new() };
     for entry in reader.finish().expect("the log is whole").entries {
         if entry.r#type != 0 {
@@ -48,27 +48,31 @@ fn replay(content: &[u8]) -> Member {
 
 /// The fixture WALs contain puts, deletes, a transaction, a compaction and leases.
 #[test]
-fn hash_kv_equals_the_real_members_answer() {
+fn hash_kv_matches_real_etcd() {
     let expected = include_str!("../../tests/data/wal/expected.txt");
-    let logs: [(&str, &[u8]); 4] = [
+    let wals: [(&str, &[u8]); 4] = [
         ("3.4.23", include_bytes!("../../tests/data/wal/3.4.23.wal")),
         ("3.5.1", include_bytes!("../../tests/data/wal/3.5.1.wal")),
         ("3.7.1", include_bytes!("../../tests/data/wal/3.7.1.wal")),
         ("3.7.1-snapcount20", include_bytes!("../../tests/data/wal/3.7.1-snapcount20.wal")),
     ];
-    for (version, log) in logs {
+    for (version, wal) in wals {
         let line = expected.lines().find(|line| line.split(' ').next() == Some(version));
         let mut numbers = line.expect("a line per log").split(' ').rev();
         let mut number = || numbers.next().expect("three numbers at the end").parse().expect("a number");
-        let (hash, bound, revision): (i64, i64, i64) = (number(), number(), number());
+        let (hash, compact_revision, revision): (i64, i64, i64) = (number(), number(), number());
 
-        let mut member = replay(log);
+        let mut member = replay(wal);
         loop {
             let keyspace = member.store.keyspace();
             assert_eq!(keyspace.revision(), revision, "{version}");
-            let answer = keyspace.hash_kv(0).expect("the newest state can be read");
-            assert_eq!(i64::from(answer.hash), hash, "{version}");
-            assert_eq!((answer.compact_revision, answer.hash_revision), (bound, revision), "{version}");
+            let response = keyspace.hash_kv(0).expect("the newest state can be read");
+            assert_eq!(i64::from(response.hash), hash, "{version}");
+            assert_eq!(
+                (response.compact_revision, response.hash_revision),
+                (compact_revision, revision),
+                "{version}"
+            );
             assert_eq!(keyspace.len(), 33, "{version}");
             if !member.store.is_compacting() {
                 break;

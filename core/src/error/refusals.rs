@@ -86,8 +86,8 @@ mod tests {
     use crate::Code;
 
     #[test]
-    fn errors_of_unknown_outcome_have_a_code_that_leaves_it_open() {
-        let open = [
+    fn errors_of_unknown_outcome_have_an_indeterminate_code() {
+        let indeterminate_errors = [
             NoSpace,
             NoLeader,
             LeaderChanged,
@@ -98,19 +98,20 @@ mod tests {
             TransferTookTooLong,
             DeadlineExceeded,
         ];
-        for error in open {
+        for error in indeterminate_errors {
             assert!(!error.is_refusal(), "{error}");
-            let is_open = matches!(error.code(), Code::Unavailable | Code::Unknown | Code::DeadlineExceeded);
-            assert!(is_open || error == NoSpace, "{error}");
+            let is_indeterminate =
+                matches!(error.code(), Code::Unavailable | Code::Unknown | Code::DeadlineExceeded);
+            assert!(is_indeterminate || error == NoSpace, "{error}");
         }
     }
 
     #[test]
-    fn no_two_refusals_have_one_text() {
+    fn refusal_messages_are_unique() {
         for (at, error) in ClientError::REFUSALS.iter().enumerate() {
-            let same =
+            let duplicate =
                 ClientError::REFUSALS.iter().skip(at + 1).find(|other| other.message() == error.message());
-            assert_eq!(same, None, "{error}");
+            assert_eq!(duplicate, None, "{error}");
         }
     }
 }

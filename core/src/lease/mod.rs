@@ -6,5 +6,5 @@ mod deadlines;
 mod schedule;
 mod table;
 
-pub use deadlines::{Deadlines, Ends};
+pub use deadlines::{Deadlines, ExpiryTimes};
 pub use table::{Lease, Table};

@@ -36,7 +36,7 @@ impl Schedule {
     }
 
     /// The earliest lease, if it is due. It stays queued until it is rescheduled or removed.
-    pub fn due(&self, now: Moment) -> Option<i64> {
+    pub fn peek_due(&self, now: Moment) -> Option<i64> {
         self.first().filter(|(at, _)| *at <= now).map(|(_, lease)| lease)
     }
 }

@@ -29,9 +29,9 @@ impl Lease {
     }
 
     /// The attached keys after the first `skip_count`, which are skipped without iterating over them.
-    pub fn keys_from(&self, skipped: usize) -> impl Iterator<Item = &Bytes> {
+    pub fn keys_from(&self, skip_count: usize) -> impl Iterator<Item = &Bytes> {
         let mut keys = self.keys.iter();
-        if let Some(last) = skipped.checked_sub(1) {
+        if let Some(last) = skip_count.checked_sub(1) {
             keys.nth(last);
         }
         keys.map(|(key, ())| key)
@@ -66,9 +66,9 @@ impl Table {
 
     /// Raises every TTL to at least `ttl_min`, as etcd does when it loads leases.
     pub fn raise_ttls(&mut self, ttl_min: i64) {
-        let short: Vec<i64> =
+        let short_lease_ids: Vec<i64> =
             self.iter().filter(|(_, lease)| lease.ttl < ttl_min).map(|(id, _)| *id).collect();
-        for id in short {
+        for id in short_lease_ids {
             self.leases.edit(&id, |lease| lease.ttl = ttl_min);
         }
     }
@@ -94,16 +94,16 @@ impl Table {
     }
 
     /// Iterates from position `from` in unsigned id order, so negative ids come last.
-    pub fn by_bits(&self, from: usize) -> impl Iterator<Item = (&i64, &Lease)> {
-        let mut others = self.leases.range(|id: &i64| *id < 0, |_: &i64| true);
+    pub fn iter_by_unsigned_id(&self, from: usize) -> impl Iterator<Item = (&i64, &Lease)> {
+        let mut non_negative = self.leases.range(|id: &i64| *id < 0, |_: &i64| true);
         let mut negative = self.leases.range(|_: &i64| false, |id: &i64| *id < 0);
-        let from_negative = from.saturating_sub(others.len());
-        for (leases, from) in [(&mut others, from), (&mut negative, from_negative)] {
+        let from_negative = from.saturating_sub(non_negative.len());
+        for (leases, from) in [(&mut non_negative, from), (&mut negative, from_negative)] {
             if from > 0 {
                 leases.nth(from - 1);
             }
         }
-        others.chain(negative)
+        non_negative.chain(negative)
     }
 
     /// Grants a lease, or returns false and changes nothing if the id exists.
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     /// Puts key `k` under lease 1, then under lease 2, and returns the leases that would delete it.
-    fn moved(bugs: SeededBugs) -> Vec<i64> {
+    fn leases_after_reattach(bugs: SeededBugs) -> Vec<i64> {
         let mut table = Table::with_bugs(bugs);
         table.grant(1, 10);
         table.grant(2, 10);
@@ -169,12 +169,12 @@ mod tests {
 
     #[test]
     fn a_key_belongs_to_the_lease_of_its_last_put() {
-        assert_eq!(moved(SeededBugs::NONE), [2]);
+        assert_eq!(leases_after_reattach(SeededBugs::NONE), [2]);
     }
 
     #[cfg(feature = "seeded-bugs")]
     #[test]
     fn reattach_wrong_delete_leaves_the_key_with_both_leases() {
-        assert_eq!(moved(SeededBugs::only(SeededBug::ReattachWrongDelete)), [1, 2]);
+        assert_eq!(leases_after_reattach(SeededBugs::only(SeededBug::ReattachWrongDelete)), [1, 2]);
     }
 }

@@ -1,16 +1,16 @@
 use super::*;
 use crate::{
     View,
-    query::{self, at_once, testing},
+    query::{self, run_to_completion, testing},
 };
 use proptest::prelude::*;
 
 /// Keys with small and large values, several versions and deletions.
 fn view() -> View {
-    let mut state = testing::empty();
+    let mut state = testing::empty_state();
     for round in 0..3 {
         for key in 0..60 {
-            let len = [0, 1, 200, 3_000, SHARED_BYTES][(key + round) % 5];
+            let len = [0, 1, 200, 3_000, ZERO_COPY_BYTES_MIN][(key + round) % 5];
             let mut write = state.store.begin();
             write.put(alloc::format!("k{key:02}").as_bytes(), &alloc::vec![7; len], key as i64 - 5);
             write.finish();
@@ -31,16 +31,18 @@ fn long_keys_do_not_pile_up_in_the_open_chunk() {
     write.put(&key, &Bytes::new(), 0);
     write.finish();
     view.keyspace = store.keyspace().clone();
-    let mut answer = EncodedRange::default();
+    let mut response = EncodedRange::default();
     for _ in 0..3 {
-        answer.add_pair(view.keyspace.get(&key, 0).expect("it was put"), true);
-        assert!(answer.open.len() < CHUNK_BYTES);
+        response.add_pair(view.keyspace.get(&key, 0).expect("it was put"), true);
+        assert!(response.current_chunk.len() < CHUNK_BYTES);
     }
-    assert!(answer.encoded_len() > 3 * key.len());
+    assert!(response.encoded_len() > 3 * key.len());
 }
 
 fn chunks(view: &View, request: &RangeRequest) -> Vec<Bytes> {
-    at_once(query::read::<EncodedRange>(&view.keyspace, request, &mut Pace::unlimited())).into_chunks().0
+    run_to_completion(query::read::<EncodedRange>(&view.keyspace, request, &mut ReadBudget::unlimited()))
+        .into_chunks()
+        .0
 }
 
 fn request() -> impl Strategy<Value = RangeRequest> {
@@ -73,7 +75,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
-    fn the_encoding_is_that_of_the_message(requests in proptest::collection::vec(request(), 8)) {
+    fn direct_encoding_equals_the_encoded_range_response(requests in proptest::collection::vec(request(), 8)) {
         let view = view();
         for request in requests {
             let message = query::range(&view, &request).expect("readable");

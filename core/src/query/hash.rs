@@ -5,16 +5,16 @@ use detcd_proto::etcdserverpb::HashKvResponse;
 
 /// Hashes the keyspace up to a revision, in slices.
 #[derive(Debug)]
-pub struct Hashing {
+pub struct HashKvJob {
     revision: i64,
-    hashing: store::Hashing,
+    hashing: store::KeyspaceHasher,
 }
 
-impl Hashing {
+impl HashKvJob {
     /// Starts to hash up to `revision`; 0 is the newest. Fails with [`ClientError::Compacted`] or [`ClientError::FutureRev`].
-    pub fn new(view: &View, revision: i64) -> Result<Hashing, ClientError> {
-        let hashing = store::Hashing::new(view.keyspace.clone(), revision)?;
-        Ok(Hashing { revision: view.keyspace.revision(), hashing })
+    pub fn new(view: &View, revision: i64) -> Result<HashKvJob, ClientError> {
+        let hashing = store::KeyspaceHasher::new(view.keyspace.clone(), revision)?;
+        Ok(HashKvJob { revision: view.keyspace.revision(), hashing })
     }
 
     /// Hashes at most `budget` records. Returns the response once all records are hashed.

@@ -17,14 +17,14 @@ mod sort;
 mod testing;
 mod txn;
 
-pub(crate) use compare::Comparing;
-pub(crate) use range::range_in;
-pub(crate) use txn::readable_in_txn;
+pub(crate) use compare::CompareCursor;
+pub(crate) use range::range_unchecked;
+pub(crate) use txn::check_readable_in_txn;
 
-pub use encoded::{EncodedRange, RangeAnswer, Unread};
-pub use hash::Hashing;
-pub use pace::{Pace, PageCache, Progress, Sliced, at_once};
-pub use pieces::{Pieces, divisible, streamable};
+pub use encoded::{EncodedRange, RangeSink, UnreadTail};
+pub use hash::HashKvJob;
+pub use pace::{PageCache, ReadBudget, ReadProgress, SlicedRead, run_to_completion};
+pub use pieces::{RangePieces, check_divisible, check_streamable};
 pub use range::{get, range, read};
 pub use txn::{read_deferred, read_txn, txn};
 

@@ -1,13 +1,13 @@
 use super::*;
 use crate::{
     View,
-    query::{self, at_once, testing},
+    query::{self, run_to_completion, testing},
 };
 use alloc::vec::Vec;
 
 /// Keys `k00` to `k49`, each put three times; every fifth is deleted.
 fn view() -> View {
-    let mut state = testing::empty();
+    let mut state = testing::empty_state();
     for round in 0..3 {
         for key in 0..50 {
             let mut write = state.store.begin();
@@ -23,16 +23,16 @@ fn view() -> View {
     state.view()
 }
 
-fn joined(
+fn join_pieces(
     view: &View,
     request: &RangeRequest,
     pairs_max: usize,
     bytes: usize,
 ) -> (RangeResponse, Vec<usize>) {
-    let mut pieces = Pieces::new(view.keyspace.clone(), request.clone(), pairs_max, bytes);
+    let mut pieces = RangePieces::new(view.keyspace.clone(), request.clone(), pairs_max, bytes);
     let mut whole = RangeResponse::default();
     let mut sizes = Vec::new();
-    while let Some(piece) = at_once(pieces.next_piece(&mut Pace::unlimited())) {
+    while let Some(piece) = run_to_completion(pieces.next_piece(&mut ReadBudget::unlimited())) {
         assert_eq!(pieces.is_done(), piece.header.is_some(), "the last piece has the header");
         sizes.push(piece.kvs.len());
         whole.header = piece.header;
@@ -63,7 +63,7 @@ fn all_pieces_together_are_the_range() {
                     };
                     let expected = query::range(&view, &request).expect("readable");
                     for (pairs_max, bytes) in [(1, 1 << 20), (3, 60), (1000, 1), (1000, 1 << 20)] {
-                        let (whole, _) = joined(&view, &request, pairs_max, bytes);
+                        let (whole, _) = join_pieces(&view, &request, pairs_max, bytes);
                         assert_eq!(whole, expected, "{request:?} in pieces of {pairs_max} or {bytes} bytes");
                     }
                 }
@@ -76,8 +76,8 @@ fn all_pieces_together_are_the_range() {
 fn small_pieces_grow_and_large_pairs_end_a_piece() {
     let view = view();
     let all = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
-    assert_eq!(joined(&view, &all, 10, 1 << 20).1, [10, 20, 10]);
-    assert_eq!(joined(&view, &all, 10, 1).1, alloc::vec![1; 40]);
+    assert_eq!(join_pieces(&view, &all, 10, 1 << 20).1, [10, 20, 10]);
+    assert_eq!(join_pieces(&view, &all, 10, 1).1, alloc::vec![1; 40]);
 }
 
 #[test]
@@ -95,10 +95,14 @@ fn a_sorted_range_is_sorted_as_a_whole() {
                 sort_target,
                 ..Default::default()
             };
-            assert_eq!(streamable(&request), Ok(()));
+            assert_eq!(check_streamable(&request), Ok(()));
             let expected = query::range(&view, &request).expect("readable");
             for bytes in [1, 60, 1 << 20] {
-                assert_eq!(joined(&view, &request, 1000, bytes).0, expected, "{request:?} by {bytes} bytes");
+                assert_eq!(
+                    join_pieces(&view, &request, 1000, bytes).0,
+                    expected,
+                    "{request:?} by {bytes} bytes"
+                );
             }
         }
     }
@@ -107,17 +111,17 @@ fn a_sorted_range_is_sorted_as_a_whole() {
 #[test]
 fn sorted_and_filtered_ranges_are_rejected() {
     let plain = RangeRequest { key: "k".into(), ..RangeRequest::default() };
-    assert_eq!(divisible(&plain), Ok(()));
-    assert_eq!(divisible(&RangeRequest { sort_order: 1, ..plain.clone() }), Ok(()));
+    assert_eq!(check_divisible(&plain), Ok(()));
+    assert_eq!(check_divisible(&RangeRequest { sort_order: 1, ..plain.clone() }), Ok(()));
     for (sort_order, sort_target) in [(2, 0), (0, 1), (1, 4)] {
         let request = RangeRequest { sort_order, sort_target, ..plain.clone() };
-        assert_eq!(divisible(&request), Err(ClientError::StreamSorted));
+        assert_eq!(check_divisible(&request), Err(ClientError::StreamSorted));
     }
     for (sort_order, sort_target) in [(2, 0), (1, 4), (2, 3)] {
         let request = RangeRequest { sort_order, sort_target, ..plain.clone() };
-        assert_eq!(streamable(&request), Err(ClientError::StreamSorted));
+        assert_eq!(check_streamable(&request), Err(ClientError::StreamSorted));
     }
     let filtered = RangeRequest { min_mod_revision: 1, ..plain };
-    assert_eq!(divisible(&filtered), Err(ClientError::StreamFiltered));
-    assert_eq!(streamable(&filtered), Err(ClientError::StreamFiltered));
+    assert_eq!(check_divisible(&filtered), Err(ClientError::StreamFiltered));
+    assert_eq!(check_streamable(&filtered), Err(ClientError::StreamFiltered));
 }

@@ -2,12 +2,12 @@
 use crate::{
     ClusterId, Config, Member, MemberId,
     state::State,
-    store::{Holder, Keyspace, Packer, Relocating, Store},
+    store::{BlockPacker, Keyspace, RelocationOptions, RelocationTarget, Store},
 };
 use alloc::vec::Vec;
 
 /// The state of a new cluster with one member.
-pub fn empty() -> State {
+pub fn empty_state() -> State {
     let me = Member {
         id: MemberId(1),
         name: "m".into(),
@@ -19,19 +19,19 @@ pub fn empty() -> State {
 }
 
 /// A copy of `keyspace` whose values are all backed by an in-memory checkpoint file.
-pub fn cold(keyspace: &Keyspace) -> Keyspace {
-    let (mut packer, mut file) = (Packer::new(true), Vec::new());
+pub fn with_cold_values(keyspace: &Keyspace) -> Keyspace {
+    let (mut packer, mut file) = (BlockPacker::new(true), Vec::new());
     for record in keyspace.changes(0) {
         let at = file.len();
-        record.stored_value(&mut file);
+        record.write_backend_value(&mut file);
         packer.add(record, &file[at..], at as u64);
     }
     let mut store = Store::from_keyspace(keyspace.clone(), crate::SeededBugs::NONE);
     store.relocate(
-        Holder::Checkpoint,
+        RelocationTarget::Checkpoint,
         packer.finish(bytes::Bytes::from(file).into()),
-        Relocating { visits: 1, keeps_live: false },
+        RelocationOptions { visits: 1, keeps_live_on_heap: false },
     );
-    while !store.relocate_step(Holder::Checkpoint, 1000, 0) {}
+    while !store.relocate_step(RelocationTarget::Checkpoint, 1000, 0) {}
     store.keyspace().clone()
 }

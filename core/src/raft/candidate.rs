@@ -1,5 +1,5 @@
 //! Campaigns: pre-vote, election and vote counting. Raft paper §5.2; PreVote: Ongaro's thesis §9.6.
-use super::{Ballot, Raft, Role, message, quorum::VoteResult, trace::Point};
+use super::{Ballot, Raft, Role, message, quorum::VoteResult, trace::TracePoint};
 use crate::{MemberId, Moment, Note, SeededBug};
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
@@ -12,7 +12,7 @@ pub struct Candidate {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Campaign {
+pub(super) enum CampaignType {
     PreVote,
     Election,
     /// A leadership transfer: skips the pre-vote, and voters respond even if they have a live leader.
@@ -24,31 +24,34 @@ impl Raft {
         // Until its term and vote are durable, a member can neither request votes nor win. A new campaign would queue
         // another write, so a disk slower than the election timeout would cause a livelock.
         if self.has_unapplied_conf_change() || !self.durability.ballot_is_durable(self.ballot) {
-            let heard = self.heard;
+            let timer_started_at = self.election_timer_started_at;
             self.restart_election_timer(now);
-            self.heard = heard;
+            self.election_timer_started_at = timer_started_at;
             return;
         }
-        self.campaign(now, if self.settings.pre_vote { Campaign::PreVote } else { Campaign::Election });
+        self.campaign(
+            now,
+            if self.settings.pre_vote { CampaignType::PreVote } else { CampaignType::Election },
+        );
     }
 
     /// Shortens the first election timeout after startup: an existing leader would be heard within two heartbeats.
-    pub fn advance_election(&mut self, now: Moment) {
+    pub fn shorten_election_timeout(&mut self, now: Moment) {
         if self.is_leader() || self.leader.is_some() {
             return;
         }
-        let patience = self.settings.heartbeat_interval.times(2);
-        let saved = self.settings.election_timeout.0.saturating_sub(patience.0);
-        let advanced = Moment(self.election_due.0.saturating_sub(saved)).max(now + patience);
+        let delay_min = self.settings.heartbeat_interval.times(2);
+        let saved = self.settings.election_timeout.0.saturating_sub(delay_min.0);
+        let advanced = Moment(self.election_due.0.saturating_sub(saved)).max(now + delay_min);
         self.election_due = self.election_due.min(advanced);
     }
 
-    pub(super) fn campaign(&mut self, now: Moment, how: Campaign) {
+    pub(super) fn campaign(&mut self, now: Moment, campaign_type: CampaignType) {
         assert!(!self.is_leader(), "a leader has no reason to campaign");
-        self.durability.drop_held();
+        self.durability.drop_held_messages();
         self.restart_election_timer(now);
         self.set_leader(None);
-        let (kind, term) = if how == Campaign::PreVote {
+        let (kind, term) = if campaign_type == CampaignType::PreVote {
             self.role = Role::PreCandidate(Candidate::default());
             self.notes.push(Note::BecamePreCandidate { term: self.ballot.term });
             (MessageType::MsgPreVote, self.ballot.term + 1)
@@ -58,10 +61,11 @@ impl Raft {
             self.notes.push(Note::BecameCandidate { term: self.ballot.term });
             (MessageType::MsgVote, self.ballot.term)
         };
-        let is_pre_vote = how == Campaign::PreVote;
-        self.trace(|| if is_pre_vote { Point::BecamePreCandidate } else { Point::BecameCandidate });
+        let is_pre_vote = campaign_type == CampaignType::PreVote;
+        self.trace(|| if is_pre_vote { TracePoint::BecamePreCandidate } else { TracePoint::BecameCandidate });
         let (index, log_term) = (self.log.last_index(), self.log.last_term());
-        let context = (how == Campaign::Transfer).then(|| Bytes::from_static(message::CAMPAIGN_TRANSFER));
+        let context =
+            (campaign_type == CampaignType::Transfer).then(|| Bytes::from_static(message::CAMPAIGN_TRANSFER));
         for voter in self.membership.all_voters() {
             if voter != self.id {
                 let context = context.clone();
@@ -94,8 +98,9 @@ impl Raft {
         let is_for_this_campaign = match &self.role {
             // A granted pre-vote carries the proposed term, whereas a rejection carries the voter's current term.
             Role::PreCandidate(_) => {
-                let is_term = m.term == self.ballot.term + 1 || self.bugs.has(SeededBug::PrevoteLocalTerm);
-                is_pre_vote && (m.reject || is_term)
+                let is_expected_term =
+                    m.term == self.ballot.term + 1 || self.bugs.has(SeededBug::PrevoteLocalTerm);
+                is_pre_vote && (m.reject || is_expected_term)
             }
             Role::Candidate(_) => !is_pre_vote,
             Role::Follower(_) | Role::Leader(_) => false,
@@ -122,11 +127,11 @@ impl Raft {
             votes.extend(silent.map(|silent| (silent, granted)));
         }
         votes.entry(voter).or_insert(granted);
-        match self.membership.tally(|member| votes.get(&member).copied()) {
+        match self.membership.tally_votes(|member| votes.get(&member).copied()) {
             VoteResult::Pending => {}
             VoteResult::Lost => self.become_follower(now, self.ballot.term, None),
             VoteResult::Won if matches!(self.role, Role::PreCandidate(_)) => {
-                self.campaign(now, Campaign::Election);
+                self.campaign(now, CampaignType::Election);
             }
             // These votes were requested before a crash in which the disk lost the term. Wait until it is durable.
             VoteResult::Won if !self.durability.ballot_is_durable(self.ballot) => {}

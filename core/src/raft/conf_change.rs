@@ -1,6 +1,6 @@
 //! Membership changes: whether a leader may propose a change, and [`Raft::apply_conf_change`], where a committed change
 //! takes effect. Raft paper §6 and Ongaro's thesis §4; `membership` computes the next configuration.
-use super::{Membership, Progress, Raft, Role, membership, trace::Point};
+use super::{Membership, Progress, Raft, Role, membership, trace::TracePoint};
 use crate::{ClientError, Moment, Note, SeededBug};
 use detcd_proto::{
     Message as _,
@@ -11,7 +11,7 @@ impl Raft {
     pub(super) fn propose_conf_change(&mut self, kind: EntryType, entry: Entry) -> Result<(), ClientError> {
         let data = entry.data.clone().unwrap_or_default();
         let change = if kind == EntryType::EntryConfChange {
-            ConfChange::decode(data).map(|change| membership::widened(&change))
+            ConfChange::decode(data).map(|change| membership::to_conf_change_v2(&change))
         } else {
             ConfChangeV2::decode(data)
         };
@@ -20,21 +20,21 @@ impl Raft {
             self.append_conf_change(entry);
         } else {
             // As in etcd, a disallowed membership change is replaced by a no-op entry.
-            self.append_own(Entry::default());
+            self.append_as_leader(Entry::default());
         }
         Ok(())
     }
 
     fn may_change_membership(&self, change: &ConfChangeV2) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let applied = self.applying - u64::from(self.conf_change_open);
+        let applied = self.applying_index - u64::from(self.is_applying_conf_change);
         applied >= leader.pending_conf_index
             && membership::leaves_joint(change) == self.membership.is_joint()
-            && self.membership.changed(change).is_ok()
+            && self.membership.with_change(change).is_ok()
     }
 
     fn append_conf_change(&mut self, entry: Entry) {
-        let index = self.append_own(entry);
+        let index = self.append_as_leader(entry);
         if let Role::Leader(leader) = &mut self.role {
             leader.pending_conf_index = index;
         }
@@ -53,10 +53,10 @@ impl Raft {
     /// Applies a membership change returned by `take_committed`. Call before applying the next entry. If the
     /// application rejects the change, pass it with member ID 0 or skip the call.
     pub fn apply_conf_change(&mut self, now: Moment, change: &ConfChangeV2) -> ConfState {
-        self.conf_change_open = false;
-        match self.membership.changed(change) {
+        self.is_applying_conf_change = false;
+        match self.membership.with_change(change) {
             Ok(next) => self.change_membership(now, next),
-            Err(reason) => self.refuse(self.id, reason),
+            Err(reason) => self.refuse_message(self.id, reason),
         }
         if self.bugs.has(SeededBug::PendingConfStuck)
             && let Role::Leader(leader) = &mut self.role
@@ -69,31 +69,31 @@ impl Raft {
 
     /// Like [`Raft::apply_conf_change`], for the legacy single-member `ConfChange`.
     pub fn apply_conf_change_v1(&mut self, now: Moment, change: &ConfChange) -> ConfState {
-        self.apply_conf_change(now, &membership::widened(change))
+        self.apply_conf_change(now, &membership::to_conf_change_v2(change))
     }
 
     pub(super) fn change_membership(&mut self, now: Moment, next: Membership) {
         if next != self.membership {
             self.membership = next;
-            self.trace(|| Point::Configured);
+            self.trace(|| TracePoint::MembershipChanged);
             self.notes.push(Note::MembershipChanged {
                 voters: self.membership.voters.clone(),
                 voters_outgoing: self.membership.voters_outgoing.clone(),
                 learners: self.membership.learners.clone(),
             });
-            self.durability.owe_commit();
-            self.adapt_role(now);
+            self.durability.force_commit_write();
+            self.adapt_role_to_membership(now);
         }
-        self.unsettled = true;
+        self.needs_flush = true;
     }
 
-    fn adapt_role(&mut self, now: Moment) {
+    fn adapt_role_to_membership(&mut self, now: Moment) {
         let last = self.log.last_index();
         let may_campaign = self.may_campaign();
         match &mut self.role {
             Role::Leader(leader) => {
                 let (membership, id) = (&self.membership, self.id);
-                let others = membership.all().into_iter().filter(|member| *member != id);
+                let others = membership.all_members().into_iter().filter(|member| *member != id);
                 // A new member has had no chance to respond yet, so the next quorum check counts it as active.
                 let is_active = !self.bugs.has(SeededBug::RecentActiveUnset);
                 leader.progress.set_members(others, || Progress::new(last, is_active));
@@ -112,8 +112,8 @@ impl Raft {
 
     /// Whether a committed membership change is not applied yet, so that a campaign would use a stale voter set.
     pub(super) fn has_unapplied_conf_change(&self) -> bool {
-        self.conf_change_open
+        self.is_applying_conf_change
             || self.is_restoring()
-            || self.log.conf_change_after(self.applying).is_some_and(|change| change <= self.commit)
+            || self.log.conf_change_after(self.applying_index).is_some_and(|change| change <= self.commit)
     }
 }

@@ -17,9 +17,9 @@ use detcd_proto::raftpb::{Entry, HardState, Message, SnapshotMetadata};
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Write {
     /// The write's sequence number. Pass it to `Raft::on_persisted` once the write is durable.
-    pub number: u64,
+    pub sequence: u64,
     /// A snapshot that resets the log, invalidating the entries after its index. Its data is already durable.
-    pub restored: Option<SnapshotMetadata>,
+    pub snapshot: Option<SnapshotMetadata>,
     pub entries: Vec<Entry>,
     pub hard_state: Option<HardState>,
 }
@@ -28,79 +28,79 @@ pub struct Write {
 pub struct Durability {
     bugs: SeededBugs,
     /// The index of the last durable log entry.
-    durable: u64,
+    durable_index: u64,
     /// The index of the last entry submitted to the WAL. At least `durable_index`.
-    written: u64,
+    written_index: u64,
     ballot_durable: Ballot,
     ballot_written: Ballot,
     commit_written: u64,
     /// A snapshot that has replaced the in-memory log but is not submitted to the WAL yet.
-    restored: Option<SnapshotMetadata>,
+    reset_to_snapshot: Option<SnapshotMetadata>,
     /// The commit index must be persisted even if there is nothing else to write.
-    owes_commit: bool,
-    in_flight: Option<InFlight>,
-    writes: u64,
-    held: VecDeque<Box<Message>>,
+    must_persist_commit: bool,
+    in_flight: Option<InFlightWrite>,
+    write_count: u64,
+    held_messages: VecDeque<Box<Message>>,
 }
 
 #[derive(Clone, Debug)]
-struct InFlight {
-    since: Moment,
+struct InFlightWrite {
+    started_at: Moment,
     /// The index of the write's last entry that has not been truncated since.
-    upto: u64,
+    last_index: u64,
     ballot: Ballot,
 }
 
 impl Durability {
     /// The state after WAL recovery. `ballot` is the stored hard state's: a term seen only in entries is not durable.
-    pub fn recovered(bugs: SeededBugs, last_index: u64, ballot: Ballot, commit: u64) -> Durability {
+    pub fn from_recovery(bugs: SeededBugs, last_index: u64, ballot: Ballot, commit: u64) -> Durability {
         Durability {
             bugs,
-            durable: last_index,
-            written: last_index,
+            durable_index: last_index,
+            written_index: last_index,
             ballot_durable: ballot,
             ballot_written: ballot,
             commit_written: commit,
-            restored: None,
-            owes_commit: false,
+            reset_to_snapshot: None,
+            must_persist_commit: false,
             in_flight: None,
-            writes: 0,
-            held: VecDeque::new(),
+            write_count: 0,
+            held_messages: VecDeque::new(),
         }
     }
 
-    pub fn durable(&self) -> u64 {
-        self.durable
+    pub fn durable_index(&self) -> u64 {
+        self.durable_index
     }
 
     /// The index of the last entry submitted to the WAL, including the write in flight.
-    pub fn written(&self) -> u64 {
-        self.written
+    pub fn written_index(&self) -> u64 {
+        self.written_index
     }
 
     /// Records that the log was truncated after `last_kept`.
-    pub fn truncated(&mut self, last_kept: u64) {
-        self.durable = self.durable.min(last_kept);
-        self.written = self.written.min(last_kept);
+    pub fn on_log_truncated(&mut self, last_kept: u64) {
+        self.durable_index = self.durable_index.min(last_kept);
+        self.written_index = self.written_index.min(last_kept);
         // A write that completes after its entries were overwritten must not mark their replacements durable.
         if let Some(write) = &mut self.in_flight
             && !self.bugs.has(SeededBug::AsyncAppendAba)
         {
-            write.upto = write.upto.min(last_kept);
+            write.last_index = write.last_index.min(last_kept);
         }
     }
 
     /// Records that `snapshot` has reset the log. Entries up to `last_kept` were committed and are unchanged. Later
     /// entries may differ, so a write in flight does not make them durable.
-    pub fn restored(&mut self, kept: u64, snapshot: SnapshotMetadata) {
-        self.truncated(kept);
-        self.written = snapshot.index;
-        self.restored = Some(snapshot);
+    pub fn reset_to_snapshot(&mut self, last_kept: u64, snapshot: SnapshotMetadata) {
+        self.on_log_truncated(last_kept);
+        self.written_index = snapshot.index;
+        self.reset_to_snapshot = Some(snapshot);
     }
 
     /// The index of the snapshot with which the next WAL write resets the log. That write carries no entries.
-    pub fn restoring(&self) -> Option<u64> {
-        self.restored.as_ref().map(|snapshot| snapshot.index)
+    pub fn restoring_index(&self) -> Option<u64> {
+        self.reset_to_snapshot.as_ref().map(|snapshot| snapshot.index)
     }
 
     pub fn ballot_is_durable(&self, ballot: Ballot) -> bool {
@@ -108,27 +108,27 @@ impl Durability {
     }
 
     /// Holds back a message until the term and vote are durable.
-    pub fn hold(&mut self, message: Box<Message>) {
-        self.held.push_back(message);
+    pub fn hold_message(&mut self, message: Box<Message>) {
+        self.held_messages.push_back(message);
     }
 
-    pub fn drop_held(&mut self) {
-        self.held.clear();
+    pub fn drop_held_messages(&mut self) {
+        self.held_messages.clear();
     }
 
-    pub fn release(&mut self) -> VecDeque<Box<Message>> {
-        core::mem::take(&mut self.held)
+    pub fn take_held_messages(&mut self) -> VecDeque<Box<Message>> {
+        core::mem::take(&mut self.held_messages)
     }
 
     /// Forces a write of the commit index after a membership change. A member that forgot the commit in a restart would
     /// ask removed voters for votes, and could never win if one of two voters was removed.
-    pub fn owe_commit(&mut self) {
-        self.owes_commit = true;
+    pub fn force_commit_write(&mut self) {
+        self.must_persist_commit = true;
     }
 
     /// When the WAL write in flight started.
     pub fn writing_since(&self) -> Option<Moment> {
-        self.in_flight.as_ref().map(|write| write.since)
+        self.in_flight.as_ref().map(|write| write.started_at)
     }
 
     /// Builds the next WAL write, unless one is in flight. With `flush_commit`, a new commit index alone triggers a
@@ -139,58 +139,68 @@ impl Durability {
         log: &Log,
         ballot: Ballot,
         commit: u64,
-        tells_commit: bool,
+        flush_commit: bool,
     ) -> Option<Write> {
         if self.in_flight.is_some() {
             return None;
         }
-        let ballot_news = ballot != self.ballot_written && !self.bugs.has(SeededBug::VoteNoSync);
-        let restoring = self.restoring();
+        let is_ballot_changed = ballot != self.ballot_written && !self.bugs.has(SeededBug::VoteNoSync);
+        let restoring_index = self.restoring_index();
         // Never write entries with a snapshot: if a torn write lost the hard state, they would follow a gap.
-        let upto = restoring.unwrap_or(log.last_index());
-        let entries = log.slice(self.written + 1, upto, u64::MAX);
-        let commit_news = commit != self.commit_written;
-        let commit_is_due = commit_news && (tells_commit || self.owes_commit);
-        self.owes_commit = false;
-        if entries.is_empty() && !ballot_news && restoring.is_none() && !commit_is_due {
+        let last_index = restoring_index.unwrap_or(log.last_index());
+        let entries = log.slice(self.written_index + 1, last_index, u64::MAX);
+        let is_commit_changed = commit != self.commit_written;
+        let commit_is_due = is_commit_changed && (flush_commit || self.must_persist_commit);
+        self.must_persist_commit = false;
+        if entries.is_empty() && !is_ballot_changed && restoring_index.is_none() && !commit_is_due {
             return None;
         }
-        let hard_state = (ballot_news || commit_news || restoring.is_some()).then(|| HardState {
-            term: ballot.term,
-            vote: if self.bugs.has(SeededBug::VoteNoSync) { 0 } else { ballot.vote.unwrap_or_default().0 },
-            commit,
-        });
-        assert!(upto >= self.written, "a WAL write ends before the previous write");
+        let hard_state =
+            (is_ballot_changed || is_commit_changed || restoring_index.is_some()).then(|| HardState {
+                term: ballot.term,
+                vote: if self.bugs.has(SeededBug::VoteNoSync) {
+                    0
+                } else {
+                    ballot.vote.unwrap_or_default().0
+                },
+                commit,
+            });
+        assert!(last_index >= self.written_index, "a WAL write ends before the previous write");
         self.ballot_written.assert_precedes(ballot);
-        self.written = upto;
+        self.written_index = last_index;
         self.ballot_written = ballot;
         self.commit_written = commit;
-        self.writes += 1;
-        self.in_flight = Some(InFlight { since: now, upto: self.written, ballot });
-        Some(Write { number: self.writes, restored: self.restored.take(), entries, hard_state })
+        self.write_count += 1;
+        self.in_flight = Some(InFlightWrite { started_at: now, last_index: self.written_index, ballot });
+        Some(Write {
+            sequence: self.write_count,
+            snapshot: self.reset_to_snapshot.take(),
+            entries,
+            hard_state,
+        })
     }
 
-    pub fn persisted(&mut self, number: u64) {
+    pub fn on_persisted(&mut self, number: u64) {
         let write = self.in_flight.take().expect("only what was given out can be persisted");
-        assert_eq!(number, self.writes, "one write at a time");
+        assert_eq!(number, self.write_count, "one write at a time");
         assert!(
-            write.upto <= self.written || self.bugs.has(SeededBug::AsyncAppendAba),
+            write.last_index <= self.written_index || self.bugs.has(SeededBug::AsyncAppendAba),
             "a truncated entry became durable"
         );
         self.ballot_durable.assert_precedes(write.ballot);
-        self.durable = self.durable.max(write.upto);
+        self.durable_index = self.durable_index.max(write.last_index);
         self.ballot_durable = write.ballot;
     }
 
-    pub fn check(&self, log: &Log) {
-        let is_written = self.durable <= self.written || self.bugs.has(SeededBug::AsyncAppendAba);
+    pub fn check_invariants(&self, log: &Log) {
+        let is_written = self.durable_index <= self.written_index || self.bugs.has(SeededBug::AsyncAppendAba);
         assert!(is_written, "durable before it was written");
-        assert!(self.written <= log.last_index(), "written beyond the log");
+        assert!(self.written_index <= log.last_index(), "written beyond the log");
     }
 }
 
 crate::saved::saved!(struct Durability {
-    bugs, durable, written, ballot_durable, ballot_written, commit_written, restored, owes_commit, in_flight, writes,
-    held
+    bugs, durable_index, written_index, ballot_durable, ballot_written, commit_written, reset_to_snapshot, must_persist_commit, in_flight, write_count,
+    held_messages
 });
-crate::saved::saved!(struct InFlight { since, upto, ballot });
+crate::saved::saved!(struct InFlightWrite { started_at, last_index, ballot });

@@ -1,6 +1,6 @@
 //! The follower role: `handle_append` accepts entries and advances the commit index, and `flush_follower` acknowledges
 //! only durable entries. Raft paper §5.3.
-use super::{Ballot, Raft, Role, message, trace::Point};
+use super::{Ballot, Raft, Role, message, trace::TracePoint};
 use crate::{MemberId, Moment, Note, SeededBug};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType};
 
 /// Entry payloads of at least this size are copied, so that they do not pin their message's buffer. Lower than the size
 /// of the smallest value that the keyspace shares with the log.
-const OWN_BYTES_MIN: usize = 1024;
+const PAYLOAD_COPY_BYTES_MIN: usize = 1024;
 
 /// A follower's state in one term.
 #[derive(Clone, Debug, Default)]
@@ -16,11 +16,11 @@ pub struct Follower {
     /// The last index known to match the leader's log. 0 until the leader is first heard from.
     matched: u64,
     /// Entries up to this index need no further ack, unless `pending_ack` requires it.
-    acked: u64,
+    acked_index: u64,
     /// The index for which the leader awaits an ack.
-    owed: Option<u64>,
+    pending_ack: Option<u64>,
     /// Proposals queued for forwarding to the leader.
-    pub forward: Vec<Entry>,
+    pub proposals_to_forward: Vec<Entry>,
 }
 
 impl Raft {
@@ -30,35 +30,36 @@ impl Raft {
             self.set_ballot(Ballot { term, vote: None });
         }
         self.role = Role::Follower(Follower::default());
-        self.durability.drop_held();
+        self.durability.drop_held_messages();
         self.restart_election_timer(now);
         self.notes.push(Note::BecameFollower { term, leader });
         self.set_leader(leader);
-        self.trace(|| Point::BecameFollower);
+        self.trace(|| TracePoint::BecameFollower);
     }
 
     /// When a member without an election timer, such as a learner, should consider its silent leader lost.
-    pub fn leader_doubt_due(&self) -> Option<Moment> {
-        let is_untimed = self.leader.is_some() && !self.is_leader() && !self.may_campaign();
-        is_untimed.then(|| self.heard + self.settings.election_timeout)
+    pub fn leader_silence_deadline(&self) -> Option<Moment> {
+        let lacks_election_timer = self.leader.is_some() && !self.is_leader() && !self.may_campaign();
+        lacks_election_timer.then(|| self.election_timer_started_at + self.settings.election_timeout)
     }
 
     /// On a member without an election timer, such as a learner, forgets the leader until its next message.
-    pub fn doubt_leader(&mut self) {
+    pub fn forget_leader(&mut self) {
         if !self.is_leader() && !self.may_campaign() {
             self.set_leader(None);
         }
     }
 
     /// Accepts `leader` as the leader of the current term. Returns false if this member is itself the leader.
-    pub(super) fn follows(&mut self, now: Moment, leader: MemberId) -> bool {
+    pub(super) fn accept_leader(&mut self, now: Moment, leader: MemberId) -> bool {
         match &self.role {
             Role::Leader(_) => return false,
             Role::Follower(_) => {
-                let (due, is_known) = (self.election_due, self.leader.is_some());
+                let (due, had_leader) = (self.election_due, self.leader.is_some());
                 self.set_leader(Some(leader));
                 self.restart_election_timer(now);
-                if self.bugs.has(SeededBug::ElectionTimerNotPostponed) && is_known && self.settings.pre_vote {
+                if self.bugs.has(SeededBug::ElectionTimerNotPostponed) && had_leader && self.settings.pre_vote
+                {
                     self.election_due = due;
                 }
             }
@@ -72,11 +73,11 @@ impl Raft {
     pub(super) fn handle_append(&mut self, from: MemberId, m: Box<Message>) {
         let Message { index, log_term, entries, commit, term, .. } = *m;
         if !are_consecutive(&entries, index, log_term, term) {
-            return self.refuse(from, "its entries are not consecutive");
+            return self.refuse_message(from, "its entries are not consecutive");
         }
         if index < self.commit {
             // A stale append. Committed entries always match the leader's, so ack the commit index.
-            return self.match_up_to(self.commit, self.commit);
+            return self.schedule_ack(self.commit, self.commit);
         }
         let matches = self.log.term(index) == Some(log_term)
             || (self.bugs.has(SeededBug::CompactedTermZero) && log_term == 0);
@@ -98,49 +99,49 @@ impl Raft {
         }
         let last_new = index + entries.len() as u64;
         if self.bugs.has(SeededBug::TruncateAlways) {
-            self.cut_back(index);
+            self.truncate_log(index);
         }
-        self.store(entries);
+        self.append_entries(entries);
         self.commit_to(commit.min(last_new).min(self.log.last_index()));
-        self.match_up_to(last_new, last_new);
+        self.schedule_ack(last_new, last_new);
         // Acks are cumulative: the ack of `last_new` makes a separate ack of earlier entries unnecessary.
-        let known = index.min(self.durability.durable());
+        let durable_prefix = index.min(self.durability.durable_index());
         if let Role::Follower(follower) = &mut self.role {
-            follower.acked = follower.acked.max(known);
+            follower.acked_index = follower.acked_index.max(durable_prefix);
         }
     }
 
     /// Appends new entries, truncating the log only at a conflicting entry. A delayed or duplicate message must not
     /// truncate anything (Raft paper §5.3).
-    fn store(&mut self, entries: Vec<Entry>) {
-        let is_one_of_many = entries.len() > 1;
-        let kept = |entry| if is_one_of_many { with_own_data(entry) } else { entry };
+    fn append_entries(&mut self, entries: Vec<Entry>) {
+        let is_batched = entries.len() > 1;
+        let copy_if_batched = |entry| if is_batched { copy_large_payload(entry) } else { entry };
         for entry in entries {
             match self.log.term(entry.index) {
                 Some(term) if term == entry.term || self.bugs.has(SeededBug::ConflictingTailKept) => {}
                 Some(_) => {
                     assert!(entry.index > self.commit, "a committed entry conflicts with the leader's");
-                    self.cut_back(entry.index - 1);
-                    self.log.append(kept(entry));
+                    self.truncate_log(entry.index - 1);
+                    self.log.append(copy_if_batched(entry));
                 }
-                None => self.log.append(kept(entry)),
+                None => self.log.append(copy_if_batched(entry)),
             }
         }
-        self.commit_to(self.log.proven_commit());
+        self.commit_to(self.log.implied_commit_index());
     }
 
-    fn cut_back(&mut self, last_kept: u64) {
+    fn truncate_log(&mut self, last_kept: u64) {
         assert!(!self.is_leader(), "a leader truncated its log");
         assert!(last_kept >= self.commit, "truncated a committed entry");
         self.log.truncate(last_kept);
-        self.durability.truncated(last_kept);
+        self.durability.on_log_truncated(last_kept);
     }
 
     /// Records that the log matches the leader's up to `matched`, and that the leader awaits an ack of `pending_ack`.
-    pub(super) fn match_up_to(&mut self, matched: u64, owed: u64) {
+    pub(super) fn schedule_ack(&mut self, matched: u64, pending_ack: u64) {
         if let Role::Follower(follower) = &mut self.role {
             follower.matched = follower.matched.max(matched);
-            follower.owed = follower.owed.max(Some(owed));
+            follower.pending_ack = follower.pending_ack.max(Some(pending_ack));
         }
     }
 
@@ -154,66 +155,66 @@ impl Raft {
         if m.commit <= self.log.last_index() {
             self.commit_to(m.commit);
         } else {
-            self.miss_tail(m.commit);
+            self.detect_lost_tail(m.commit);
         }
         self.send(Message { context: m.context, ..message::to(MessageType::MsgHeartbeatResp, from) });
     }
 
-    pub(super) fn settle_follower(&mut self) {
-        self.regain_tail();
+    pub(super) fn flush_follower(&mut self) {
+        self.clear_lost_tail_if_recovered();
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = self.leader else {
-            follower.forward.clear();
+            follower.proposals_to_forward.clear();
             return;
         };
-        let mut durable = self.durability.durable();
+        let mut durable = self.durability.durable_index();
         if self.bugs.has(SeededBug::AckBeforeSync) {
             durable = self.log.last_index();
         }
         let index =
             if self.bugs.has(SeededBug::AckBeyondMatch) { durable } else { follower.matched.min(durable) };
-        let answers = follower.owed.is_some_and(|owed| index >= owed);
-        let forward = core::mem::take(&mut follower.forward);
-        if answers || index > follower.acked {
-            follower.acked = index;
-            if answers {
-                follower.owed = None;
+        let covers_pending_ack = follower.pending_ack.is_some_and(|pending_ack| index >= pending_ack);
+        let proposals_to_forward = core::mem::take(&mut follower.proposals_to_forward);
+        if covers_pending_ack || index > follower.acked_index {
+            follower.acked_index = index;
+            if covers_pending_ack {
+                follower.pending_ack = None;
             }
             self.send(Message { index, ..message::to(MessageType::MsgAppResp, leader) });
         }
-        if !forward.is_empty() {
-            self.send(Message { entries: forward, ..message::to(MessageType::MsgProp, leader) });
+        if !proposals_to_forward.is_empty() {
+            self.send(Message { entries: proposals_to_forward, ..message::to(MessageType::MsgProp, leader) });
         }
     }
 
     /// Appends proposals of another member, or passes them on to the leader.
     pub(super) fn handle_proposals(&mut self, from: MemberId, m: Box<Message>) {
-        let is_one_of_many = m.entries.len() > 1;
+        let is_batched = m.entries.len() > 1;
         for entry in m.entries {
             if EntryType::try_from(entry.r#type).is_err() {
-                self.refuse(from, "it proposes an entry of unknown type");
+                self.refuse_message(from, "it proposes an entry of unknown type");
                 continue;
             }
             let entry = Entry { term: 0, index: 0, ..entry };
             match &mut self.role {
                 Role::Leader(_) => {
-                    let entry = if is_one_of_many { with_own_data(entry) } else { entry };
+                    let entry = if is_batched { copy_large_payload(entry) } else { entry };
                     if self.propose_as_leader(entry).is_err() {
-                        self.refuse(from, "its proposal was dropped");
+                        self.refuse_message(from, "its proposal was dropped");
                     }
                 }
                 Role::Follower(follower) if self.leader.is_some_and(|leader| leader != from) => {
-                    follower.forward.push(entry);
+                    follower.proposals_to_forward.push(entry);
                 }
-                _ => self.refuse(from, "there is no leader to forward its proposal to"),
+                _ => self.refuse_message(from, "there is no leader to forward its proposal to"),
             }
         }
     }
 }
 
 /// Copies a large payload out of its message, so that a long-lived value does not pin the whole message buffer.
-fn with_own_data(entry: Entry) -> Entry {
-    let is_large = |data: &Bytes| data.len() >= OWN_BYTES_MIN;
+fn copy_large_payload(entry: Entry) -> Entry {
+    let is_large = |data: &Bytes| data.len() >= PAYLOAD_COPY_BYTES_MIN;
     match &entry.data {
         Some(data) if is_large(data) => Entry { data: Some(Bytes::copy_from_slice(data)), ..entry },
         _ => entry,
@@ -232,4 +233,4 @@ fn are_consecutive(entries: &[Entry], index: u64, log_term: u64, term: u64) -> b
     before.1 <= term
 }
 
-crate::saved::saved!(struct Follower { matched, acked, owed, forward });
+crate::saved::saved!(struct Follower { matched, acked_index, pending_ack, proposals_to_forward });

@@ -1,7 +1,8 @@
 //! The leader role: appending proposals, replicating them, and advancing the commit index ([`Raft::advance_commit`]).
 //! Raft paper §5.3 and §5.4.2; CheckQuorum: Ongaro's thesis §6.2.
 use super::{
-    Peers, Progress, Raft, Role, message, read_index::ReadRounds, snapshot, trace::Point, transfer::Transfer,
+    Peers, Progress, Raft, Role, message, read_index::ReadRounds, snapshot, trace::TracePoint,
+    transfer::Transfer,
 };
 use crate::{ClientError, MemberId, Moment, Note, SeededBug};
 use alloc::{boxed::Box, vec::Vec};
@@ -28,7 +29,7 @@ impl Leader {
         self.transfer.as_ref().map_or(due, |transfer| due.min(transfer.deadline))
     }
 
-    pub fn check(&self, last_index: u64) {
+    pub fn check_invariants(&self, last_index: u64) {
         for progress in self.progress.values() {
             assert!(progress.matched < progress.next, "sent again what is held");
             assert!(progress.matched <= last_index, "holds what this leader does not");
@@ -43,7 +44,7 @@ impl Raft {
         // Otherwise this member could crash and win the same term again with a different log.
         assert!(self.durability.ballot_is_durable(self.ballot), "only a durable ballot makes a leader");
         let last = self.log.last_index();
-        let others = self.membership.all().into_iter().filter(|member| *member != self.id);
+        let others = self.membership.all_members().into_iter().filter(|member| *member != self.id);
         let first_index = last + 1;
         self.role = Role::Leader(Box::new(Leader {
             progress: others.map(|member| (member, Progress::new(last, false))).collect(),
@@ -58,16 +59,16 @@ impl Raft {
         }));
         self.notes.push(Note::BecameLeader { term: self.ballot.term });
         self.set_leader(Some(self.id));
-        self.trace(|| Point::BecameLeader);
-        self.append_own(Entry::default());
+        self.trace(|| TracePoint::BecameLeader);
+        self.append_as_leader(Entry::default());
     }
 
-    pub(super) fn append_own(&mut self, mut entry: Entry) -> u64 {
+    pub(super) fn append_as_leader(&mut self, mut entry: Entry) -> u64 {
         entry.term = self.ballot.term;
         entry.index = self.log.last_index() + 1;
         let index = entry.index;
         self.log.append(entry);
-        self.trace(|| Point::Appended);
+        self.trace(|| TracePoint::Appended);
         index
     }
 
@@ -75,16 +76,16 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return Err(ClientError::NoLeader) };
         let committed =
             if self.bugs.has(SeededBug::UncommittedSizeLeak) { leader.first_index } else { self.commit };
-        let uncommitted = self.log.cost_between(committed, self.log.last_index());
+        let uncommitted = self.log.bytes_between(committed, self.log.last_index());
         let bytes = entry.data.as_ref().map_or(0, |data| data.len() as u64);
-        let is_too_much =
+        let exceeds_uncommitted_limit =
             uncommitted > 0 && bytes > 0 && uncommitted + bytes > self.settings.max_uncommitted_bytes;
-        if leader.transfer.is_some() || is_too_much || !self.membership.contains(self.id) {
+        if leader.transfer.is_some() || exceeds_uncommitted_limit || !self.membership.contains(self.id) {
             return Err(ClientError::ProposalDropped);
         }
         match EntryType::try_from(entry.r#type) {
             Ok(EntryType::EntryNormal) => {
-                self.append_own(entry);
+                self.append_as_leader(entry);
                 Ok(())
             }
             Ok(kind) => self.propose_conf_change(kind, entry),
@@ -102,8 +103,10 @@ impl Raft {
         if leader.heartbeat_due <= now {
             leader.heartbeat_due = now + self.settings.heartbeat_interval;
             // Resend the pending ReadIndex context, in case the round's first heartbeat was lost.
-            let context =
-                leader.read_rounds.open_round().map(|round| message::round_context(self.ballot.term, round));
+            let context = leader
+                .read_rounds
+                .latest_pending_round()
+                .map(|round| message::read_round_context(self.ballot.term, round));
             let members: Vec<MemberId> = leader.progress.iter().map(|(member, _)| member).collect();
             self.send_heartbeats(&members, context);
         }
@@ -119,7 +122,7 @@ impl Raft {
         leader.quorum_check_due = now + self.settings.election_timeout;
         let progress = &leader.progress;
         let is_active = |member| progress.get(member).is_some_and(|peer| peer.active);
-        let others_suffice = self.membership.has_quorum(is_active);
+        let has_quorum_without_self = self.membership.has_quorum(is_active);
         let hears_quorum = self.membership.has_quorum(|member| member == self.id || is_active(member));
         if !hears_quorum && !self.bugs.has(SeededBug::NoCheckQuorumAsym) {
             self.notes.push(Note::QuorumLost { term: self.ballot.term });
@@ -127,7 +130,7 @@ impl Raft {
         }
         let disk_timeout = self.settings.election_timeout.times(2);
         let is_disk_stuck = self.durability.writing_since().is_some_and(|since| now - since >= disk_timeout);
-        if is_disk_stuck && others_suffice {
+        if is_disk_stuck && has_quorum_without_self {
             // This leader's heartbeats would keep its peers from electing a leader with a working disk.
             self.notes.push(Note::DiskStuck { term: self.ballot.term });
             return self.step_down_for_successor(now);
@@ -136,7 +139,7 @@ impl Raft {
             return self.step_down_for_successor(now);
         }
         if let Role::Leader(leader) = &mut self.role {
-            leader.progress.iter_mut().for_each(|(_, progress)| progress.begin_check());
+            leader.progress.iter_mut().for_each(|(_, progress)| progress.begin_quorum_check_interval());
         }
     }
 
@@ -153,7 +156,8 @@ impl Raft {
             let Role::Leader(leader) = &self.role else { return };
             let Some(progress) = leader.progress.get(*member) else { continue };
             // Cap the commit index: beyond its acked index, the peer's log may differ from the leader's.
-            let matching = if self.bugs.has(SeededBug::CommitNotClamped) { u64::MAX } else { progress.acked };
+            let matching =
+                if self.bugs.has(SeededBug::CommitNotClamped) { u64::MAX } else { progress.highest_acked };
             let commit = self.commit.min(matching);
             let context = context.clone();
             self.send(Message { commit, context, ..message::to(MessageType::MsgHeartbeat, *member) });
@@ -167,18 +171,18 @@ impl Raft {
         progress.active = true;
         if m.reject && !self.bugs.has(SeededBug::NackAsAck) {
             // A rejection hint has no term if the follower has already compacted that index.
-            let try_at = if self.bugs.has(SeededBug::BacksOffOneEntry) {
+            let hint_index = if self.bugs.has(SeededBug::BacksOffOneEntry) {
                 m.index
             } else if m.log_term > 0 {
                 self.log.last_possible_match(m.reject_hint, m.log_term).0
             } else {
                 m.reject_hint
             };
-            progress.rejected(m.index, try_at);
+            progress.on_append_rejected(m.index, hint_index);
         } else if m.index > last {
-            self.refuse(from, super::UNSENT_ACKNOWLEDGED);
+            self.refuse_message(from, super::ACK_BEYOND_LOG_REASON);
         } else {
-            progress.acknowledged(m.index, base, self.bugs);
+            progress.on_append_acked(m.index, base, self.bugs);
             self.finish_transfer_when_ready();
         }
     }
@@ -189,16 +193,17 @@ impl Raft {
         if !self.bugs.has(SeededBug::RecentActiveUnset) {
             progress.active = true;
         }
-        progress.answered_heartbeat(self.log.last_index(), self.bugs);
-        let round = m.context.as_ref().and_then(|context| message::round_of(context, self.ballot.term));
-        if let Some(round) = round.filter(|round| leader.read_rounds.was_opened(*round)) {
-            progress.confirmed_round = progress.confirmed_round.max(round);
+        progress.on_heartbeat_response(self.log.last_index(), self.bugs);
+        let round =
+            m.context.as_ref().and_then(|context| message::parse_read_round(context, self.ballot.term));
+        if let Some(round) = round.filter(|round| leader.read_rounds.has_started_round(*round)) {
+            progress.acked_read_round = progress.acked_read_round.max(round);
         }
     }
 
-    pub(super) fn settle_leader(&mut self) {
+    pub(super) fn flush_leader(&mut self) {
         self.advance_commit();
-        self.settle_reads();
+        self.flush_reads();
         self.leave_joint_when_due();
         self.replicate();
     }
@@ -210,33 +215,38 @@ impl Raft {
         if self.commit == self.log.last_index() {
             return;
         }
-        let own = self.own_durable();
-        let reached = self.membership.reached(|member| {
-            if member == self.id { own } else { leader.progress.get(member).map_or(0, |peer| peer.matched) }
+        let local_index = self.local_durable_index();
+        let quorum_index = self.membership.quorum_value(|member| {
+            if member == self.id {
+                local_index
+            } else {
+                leader.progress.get(member).map_or(0, |peer| peer.matched)
+            }
         });
-        let reached = if self.bugs.has(SeededBug::CommitWithoutMajority) { own } else { reached };
-        if reached <= self.commit {
+        let quorum_index =
+            if self.bugs.has(SeededBug::CommitWithoutMajority) { local_index } else { quorum_index };
+        if quorum_index <= self.commit {
             return;
         }
-        let is_of_this_term = self.log.term(reached) == Some(self.ballot.term);
+        let is_of_this_term = self.log.term(quorum_index) == Some(self.ballot.term);
         if is_of_this_term || self.bugs.has(SeededBug::CommitOldTerm) {
-            self.commit_to(reached);
-            self.trace(|| Point::Committed);
+            self.commit_to(quorum_index);
+            self.trace(|| TracePoint::Committed);
         }
     }
 
     /// The last locally durable index. Only entries up to it count towards a quorum or may be applied.
-    pub(super) fn own_durable(&self) -> u64 {
+    pub(super) fn local_durable_index(&self) -> u64 {
         let skips_disk = self.bugs.has(SeededBug::LeaderAckBeforeSync)
             || (self.bugs.has(SeededBug::SingleVoterReplyFirst) && self.membership.is_sole_voter(self.id));
-        if skips_disk && self.is_leader() { self.log.last_index() } else { self.durability.durable() }
+        if skips_disk && self.is_leader() { self.log.last_index() } else { self.durability.durable_index() }
     }
 
     /// Sends each peer its missing entries, or a snapshot if they were compacted. All entries since the last turn are
     /// batched into one message, unless the size limit splits it.
     fn replicate(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let (term, from, before) = (self.ballot.term, self.id.0, self.outbox.len());
+        let (term, from, outbox_start) = (self.ballot.term, self.id.0, self.outbox.len());
         for (member, progress) in leader.progress.iter_mut() {
             let next = loop {
                 match progress.next_append(member, &self.log, self.commit, self.settings.limits) {
@@ -248,22 +258,22 @@ impl Raft {
             };
             let Some(next) = next else { continue };
             let newest = self.newest_snapshot.as_ref();
-            match newest.filter(|newest| snapshot::serves(newest, member, self.log.base_index())) {
+            match newest.filter(|newest| snapshot::can_catch_up_from(newest, member, self.log.base_index())) {
                 // Send snapshots only to recently active peers: an unreachable peer would not receive it.
-                Some(newest) if progress.is_heard() => {
-                    progress.snapshot_begun(newest.index);
+                Some(newest) if progress.is_recently_active() => {
+                    progress.on_snapshot_started(newest.index);
                     self.notes.push(Note::SnapshotSending { peer: member, next, index: newest.index });
                     let m = snapshot::message(member, newest);
                     self.outbox.push_back(Box::new(Message { from, term, ..m }));
                 }
                 _ => {
-                    if progress.snapshot_missing() {
+                    if progress.mark_snapshot_needed() {
                         self.notes.push(Note::SnapshotNeeded { peer: member, next });
                     }
                 }
             }
         }
-        self.trace_made(before);
+        self.trace_queued_messages(outbox_start);
     }
 }
 

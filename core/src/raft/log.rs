@@ -5,14 +5,14 @@ use detcd_proto::raftpb::{Entry, EntryType};
 /// An upper bound on an entry's encoding overhead in a message, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
 /// Capacity for this number of entries is normal and not worth shrinking.
-const USUAL_ENTRIES: usize = 4096;
+const RETAINED_CAPACITY: usize = 4096;
 
 #[derive(Clone, Debug)]
 pub struct Log {
     base_index: u64,
     base_term: u64,
     /// The cumulative size in bytes of all entries evicted from this log.
-    base_cost: u64,
+    evicted_bytes: u64,
     slots: VecDeque<Slot>,
     /// The indexes of the entries that change the membership, ascending.
     conf_changes: VecDeque<u64>,
@@ -25,7 +25,7 @@ struct Slot {
     entry: Entry,
     /// The cumulative size in bytes of this entry and all earlier entries, evicted or not. The size of a range is the
     /// difference of two such totals, so no separate counter needs maintaining.
-    cost_upto: u64,
+    cumulative_bytes: u64,
 }
 
 impl Log {
@@ -34,7 +34,7 @@ impl Log {
         let mut log = Log {
             base_index: base.0,
             base_term: base.1,
-            base_cost: 0,
+            evicted_bytes: 0,
             slots: VecDeque::with_capacity(entries.len()),
             conf_changes: VecDeque::new(),
             changed_from: base.0 + 1,
@@ -71,7 +71,7 @@ impl Log {
     }
 
     /// Returns the index up to which the log is unchanged since the previous call.
-    pub fn take_unchanged(&mut self) -> u64 {
+    pub fn take_stable_prefix(&mut self) -> u64 {
         let last = self.last_index();
         core::mem::replace(&mut self.changed_from, last + 1).min(last + 1).max(self.base_index + 1) - 1
     }
@@ -108,20 +108,21 @@ impl Log {
             self.conf_changes.push_back(entry.index);
         }
         self.changed_from(entry.index);
-        let before = self.slots.back().map_or(self.base_cost, |slot| slot.cost_upto);
-        let cost_upto = before + cost(&entry);
-        self.slots.push_back(Slot { entry, cost_upto });
+        let before = self.slots.back().map_or(self.evicted_bytes, |slot| slot.cumulative_bytes);
+        let cumulative_bytes = before + size_bytes(&entry);
+        self.slots.push_back(Slot { entry, cumulative_bytes });
     }
 
     /// The highest index that can be evicted while keeping at least `bytes` of entries, or the base index if none can.
-    pub fn last_surplus(&self, bytes: u64) -> u64 {
-        let whole = self.cost_upto(self.last_index());
-        let surplus = whole.saturating_sub(bytes);
-        if surplus <= self.base_cost {
+    pub fn last_evictable_index(&self, bytes: u64) -> u64 {
+        let total_bytes = self.cumulative_bytes(self.last_index());
+        let surplus = total_bytes.saturating_sub(bytes);
+        if surplus <= self.evicted_bytes {
             return self.base_index;
         }
         self.base_index
-            + partition_point(self.slots.len(), |offset| self.slots[offset].cost_upto <= surplus) as u64
+            + partition_point(self.slots.len(), |offset| self.slots[offset].cumulative_bytes <= surplus)
+                as u64
     }
 
     /// Drops the entries after `last_kept`.
@@ -135,18 +136,18 @@ impl Log {
     }
 
     /// Evicts the entries up to `upto` and makes it the new base. Does nothing if they are already evicted.
-    pub fn forget_upto(&mut self, upto: u64) {
+    pub fn evict_upto(&mut self, upto: u64) {
         let Some(slot) = self.slot(upto) else {
             assert!(upto <= self.base_index, "only what is there can be forgotten");
             return;
         };
-        let (term, cost) = (slot.entry.term, slot.cost_upto);
+        let (term, size_bytes) = (slot.entry.term, slot.cumulative_bytes);
         self.slots.drain(..(upto - self.base_index) as usize);
         // Release the excess capacity left over from startup or from retaining entries for a peer that was down.
-        if self.slots.capacity() > 4 * self.slots.len().max(USUAL_ENTRIES) {
+        if self.slots.capacity() > 4 * self.slots.len().max(RETAINED_CAPACITY) {
             self.slots.shrink_to(2 * self.slots.len());
         }
-        (self.base_index, self.base_term, self.base_cost) = (upto, term, cost);
+        (self.base_index, self.base_term, self.evicted_bytes) = (upto, term, size_bytes);
         while self.conf_changes.front().is_some_and(|index| *index <= upto) {
             self.conf_changes.pop_front();
         }
@@ -160,13 +161,13 @@ impl Log {
         if index < self.base_index {
             return (index, 0);
         }
-        let held = (index - self.base_index) as usize;
+        let search_len = (index - self.base_index) as usize;
         // Terms never decrease along a log, so binary search finds the first entry above `term`.
-        let fitting = partition_point(held, |offset| self.slots[offset].entry.term <= term);
-        if fitting == 0 && self.base_term > term {
+        let prefix_len = partition_point(search_len, |offset| self.slots[offset].entry.term <= term);
+        if prefix_len == 0 && self.base_term > term {
             return (self.base_index.saturating_sub(1), 0);
         }
-        let found = self.base_index + fitting as u64;
+        let found = self.base_index + prefix_len as u64;
         (found, self.term(found).unwrap_or(0))
     }
 
@@ -179,28 +180,28 @@ impl Log {
         if from > upto || from <= self.base_index {
             return Vec::new();
         }
-        self.slice_of_some(from, upto, max_bytes)
+        self.slice_non_empty(from, upto, max_bytes)
     }
 
-    fn slice_of_some(&self, from: u64, upto: u64, max_bytes: u64) -> Vec<Entry> {
-        let before = self.cost_upto(from - 1);
+    fn slice_non_empty(&self, from: u64, upto: u64, max_bytes: u64) -> Vec<Entry> {
+        let before = self.cumulative_bytes(from - 1);
         let start = (from - self.base_index - 1) as usize;
         let len = (upto - from + 1) as usize;
-        let fitting =
-            partition_point(len, |offset| self.slots[start + offset].cost_upto - before <= max_bytes);
-        self.slots.range(start..start + fitting.max(1)).map(|slot| slot.entry.clone()).collect()
+        let prefix_len =
+            partition_point(len, |offset| self.slots[start + offset].cumulative_bytes - before <= max_bytes);
+        self.slots.range(start..start + prefix_len.max(1)).map(|slot| slot.entry.clone()).collect()
     }
 
     /// The size of entries `after+1..=upto` in bytes, including per-entry overhead.
-    pub fn cost_between(&self, after: u64, upto: u64) -> u64 {
-        self.cost_upto(upto).saturating_sub(self.cost_upto(after))
+    pub fn bytes_between(&self, after: u64, upto: u64) -> u64 {
+        self.cumulative_bytes(upto).saturating_sub(self.cumulative_bytes(after))
     }
 
-    fn cost_upto(&self, index: u64) -> u64 {
+    fn cumulative_bytes(&self, index: u64) -> u64 {
         if index <= self.base_index {
-            return self.base_cost;
+            return self.evicted_bytes;
         }
-        self.slot(index).map_or(0, |slot| slot.cost_upto)
+        self.slot(index).map_or(0, |slot| slot.cumulative_bytes)
     }
 
     /// The first membership change after `index`.
@@ -211,21 +212,21 @@ impl Log {
 
     /// The index of the second-to-last membership change, or 0. It must be committed, because a leader proposes a
     /// change only after applying the previous change.
-    pub fn proven_commit(&self) -> u64 {
+    pub fn implied_commit_index(&self) -> u64 {
         self.conf_changes.iter().rev().nth(1).copied().unwrap_or(0)
     }
 }
 
-fn cost(entry: &Entry) -> u64 {
+fn size_bytes(entry: &Entry) -> u64 {
     entry.data.as_ref().map_or(0, |data| data.len() as u64) + ENTRY_OVERHEAD_BYTES
 }
 
 /// Binary search for the length of the prefix of `0..len` that satisfies `predicate`.
-fn partition_point(len: usize, holds: impl Fn(usize) -> bool) -> usize {
+fn partition_point(len: usize, predicate: impl Fn(usize) -> bool) -> usize {
     let (mut low, mut high) = (0, len);
     while low < high {
         let middle = low + (high - low) / 2;
-        if holds(middle) {
+        if predicate(middle) {
             low = middle + 1;
         } else {
             high = middle;
@@ -234,5 +235,5 @@ fn partition_point(len: usize, holds: impl Fn(usize) -> bool) -> usize {
     low
 }
 
-crate::saved::saved!(struct Log { base_index, base_term, base_cost, slots, conf_changes; changed_from });
-crate::saved::saved!(struct Slot { entry, cost_upto });
+crate::saved::saved!(struct Log { base_index, base_term, evicted_bytes, slots, conf_changes; changed_from });
+crate::saved::saved!(struct Slot { entry, cumulative_bytes });

@@ -7,38 +7,40 @@ use crate::{Note, SeededBug};
 
 impl Raft {
     /// Suspends voting if the log ends before `commit`, an index that this member had acked or knew to be committed.
-    pub(super) fn miss_tail(&mut self, commit: u64) {
+    pub(super) fn detect_lost_tail(&mut self, commit: u64) {
         let last_index = self.log.last_index();
-        if commit <= last_index || commit <= self.lost_commit {
+        if commit <= last_index || commit <= self.lost_commit_index {
             return;
         }
-        if commit > self.lost {
+        if commit > self.lost_tail_index {
             self.notes.push(Note::LogTailLost { commit, last_index });
         }
         if !self.bugs.has(SeededBug::LostTailStillVotes) {
-            (self.lost, self.lost_commit) = (self.lost.max(commit), commit);
+            (self.lost_tail_index, self.lost_commit_index) = (self.lost_tail_index.max(commit), commit);
         }
     }
 
     /// Suspends voting because the disk lost entries up to `upto`, which this member may have acked. Voting is safe
     /// once the log is that long again, since the new entries come from leaders that had every committed entry.
-    pub fn forgot(&mut self, upto: u64) {
-        if upto > self.log.last_index().max(self.lost) {
+    pub fn record_lost_tail(&mut self, upto: u64) {
+        if upto > self.log.last_index().max(self.lost_tail_index) {
             self.notes.push(Note::LogTailLost { commit: upto, last_index: self.log.last_index() });
-            self.lost = upto;
+            self.lost_tail_index = upto;
         }
     }
 
     /// Whether entries lost from disk are still missing. The old WAL files must be kept while they are.
-    pub fn lacks_tail(&self) -> bool {
-        self.lost > 0
+    pub fn has_lost_tail(&self) -> bool {
+        self.lost_tail_index > 0
     }
 
     /// Resumes voting once the entries lost from disk are committed and durable again.
-    pub(super) fn regain_tail(&mut self) {
-        if self.lost > 0 && self.lost <= self.commit.min(self.durability.durable()) {
-            self.notes.push(Note::LogTailFound { commit: self.lost });
-            (self.lost, self.lost_commit) = (0, 0);
+    pub(super) fn clear_lost_tail_if_recovered(&mut self) {
+        if self.lost_tail_index > 0
+            && self.lost_tail_index <= self.commit.min(self.durability.durable_index())
+        {
+            self.notes.push(Note::LogTailFound { commit: self.lost_tail_index });
+            (self.lost_tail_index, self.lost_commit_index) = (0, 0);
         }
     }
 }

@@ -23,7 +23,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    pub fn of(state: &ConfState) -> Membership {
+    pub fn from_conf_state(state: &ConfState) -> Membership {
         let set = |ids: &[u64]| {
             let mut set: Vec<MemberId> = ids.iter().map(|id| MemberId(*id)).collect();
             set.sort_unstable();
@@ -55,11 +55,11 @@ impl Membership {
     }
 
     pub fn is_voter(&self, member: MemberId) -> bool {
-        holds(&self.voters, member) || holds(&self.voters_outgoing, member)
+        sorted_contains(&self.voters, member) || sorted_contains(&self.voters_outgoing, member)
     }
 
     pub fn contains(&self, member: MemberId) -> bool {
-        self.is_voter(member) || holds(&self.learners, member)
+        self.is_voter(member) || sorted_contains(&self.learners, member)
     }
 
     pub fn is_sole_voter(&self, member: MemberId) -> bool {
@@ -76,7 +76,7 @@ impl Membership {
     }
 
     /// All voters and learners, sorted and deduplicated.
-    pub fn all(&self) -> Vec<MemberId> {
+    pub fn all_members(&self) -> Vec<MemberId> {
         let mut all = self.all_voters();
         all.extend_from_slice(&self.learners);
         all.sort_unstable();
@@ -86,9 +86,9 @@ impl Membership {
 
     /// Returns the configuration after `change`. Errors are deterministic, so every member keeps the old configuration.
     /// Changes for member ID 0 are skipped: that is how etcd marks a change that it rejected at apply time.
-    pub fn changed(&self, change: &ConfChangeV2) -> Result<Membership, &'static str> {
+    pub fn with_change(&self, change: &ConfChangeV2) -> Result<Membership, &'static str> {
         if leaves_joint(change) {
-            return self.left_joint();
+            return self.leave_joint();
         }
         if self.is_joint() {
             return Err("a joint configuration must be left before the next change");
@@ -104,7 +104,7 @@ impl Membership {
             next.auto_leave = change.transition != ConfChangeTransition::JointExplicit as i32;
         }
         for single in &change.changes {
-            next.change_one(single)?;
+            next.apply_single_change(single)?;
         }
         if next.voters.is_empty() {
             return Err("a change may not remove the last voter");
@@ -112,7 +112,7 @@ impl Membership {
         Ok(next)
     }
 
-    fn change_one(&mut self, single: &ConfChangeSingle) -> Result<(), &'static str> {
+    fn apply_single_change(&mut self, single: &ConfChangeSingle) -> Result<(), &'static str> {
         let member = MemberId(single.node_id);
         if single.node_id == 0 {
             return Ok(());
@@ -125,7 +125,7 @@ impl Membership {
             }
             Ok(ConfChangeType::ConfChangeAddLearnerNode) => {
                 remove(&mut self.voters, member);
-                if holds(&self.voters_outgoing, member) {
+                if sorted_contains(&self.voters_outgoing, member) {
                     insert(&mut self.learners_next, member);
                 } else {
                     insert(&mut self.learners, member);
@@ -142,7 +142,7 @@ impl Membership {
         Ok(())
     }
 
-    fn left_joint(&self) -> Result<Membership, &'static str> {
+    fn leave_joint(&self) -> Result<Membership, &'static str> {
         if !self.is_joint() {
             return Err("there is no joint configuration to leave");
         }
@@ -162,7 +162,7 @@ pub fn leaves_joint(change: &ConfChangeV2) -> bool {
 }
 
 /// Converts a legacy single-member `ConfChange` to a `ConfChangeV2`.
-pub fn widened(change: &ConfChange) -> ConfChangeV2 {
+pub fn to_conf_change_v2(change: &ConfChange) -> ConfChangeV2 {
     ConfChangeV2 {
         transition: ConfChangeTransition::Auto as i32,
         changes: alloc::vec![ConfChangeSingle { r#type: change.r#type, node_id: change.node_id }],
@@ -170,7 +170,7 @@ pub fn widened(change: &ConfChange) -> ConfChangeV2 {
     }
 }
 
-fn holds(set: &[MemberId], member: MemberId) -> bool {
+fn sorted_contains(set: &[MemberId], member: MemberId) -> bool {
     set.binary_search(&member).is_ok()
 }
 

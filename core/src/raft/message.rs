@@ -62,23 +62,23 @@ pub fn is_transfer_campaign(m: &Message) -> bool {
 }
 
 /// The heartbeat context of a ReadIndex round. Unique, because a term has one leader, which numbers its rounds.
-pub fn round_context(term: u64, round: u64) -> Bytes {
-    let mut name = [0; 16];
-    name[..8].copy_from_slice(&term.to_be_bytes());
-    name[8..].copy_from_slice(&round.to_be_bytes());
-    Bytes::copy_from_slice(&name)
+pub fn read_round_context(term: u64, round: u64) -> Bytes {
+    let mut encoded = [0; 16];
+    encoded[..8].copy_from_slice(&term.to_be_bytes());
+    encoded[8..].copy_from_slice(&round.to_be_bytes());
+    Bytes::copy_from_slice(&encoded)
 }
 
 /// Parses the ReadIndex round number from a heartbeat context. `None` if it is malformed or from another term.
-pub fn round_of(context: &[u8], term: u64) -> Option<u64> {
-    let name: &[u8; 16] = context.try_into().ok()?;
-    let (theirs, round) = name.split_at(8);
-    (theirs == term.to_be_bytes())
+pub fn parse_read_round(context: &[u8], term: u64) -> Option<u64> {
+    let encoded: &[u8; 16] = context.try_into().ok()?;
+    let (context_term, round) = encoded.split_at(8);
+    (context_term == term.to_be_bytes())
         .then(|| u64::from_be_bytes(round.try_into().expect("half of sixteen bytes")))
 }
 
 /// Wraps `context` in a single entry, as etcd's ReadIndex requests and responses carry it.
-pub fn read_entry(context: Bytes) -> alloc::vec::Vec<Entry> {
+pub fn read_index_entries(context: Bytes) -> alloc::vec::Vec<Entry> {
     alloc::vec![Entry { data: Some(context), ..Entry::default() }]
 }
 

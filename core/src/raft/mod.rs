@@ -47,7 +47,7 @@ mod transfer;
 mod vote;
 
 pub use durability::Write;
-pub use progress::Mode;
+pub use progress::ProgressMode;
 pub use status::{PeerStatus, RoleKind, Status};
 pub use vote::Ballot;
 
@@ -63,15 +63,15 @@ use log::Log;
 use membership::Membership;
 use peers::Peers;
 use progress::Progress;
-use trace::Point;
+use trace::TracePoint;
 
 /// The reason for rejecting an ack beyond the leader's log. A leader has every committed entry, so such an ack proves
 /// that the histories have diverged.
-pub const UNSENT_ACKNOWLEDGED: &str = "it acknowledges what this leader never sent";
+pub const ACK_BEYOND_LOG_REASON: &str = "it acknowledges what this leader never sent";
 
 /// The recovered state and the settings from which Raft starts.
 #[derive(Clone, Debug)]
-pub struct Setup {
+pub struct RaftSetup {
     pub id: MemberId,
     /// The membership at `applied`. Empty in a new cluster, whose first entries add the members.
     pub conf_state: ConfState,
@@ -126,41 +126,41 @@ pub struct Raft {
     commit: u64,
     /// The last index of fsynced entries that the disk has lost, or 0. This member must not vote until its log is that
     /// long again, or it could help elect a leader that lacks committed entries.
-    lost: u64,
+    lost_tail_index: u64,
     /// The highest lost index known to be committed. It stays in the hard state, so that a restart detects the loss
     /// too.
-    lost_commit: u64,
+    lost_commit_index: u64,
     /// The index of the last entry returned by `take_committed`.
-    applying: u64,
+    applying_index: u64,
     /// Whether `take_committed` last returned a membership change that still awaits `apply_conf_change`.
-    conf_change_open: bool,
+    is_applying_conf_change: bool,
     durability: Durability,
     membership: Membership,
     role: Role,
     leader: Option<MemberId>,
     /// When the election timer was last started.
-    heard: Moment,
+    election_timer_started_at: Moment,
     election_due: Moment,
     /// When `flush` was last called.
-    settled: Moment,
+    flushed_at: Moment,
     /// Whether `flush` has pending work, which makes [`Raft::deadline`] due immediately.
-    unsettled: bool,
+    needs_flush: bool,
     /// The snapshot to send to peers that need compacted entries.
     newest_snapshot: Option<SnapshotMetadata>,
     /// A needed snapshot from the leader, until the caller takes it for installation.
-    offer: Option<SnapshotMetadata>,
+    received_snapshot: Option<SnapshotMetadata>,
     outbox: VecDeque<Box<Message>>,
-    reads: Vec<(u64, u64)>,
+    read_states: Vec<(u64, u64)>,
     notes: Vec<Note>,
     /// The traced steps since the last `take_steps`. None: tracing is off.
-    steps: Option<Vec<trace::Step>>,
+    traced_steps: Option<Vec<trace::Step>>,
 }
 
 impl Raft {
-    pub fn new(setup: Setup, now: Moment) -> Raft {
+    pub fn new(setup: RaftSetup, now: Moment) -> Raft {
         let log = Log::new(setup.base, setup.entries);
         let hard_state = setup.hard_state;
-        let recovered = Ballot { term: hard_state.term, vote: some_member(hard_state.vote) };
+        let recovered = Ballot { term: hard_state.term, vote: nonzero_member_id(hard_state.vote) };
         let commit = hard_state.commit.min(log.last_index()).max(setup.base.0).max(setup.applied);
         let mut raft = Raft {
             id: setup.id,
@@ -178,47 +178,47 @@ impl Raft {
             bugs: setup.bugs,
             rng: setup.rng,
             ballot: recovered,
-            durability: Durability::recovered(setup.bugs, log.last_index(), recovered, hard_state.commit),
+            durability: Durability::from_recovery(setup.bugs, log.last_index(), recovered, hard_state.commit),
             commit,
-            lost: 0,
-            lost_commit: 0,
-            applying: setup.applied,
-            conf_change_open: false,
-            membership: Membership::of(&setup.conf_state),
+            lost_tail_index: 0,
+            lost_commit_index: 0,
+            applying_index: setup.applied,
+            is_applying_conf_change: false,
+            membership: Membership::from_conf_state(&setup.conf_state),
             role: Role::Follower(Follower::default()),
             leader: None,
-            heard: now,
+            election_timer_started_at: now,
             election_due: now,
-            settled: now,
-            unsettled: false,
+            flushed_at: now,
+            needs_flush: false,
             newest_snapshot: None,
-            offer: None,
+            received_snapshot: None,
             outbox: VecDeque::new(),
-            reads: Vec::new(),
+            read_states: Vec::new(),
             notes: Vec::new(),
-            steps: None,
+            traced_steps: None,
             log,
         };
-        raft.miss_tail(hard_state.commit);
+        raft.detect_lost_tail(hard_state.commit);
         assert!(setup.applied <= raft.log.last_index(), "the state is ahead of the log");
         if raft.log.last_term() > recovered.term {
             // A torn write kept entries of a new term but lost the hard state after them. No vote or ack was sent in
             // that term.
             raft.set_ballot(Ballot { term: raft.log.last_term(), vote: None });
         }
-        raft.commit = raft.commit.max(raft.log.proven_commit());
+        raft.commit = raft.commit.max(raft.log.implied_commit_index());
         raft.restart_election_timer(now);
         raft
     }
 
     /// When the next timer fires, or zero if `flush` has pending work.
     pub fn deadline(&self) -> Moment {
-        if self.unsettled {
+        if self.needs_flush {
             return Moment(0);
         }
         match &self.role {
             Role::Leader(leader) => leader.deadline(),
-            Role::Follower(_) if self.may_lead_alone() => Moment(0),
+            Role::Follower(_) if self.may_campaign_as_sole_voter() => Moment(0),
             _ if self.may_campaign() => self.election_due,
             _ => Moment(u64::MAX),
         }
@@ -228,26 +228,26 @@ impl Raft {
     pub fn tick(&mut self, now: Moment) {
         if self.is_leader() {
             self.tick_leader(now);
-        } else if self.may_campaign() && (self.election_due <= now || self.may_lead_alone()) {
+        } else if self.may_campaign() && (self.election_due <= now || self.may_campaign_as_sole_voter()) {
             self.campaign_by_timer(now);
         }
     }
 
     pub fn step(&mut self, now: Moment, from: MemberId, m: Box<Message>) {
-        self.trace(|| Point::Received(m.clone()));
-        self.handle(now, from, m);
-        self.trace(|| Point::Handled);
+        self.trace(|| TracePoint::Received(m.clone()));
+        self.handle_message(now, from, m);
+        self.trace(|| TracePoint::MessageHandled);
     }
 
-    fn handle(&mut self, now: Moment, from: MemberId, m: Box<Message>) {
+    fn handle_message(&mut self, now: Moment, from: MemberId, m: Box<Message>) {
         if m.to != self.id.0 && !self.bugs.has(SeededBug::AcceptForeignMemberMsg) {
-            return self.refuse(from, "it is addressed to another member");
+            return self.refuse_message(from, "it is addressed to another member");
         }
         let Ok(kind) = MessageType::try_from(m.r#type) else {
-            return self.refuse(from, "its type is unknown");
+            return self.refuse_message(from, "its type is unknown");
         };
         if !message::is_for_peers(kind) {
-            return self.refuse(from, "its type is not for peers");
+            return self.refuse_message(from, "its type is not for peers");
         }
         match kind {
             // Proposals and read requests have no term: another member may forward them.
@@ -256,13 +256,13 @@ impl Raft {
             _ => {}
         }
         if m.from != from.0 {
-            return self.refuse(from, "it names another sender");
+            return self.refuse_message(from, "it names another sender");
         }
         if from == self.id {
-            return self.refuse(from, "it claims to come from this member");
+            return self.refuse_message(from, "it claims to come from this member");
         }
         if m.term == 0 || m.term > message::TERM_MAX {
-            return self.refuse(from, "its term is out of range");
+            return self.refuse_message(from, "its term is out of range");
         }
         if m.reject && matches!(kind, MessageType::MsgVoteResp | MessageType::MsgPreVoteResp) {
             self.handle_commit_hint(&m);
@@ -294,9 +294,7 @@ impl Raft {
             return false;
         }
         match kind {
-            T::MsgVote | T::MsgPreVote
-                if !message::is_transfer_campaign(m) && self.has_working_leader(now) =>
-            {
+            T::MsgVote | T::MsgPreVote if !message::is_transfer_campaign(m) && self.has_live_leader(now) => {
                 false
             }
             // A pre-vote is for a future term, so it never changes the receiver's term.
@@ -309,9 +307,9 @@ impl Raft {
             T::MsgVote if !self.is_leader() => {
                 // Only a granted vote restarts the election timer (Raft paper §5.2). Otherwise a candidate with a stale
                 // log and a fast clock could keep electable members from ever campaigning.
-                let (heard, due) = (self.heard, self.election_due);
+                let (election_timer_started_at, due) = (self.election_timer_started_at, self.election_due);
                 self.become_follower(now, m.term, None);
-                (self.heard, self.election_due) = (heard, due);
+                (self.election_timer_started_at, self.election_due) = (election_timer_started_at, due);
                 true
             }
             _ => {
@@ -326,11 +324,11 @@ impl Raft {
         match kind {
             T::MsgVote | T::MsgPreVote => self.handle_vote_request(now, &m, kind),
             T::MsgVoteResp | T::MsgPreVoteResp => self.handle_vote_response(now, from, &m, kind),
-            T::MsgApp if self.follows(now, from) => self.handle_append(from, m),
-            T::MsgHeartbeat if self.follows(now, from) => self.handle_heartbeat(from, m),
-            T::MsgSnap if self.follows(now, from) => self.handle_snapshot(from, m),
+            T::MsgApp if self.accept_leader(now, from) => self.handle_append(from, m),
+            T::MsgHeartbeat if self.accept_leader(now, from) => self.handle_heartbeat(from, m),
+            T::MsgSnap if self.accept_leader(now, from) => self.handle_snapshot(from, m),
             T::MsgApp | T::MsgHeartbeat | T::MsgSnap => {
-                self.refuse(from, "it claims to lead the term this member leads");
+                self.refuse_message(from, "it claims to lead the term this member leads");
             }
             T::MsgAppResp => self.handle_append_response(from, &m),
             T::MsgHeartbeatResp => self.handle_heartbeat_response(from, &m),
@@ -360,11 +358,11 @@ impl Raft {
     pub fn propose(&mut self, kind: EntryType, data: Bytes) -> Result<(), ClientError> {
         let data = (!data.is_empty()).then_some(data);
         let entry = Entry { r#type: kind as i32, data, ..Entry::default() };
-        self.unsettled = true;
+        self.needs_flush = true;
         match &mut self.role {
             Role::Leader(_) => self.propose_as_leader(entry),
             Role::Follower(follower) if self.leader.is_some() => {
-                follower.forward.push(entry);
+                follower.proposals_to_forward.push(entry);
                 Ok(())
             }
             _ => Err(ClientError::NoLeader),
@@ -372,30 +370,30 @@ impl Raft {
     }
 
     /// Reports that the connection to `peer` broke, so messages in flight are probably lost.
-    pub fn unreachable(&mut self, peer: MemberId) {
+    pub fn report_unreachable(&mut self, peer: MemberId) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(peer)
         {
-            progress.lost();
+            progress.on_unreachable();
         }
     }
 
     /// Advances the commit index, resolves ReadIndex requests and sends entries. Call once per turn, after all inputs.
-    pub fn settle(&mut self, now: Moment) {
-        self.unsettled = false;
-        self.settled = now;
+    pub fn flush(&mut self, now: Moment) {
+        self.needs_flush = false;
+        self.flushed_at = now;
         match &self.role {
-            Role::Leader(_) => self.settle_leader(),
-            Role::Follower(_) => self.settle_follower(),
+            Role::Leader(_) => self.flush_leader(),
+            Role::Follower(_) => self.flush_follower(),
             Role::PreCandidate(_) | Role::Candidate(_) => {}
         }
-        self.invariants();
+        self.check_invariants();
     }
 
     /// Drains the messages that are safe to send now, in order.
     pub fn take_messages(&mut self) -> impl Iterator<Item = Box<Message>> {
         if !self.outbox.is_empty() {
-            self.trace(|| Point::Sent);
+            self.trace(|| TracePoint::MessagesSent);
         }
         core::iter::from_fn(move || self.outbox.pop_front())
     }
@@ -406,24 +404,26 @@ impl Raft {
     }
 
     /// Like [`Raft::take_write`], but an unpersisted commit index alone also triggers a write.
-    pub fn take_write_of_commit(&mut self) -> Option<Write> {
+    pub fn take_write_flushing_commit(&mut self) -> Option<Write> {
         self.next_write(true)
     }
 
-    fn next_write(&mut self, tells_commit: bool) -> Option<Write> {
+    fn next_write(&mut self, flush_commit: bool) -> Option<Write> {
         // Persist no commit index beyond the last entry on disk, unless the log's tail was lost: then the higher index
         // lets the next startup detect the loss.
-        let last_index = self.durability.restoring().unwrap_or(self.log.last_index());
-        let lost_commit = if self.bugs.has(SeededBug::VotePromiseForgotten) { 0 } else { self.lost_commit };
-        let commit = self.commit.min(last_index).max(lost_commit);
-        let write = self.durability.take_write(self.settled, &self.log, self.ballot, commit, tells_commit)?;
-        self.trace(|| Point::Writing(Box::new(write.clone())));
+        let last_index = self.durability.restoring_index().unwrap_or(self.log.last_index());
+        let lost_commit_index =
+            if self.bugs.has(SeededBug::VotePromiseForgotten) { 0 } else { self.lost_commit_index };
+        let commit = self.commit.min(last_index).max(lost_commit_index);
+        let write =
+            self.durability.take_write(self.flushed_at, &self.log, self.ballot, commit, flush_commit)?;
+        self.trace(|| TracePoint::WriteStarted(Box::new(write.clone())));
         Some(write)
     }
 
     /// The size in bytes of the entries not yet submitted to the WAL.
     pub fn unwritten_bytes(&self) -> u64 {
-        self.log.cost_between(self.durability.written(), self.log.last_index())
+        self.log.bytes_between(self.durability.written_index(), self.log.last_index())
     }
 
     /// The first index in the in-memory log. Earlier entries cannot be sent to peers.
@@ -437,11 +437,11 @@ impl Raft {
     }
 
     /// Reports that the WAL write with sequence number `number` is durable.
-    pub fn persisted(&mut self, now: Moment, number: u64) {
-        self.durability.persisted(number);
-        self.trace(|| Point::Persisted);
+    pub fn on_persisted(&mut self, now: Moment, number: u64) {
+        self.durability.on_persisted(number);
+        self.trace(|| TracePoint::Persisted);
         if self.durability.ballot_is_durable(self.ballot) {
-            let released = self.durability.release();
+            let released = self.durability.take_held_messages();
             self.outbox.extend(released);
             self.count_own_vote(now);
         }
@@ -451,29 +451,30 @@ impl Raft {
     /// Only locally durable entries are returned, so the state machine is never ahead of the disk. A batch stops after
     /// a membership change, so call again until the result is empty.
     pub fn take_committed(&mut self, max_bytes: usize) -> Vec<Entry> {
-        self.conf_change_open = false;
-        let ready = self.commit.min(self.own_durable());
-        if ready <= self.applying {
+        self.is_applying_conf_change = false;
+        let ready = self.commit.min(self.local_durable_index());
+        if ready <= self.applying_index {
             return Vec::new();
         }
-        let upto = self.log.conf_change_after(self.applying).map_or(ready, |change| change.min(ready));
-        let entries = self.log.slice(self.applying + 1, upto, max_bytes as u64);
+        let upto = self.log.conf_change_after(self.applying_index).map_or(ready, |change| change.min(ready));
+        let entries = self.log.slice(self.applying_index + 1, upto, max_bytes as u64);
         if let Some(last) = entries.last() {
-            self.applying = if self.bugs.has(SeededBug::PaginationLosesCommits) { upto } else { last.index };
-            self.conf_change_open = last.r#type != EntryType::EntryNormal as i32;
+            self.applying_index =
+                if self.bugs.has(SeededBug::PaginationLosesCommits) { upto } else { last.index };
+            self.is_applying_conf_change = last.r#type != EntryType::EntryNormal as i32;
         }
         entries
     }
 
     /// Puts back the entries after `last` from the latest batch, so that [`Raft::take_committed`] returns them again.
     pub fn put_back_after(&mut self, last: u64) {
-        assert!(last < self.applying, "only entries that were handed out come back");
-        (self.applying, self.conf_change_open) = (last, false);
+        assert!(last < self.applying_index, "only entries that were handed out come back");
+        (self.applying_index, self.is_applying_conf_change) = (last, false);
     }
 
     /// Drains the results of `read_index`: each request's context, and the index to apply before reading.
-    pub fn take_reads(&mut self) -> Vec<(u64, u64)> {
-        core::mem::take(&mut self.reads)
+    pub fn take_read_states(&mut self) -> Vec<(u64, u64)> {
+        core::mem::take(&mut self.read_states)
     }
 
     pub fn take_notes(&mut self) -> Vec<Note> {
@@ -510,16 +511,16 @@ impl Raft {
     }
 
     /// Asserts Raft's invariants. Runs after every turn, and is cheap enough for production.
-    pub fn invariants(&self) {
+    pub fn check_invariants(&self) {
         let last = self.log.last_index();
         assert!(self.commit <= last, "committed beyond the log");
-        assert!(self.applying <= self.commit, "applied before it was committed");
+        assert!(self.applying_index <= self.commit, "applied before it was committed");
         assert!(self.log.base_index() <= self.commit, "the base is not committed");
         assert!(self.log.last_term() <= self.ballot.term, "an entry from a term to come");
-        self.durability.check(&self.log);
+        self.durability.check_invariants(&self.log);
         if let Role::Leader(leader) = &self.role {
             assert_eq!(self.leader, Some(self.id), "a leader knows who leads");
-            leader.check(last);
+            leader.check_invariants(last);
         } else {
             assert_ne!(self.leader, Some(self.id), "only a leader leads");
         }
@@ -535,11 +536,11 @@ impl Raft {
         }
         // Box the message early: it is large and moves through several queues.
         let m = Box::new(m);
-        self.trace(|| Point::Made(m.clone()));
+        self.trace(|| TracePoint::MessageQueued(m.clone()));
         if self.durability.ballot_is_durable(self.ballot) {
             self.outbox.push_back(m);
         } else {
-            self.durability.hold(m);
+            self.durability.hold_message(m);
         }
     }
 
@@ -551,28 +552,28 @@ impl Raft {
     }
 
     fn restart_election_timer(&mut self, now: Moment) {
-        self.heard = now;
+        self.election_timer_started_at = now;
         let timeout = self.settings.election_timeout;
         let mut copy = self.bugs.has(SeededBug::ElectionTimeoutDrawnOnce).then(|| self.rng.clone());
         self.election_due = now + copy.as_mut().unwrap_or(&mut self.rng).span(timeout, timeout);
     }
 
     fn may_campaign(&self) -> bool {
-        self.membership.is_voter(self.id) && self.lost == 0
+        self.membership.is_voter(self.id) && self.lost_tail_index == 0
     }
 
     /// Whether this member is the sole voter and can campaign without waiting for the election timeout. An unapplied
     /// membership change rules that out, because it may add a voter.
-    fn may_lead_alone(&self) -> bool {
+    fn may_campaign_as_sole_voter(&self) -> bool {
         matches!(self.role, Role::Follower(_))
             && self.leader.is_none()
             && self.membership.is_sole_voter(self.id)
-            && self.lost == 0
+            && self.lost_tail_index == 0
             && !self.has_unapplied_conf_change()
             && self.durability.ballot_is_durable(self.ballot)
     }
 }
 
-fn some_member(id: u64) -> Option<MemberId> {
+fn nonzero_member_id(id: u64) -> Option<MemberId> {
     (id != 0).then_some(MemberId(id))
 }

@@ -11,13 +11,13 @@ pub enum VoteResult {
 
 impl Membership {
     /// The highest value that a quorum has reached, in both halves of a joint configuration; 0 without voters.
-    pub fn reached(&self, value: impl Fn(MemberId) -> u64) -> u64 {
-        let incoming = majority_reached(&self.voters, &value);
-        if self.is_joint() { incoming.min(majority_reached(&self.voters_outgoing, &value)) } else { incoming }
+    pub fn quorum_value(&self, value: impl Fn(MemberId) -> u64) -> u64 {
+        let incoming = majority_value(&self.voters, &value);
+        if self.is_joint() { incoming.min(majority_value(&self.voters_outgoing, &value)) } else { incoming }
     }
 
     /// The result of an election. Each voter counts once, other members do not count.
-    pub fn tally(&self, vote: impl Fn(MemberId) -> Option<bool>) -> VoteResult {
+    pub fn tally_votes(&self, vote: impl Fn(MemberId) -> Option<bool>) -> VoteResult {
         let incoming = majority_tally(&self.voters, &vote);
         if !self.is_joint() {
             return incoming;
@@ -30,14 +30,14 @@ impl Membership {
     }
 
     /// Whether the members that satisfy `predicate` form a quorum.
-    pub fn has_quorum(&self, holds: impl Fn(MemberId) -> bool) -> bool {
-        self.tally(|member| Some(holds(member))) == VoteResult::Won
+    pub fn has_quorum(&self, predicate: impl Fn(MemberId) -> bool) -> bool {
+        self.tally_votes(|member| Some(predicate(member))) == VoteResult::Won
     }
 }
 
 /// The largest value that more than half of the voters have reached. Quadratic instead of sorting, because voter sets
 /// are tiny and this avoids an allocation.
-fn majority_reached(voters: &[MemberId], value: &impl Fn(MemberId) -> u64) -> u64 {
+fn majority_value(voters: &[MemberId], value: &impl Fn(MemberId) -> u64) -> u64 {
     let mut best = 0;
     for candidate in voters.iter().map(|voter| value(*voter)) {
         if candidate > best {

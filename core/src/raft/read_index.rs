@@ -12,49 +12,49 @@ use detcd_proto::raftpb::{Message, MessageType};
 #[derive(Clone, Debug, Default)]
 pub struct ReadRounds {
     /// The ReadIndex requests that wait for the next heartbeat round.
-    waiting: Vec<Asker>,
-    rounds: VecDeque<Round>,
+    waiting: Vec<ReadRequester>,
+    rounds: VecDeque<ReadRound>,
     /// The number of the last ReadIndex round started in this term.
-    opened: u64,
+    last_round: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Round {
+struct ReadRound {
     number: u64,
     /// The commit index when the round started, and so at least the commit index when any of its reads arrived.
     index: u64,
-    askers: Vec<Asker>,
+    requesters: Vec<ReadRequester>,
 }
 
 #[derive(Clone, Debug)]
-enum Asker {
-    Here(u64),
-    There { member: MemberId, context: Bytes },
+enum ReadRequester {
+    Local(u64),
+    Remote { member: MemberId, context: Bytes },
 }
 
 impl ReadRounds {
     /// The latest ReadIndex round that a quorum has not confirmed yet.
-    pub fn open_round(&self) -> Option<u64> {
+    pub fn latest_pending_round(&self) -> Option<u64> {
         self.rounds.back().map(|round| round.number)
     }
 
-    pub fn was_opened(&self, round: u64) -> bool {
-        round <= self.opened
+    pub fn has_started_round(&self, round: u64) -> bool {
+        round <= self.last_round
     }
 
-    fn open(&mut self, index: u64, bugs: SeededBugs) -> u64 {
+    fn start_round(&mut self, index: u64, bugs: SeededBugs) -> u64 {
         let reuses_round = bugs.has(SeededBug::ReadIndexCtxReuse) && !self.rounds.is_empty();
         if !reuses_round {
-            self.opened += 1;
-            self.rounds.push_back(Round { number: self.opened, index, askers: Vec::new() });
+            self.last_round += 1;
+            self.rounds.push_back(ReadRound { number: self.last_round, index, requesters: Vec::new() });
         }
         let round = self.rounds.back_mut().expect("a round is open");
         round.index = index;
-        round.askers.append(&mut self.waiting);
+        round.requesters.append(&mut self.waiting);
         round.number
     }
 
-    fn take_confirmed(&mut self, upto: u64) -> Vec<Round> {
+    fn take_confirmed(&mut self, upto: u64) -> Vec<ReadRound> {
         let confirmed = self.rounds.partition_point(|round| round.number <= upto);
         self.rounds.drain(..confirmed).collect()
     }
@@ -66,14 +66,14 @@ impl Raft {
     /// or after a restart: a delayed response would be mistaken for the response to the new request.
     pub fn read_index(&mut self, ctx: u64) -> Result<(), ClientError> {
         match &mut self.role {
-            _ if self.bugs.has(SeededBug::ReadWithoutReadIndex) => self.reads.push((ctx, self.commit)),
+            _ if self.bugs.has(SeededBug::ReadWithoutReadIndex) => self.read_states.push((ctx, self.commit)),
             Role::Leader(leader) => {
-                leader.read_rounds.waiting.push(Asker::Here(ctx));
-                self.unsettled = true;
+                leader.read_rounds.waiting.push(ReadRequester::Local(ctx));
+                self.needs_flush = true;
             }
             Role::Follower(_) => {
                 let leader = self.leader.ok_or(ClientError::NoLeader)?;
-                let entries = message::read_entry(Bytes::copy_from_slice(&ctx.to_be_bytes()));
+                let entries = message::read_index_entries(Bytes::copy_from_slice(&ctx.to_be_bytes()));
                 self.send(Message { entries, ..message::to(MessageType::MsgReadIndex, leader) });
             }
             Role::PreCandidate(_) | Role::Candidate(_) => return Err(ClientError::NoLeader),
@@ -84,61 +84,66 @@ impl Raft {
     /// Queues a peer's ReadIndex request. A non-leader drops the request, and the peer retries.
     pub(super) fn handle_read_index(&mut self, from: MemberId, m: Box<Message>) {
         let Some(context) = message::read_context(&m) else {
-            return self.refuse(from, "it asks for a read index without a context");
+            return self.refuse_message(from, "it asks for a read index without a context");
         };
-        let asker = Asker::There { member: MemberId(m.from), context };
+        let requester = ReadRequester::Remote { member: MemberId(m.from), context };
         match &mut self.role {
             Role::Leader(_) if self.bugs.has(SeededBug::ReadWithoutReadIndex) => {
-                self.answer_read(asker, self.commit)
+                self.respond_to_read(requester, self.commit)
             }
-            Role::Leader(leader) => leader.read_rounds.waiting.push(asker),
-            _ => self.refuse(from, "only a leader knows the read index"),
+            Role::Leader(leader) => leader.read_rounds.waiting.push(requester),
+            _ => self.refuse_message(from, "only a leader knows the read index"),
         }
     }
 
     /// Starts a ReadIndex round for queued reads, and responds to the reads that a quorum has confirmed. Reads wait
     /// until an entry of this term is committed, because the leader's commit index may be stale before that.
-    pub(super) fn settle_reads(&mut self) {
+    pub(super) fn flush_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         if self.commit < leader.first_index && !self.bugs.has(SeededBug::ReadIndexBeforeTermCommit) {
             return;
         }
         if self.bugs.has(SeededBug::LeaseReadNoDriftBound) {
             let waiting = core::mem::take(&mut leader.read_rounds.waiting);
-            return waiting.into_iter().for_each(|asker| self.answer_read(asker, self.commit));
+            return waiting.into_iter().for_each(|requester| self.respond_to_read(requester, self.commit));
         }
         let asks_learners = self.bugs.has(SeededBug::LearnerConfirmsRead);
         if !leader.read_rounds.waiting.is_empty() {
-            let round = leader.read_rounds.open(self.commit, self.bugs);
-            let voters = if asks_learners { self.membership.all() } else { self.membership.all_voters() };
-            self.send_heartbeats(&voters, Some(message::round_context(self.ballot.term, round)));
+            let round = leader.read_rounds.start_round(self.commit, self.bugs);
+            let voters =
+                if asks_learners { self.membership.all_members() } else { self.membership.all_voters() };
+            self.send_heartbeats(&voters, Some(message::read_round_context(self.ballot.term, round)));
         }
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.read_rounds.rounds.is_empty() {
             return;
         }
-        let (own, progress) = (leader.read_rounds.opened, &leader.progress);
-        let mut reached = self.membership.reached(|member| {
-            if member == self.id { own } else { progress.get(member).map_or(0, |peer| peer.confirmed_round) }
+        let (local_round, progress) = (leader.read_rounds.last_round, &leader.progress);
+        let mut quorum_round = self.membership.quorum_value(|member| {
+            if member == self.id {
+                local_round
+            } else {
+                progress.get(member).map_or(0, |peer| peer.acked_read_round)
+            }
         });
         if asks_learners {
             let mut rounds: Vec<u64> =
-                progress.values().map(|peer| peer.confirmed_round).chain([own]).collect();
+                progress.values().map(|peer| peer.acked_read_round).chain([local_round]).collect();
             rounds.sort_unstable();
-            reached = rounds.into_iter().nth_back(self.membership.voters.len() / 2).unwrap_or(0);
+            quorum_round = rounds.into_iter().nth_back(self.membership.voters.len() / 2).unwrap_or(0);
         }
-        for round in leader.read_rounds.take_confirmed(reached) {
-            for asker in round.askers {
-                self.answer_read(asker, round.index);
+        for round in leader.read_rounds.take_confirmed(quorum_round) {
+            for requester in round.requesters {
+                self.respond_to_read(requester, round.index);
             }
         }
     }
 
-    fn answer_read(&mut self, asker: Asker, index: u64) {
-        match asker {
-            Asker::Here(ctx) => self.reads.push((ctx, index)),
-            Asker::There { member, context } => {
-                let entries = message::read_entry(context);
+    fn respond_to_read(&mut self, requester: ReadRequester, index: u64) {
+        match requester {
+            ReadRequester::Local(ctx) => self.read_states.push((ctx, index)),
+            ReadRequester::Remote { member, context } => {
+                let entries = message::read_index_entries(context);
                 self.send(Message { index, entries, ..message::to(MessageType::MsgReadIndexResp, member) });
             }
         }
@@ -147,11 +152,11 @@ impl Raft {
     pub(super) fn handle_read_index_response(&mut self, m: &Message) {
         let context = message::read_context(m);
         if let Some(ctx) = context.and_then(|context| <[u8; 8]>::try_from(&context[..]).ok()) {
-            self.reads.push((u64::from_be_bytes(ctx), m.index));
+            self.read_states.push((u64::from_be_bytes(ctx), m.index));
         }
     }
 }
 
-crate::saved::saved!(struct ReadRounds { waiting, rounds, opened });
-crate::saved::saved!(struct Round { number, index, askers });
-crate::saved::saved!(enum Asker { 0 Here { 0: context } 1 There { member: member, context: context } });
+crate::saved::saved!(struct ReadRounds { waiting, rounds, last_round });
+crate::saved::saved!(struct ReadRound { number, index, requesters });
+crate::saved::saved!(enum ReadRequester { 0 Local { 0: context } 1 Remote { member: member, context: context } });

@@ -11,7 +11,7 @@ saved!(enum Role {
     3 Leader { 0: leader }
 });
 saved!(struct Raft {
-    id, settings, bugs, rng, ballot, log, commit, lost, lost_commit, applying, conf_change_open, durability,
-    membership, role, leader, heard, election_due, settled, unsettled, newest_snapshot, offer, outbox, reads;
-    notes, steps
+    id, settings, bugs, rng, ballot, log, commit, lost_tail_index, lost_commit_index, applying_index, is_applying_conf_change, durability,
+    membership, role, leader, election_timer_started_at, election_due, flushed_at, needs_flush, newest_snapshot, received_snapshot, outbox, read_states;
+    notes, traced_steps
 });

@@ -10,7 +10,7 @@
 //! 4. [`Raft::take_restored_index`] tells the caller to replace the state machine. No later entry is applied before
 //!    that.
 use super::membership::Membership;
-use super::{Log, Progress, Raft, Role, message, trace::Point};
+use super::{Log, Progress, Raft, Role, message, trace::TracePoint};
 use crate::{MemberId, Moment, Note};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
@@ -25,64 +25,64 @@ pub fn message(to: MemberId, newest: &SnapshotMetadata) -> Message {
 
 /// Whether `member` can catch up from `snapshot` plus the log after `base`. A member that joined after the snapshot
 /// cannot, because it is missing from the snapshot's membership.
-pub fn serves(snapshot: &SnapshotMetadata, member: MemberId, base: u64) -> bool {
-    snapshot.index >= base && Membership::of(&snapshot.conf_state).contains(member)
+pub fn can_catch_up_from(snapshot: &SnapshotMetadata, member: MemberId, base: u64) -> bool {
+    snapshot.index >= base && Membership::from_conf_state(&snapshot.conf_state).contains(member)
 }
 
 impl Raft {
     /// Registers a snapshot that can be sent from now on.
-    pub fn has_snapshot(&mut self, newest: SnapshotMetadata) {
+    pub fn register_snapshot(&mut self, newest: SnapshotMetadata) {
         if self.newest_snapshot.as_ref().is_none_or(|known| known.index < newest.index) {
             self.newest_snapshot = Some(newest);
         }
     }
 
     /// Forgets a snapshot that can no longer be sent.
-    pub fn lost_snapshot(&mut self, index: u64) {
+    pub fn unregister_snapshot(&mut self, index: u64) {
         self.newest_snapshot.take_if(|newest| newest.index == index);
     }
 
     /// Whether an active peer needs a newer snapshot than this leader has.
-    pub fn lacks_snapshot(&self) -> bool {
+    pub fn peer_needs_snapshot(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        leader.progress.values().any(|progress| progress.needs_snapshot && progress.is_heard())
+        leader.progress.values().any(|progress| progress.needs_snapshot && progress.is_recently_active())
     }
 
     /// Reports that the snapshot transfer to `peer` has succeeded (`complete`) or failed.
-    pub fn snapshot_sent(&mut self, peer: MemberId, index: u64, complete: bool) {
+    pub fn report_snapshot(&mut self, peer: MemberId, index: u64, complete: bool) {
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(peer)
         {
-            progress.snapshot_sent(index, complete);
+            progress.on_snapshot_sent(index, complete);
         }
     }
 
     /// The lowest index among the snapshots in flight.
-    pub(super) fn snapshot_pending(&self) -> Option<u64> {
+    pub(super) fn oldest_inflight_snapshot(&self) -> Option<u64> {
         let Role::Leader(leader) = &self.role else { return None };
-        leader.progress.values().filter_map(Progress::pending).min()
+        leader.progress.values().filter_map(Progress::pending_snapshot_index).min()
     }
 
     pub(super) fn handle_snapshot(&mut self, from: MemberId, m: Box<Message>) {
         let Some(Snapshot { metadata, .. }) = m.snapshot else {
-            return self.refuse(from, "it sends a snapshot without metadata");
+            return self.refuse_message(from, "it sends a snapshot without metadata");
         };
         if metadata.term == 0 || metadata.term > m.term || metadata.index > INDEX_MAX {
-            return self.refuse(from, "it sends a snapshot of an impossible term or index");
+            return self.refuse_message(from, "it sends a snapshot of an impossible term or index");
         }
-        if self.needs(&metadata) {
+        if self.needs_snapshot(&metadata) {
             if let Err(reason) = self.may_restore(&metadata) {
-                return self.refuse(from, reason);
+                return self.refuse_message(from, reason);
             }
-            self.offer = Some(metadata);
+            self.received_snapshot = Some(metadata);
         } else {
-            self.match_up_to(self.commit, self.commit);
+            self.schedule_ack(self.commit, self.commit);
         }
     }
 
     /// Whether the snapshot contains committed entries that this member lacks. If the log already has the snapshot's
     /// last entry, advances the commit index to it instead.
-    fn needs(&mut self, metadata: &SnapshotMetadata) -> bool {
+    fn needs_snapshot(&mut self, metadata: &SnapshotMetadata) -> bool {
         if metadata.index > self.commit && self.log.term(metadata.index) == Some(metadata.term) {
             self.commit_to(metadata.index);
         }
@@ -90,7 +90,7 @@ impl Raft {
     }
 
     fn may_restore(&self, metadata: &SnapshotMetadata) -> Result<(), &'static str> {
-        let membership = Membership::of(&metadata.conf_state);
+        let membership = Membership::from_conf_state(&metadata.conf_state);
         if membership.voters.is_empty() {
             return Err("it sends a snapshot without voters");
         }
@@ -105,52 +105,52 @@ impl Raft {
     }
 
     /// Takes the latest snapshot that this member has received and needs to install.
-    pub fn take_offer(&mut self) -> Option<SnapshotMetadata> {
-        self.offer.take()
+    pub fn take_received_snapshot(&mut self) -> Option<SnapshotMetadata> {
+        self.received_snapshot.take()
     }
 
     /// Replaces the log with a received snapshot whose data is now durable. Returns false if the log has caught up in
     /// the meantime, making the snapshot obsolete.
     pub fn restore(&mut self, now: Moment, metadata: &SnapshotMetadata) -> bool {
-        let is_old = metadata.term > self.ballot.term || !self.needs(metadata);
+        let is_old = metadata.term > self.ballot.term || !self.needs_snapshot(metadata);
         // A leader never needs a snapshot, because it has every committed entry.
         if is_old || self.is_leader() || self.may_restore(metadata).is_err() {
-            self.trace(|| Point::Restored(Box::new(metadata.clone())));
+            self.trace(|| TracePoint::SnapshotRestored(Box::new(metadata.clone())));
             // Ack even an unneeded snapshot, because the leader waits for a response.
-            self.match_up_to(self.commit, self.commit);
+            self.schedule_ack(self.commit, self.commit);
             return false;
         }
         // Abandon any campaign: its vote requests describe the log that is being replaced.
         if !matches!(self.role, Role::Follower(_)) {
             self.become_follower(now, self.ballot.term, None);
         }
-        let (kept, index) = (self.commit, metadata.index);
+        let (old_commit, index) = (self.commit, metadata.index);
         assert!(index >= self.commit, "a snapshot lowered the commit index");
         self.log = Log::new((index, metadata.term), Vec::new());
         self.commit = index;
-        self.conf_change_open = false;
-        self.durability.restored(kept, metadata.clone());
-        self.trace(|| Point::Restored(Box::new(metadata.clone())));
-        self.notes.push(Note::SnapshotRestored { index, term: metadata.term, commit: kept });
-        self.change_membership(now, Membership::of(&metadata.conf_state));
-        self.has_snapshot(metadata.clone());
+        self.is_applying_conf_change = false;
+        self.durability.reset_to_snapshot(old_commit, metadata.clone());
+        self.trace(|| TracePoint::SnapshotRestored(Box::new(metadata.clone())));
+        self.notes.push(Note::SnapshotRestored { index, term: metadata.term, commit: old_commit });
+        self.change_membership(now, Membership::from_conf_state(&metadata.conf_state));
+        self.register_snapshot(metadata.clone());
         // The snapshot is committed, so it matches the log of any leader.
-        self.match_up_to(index, index);
+        self.schedule_ack(index, index);
         true
     }
 
     /// Returns the index of the snapshot that must replace the state machine, once the log reset is durable.
-    pub fn take_restored(&mut self) -> Option<u64> {
+    pub fn take_restored_index(&mut self) -> Option<u64> {
         let base = self.log.base_index();
-        if self.applying >= base || self.durability.durable() < base {
+        if self.applying_index >= base || self.durability.durable_index() < base {
             return None;
         }
-        self.applying = base;
+        self.applying_index = base;
         Some(base)
     }
 
     /// Whether a snapshot has replaced the log but not yet the state machine. No entry may be applied meanwhile.
     pub(super) fn is_restoring(&self) -> bool {
-        self.applying < self.log.base_index()
+        self.applying_index < self.log.base_index()
     }
 }

@@ -1,5 +1,5 @@
 //! Reports Raft's current state to operators and tests.
-use super::{Mode, Raft, Role, progress::Progress};
+use super::{ProgressMode, Raft, Role, progress::Progress};
 use crate::MemberId;
 use alloc::vec::Vec;
 use detcd_proto::raftpb::{ConfState, Entry};
@@ -38,7 +38,7 @@ pub struct PeerStatus {
     pub id: MemberId,
     pub matched: u64,
     pub next: u64,
-    pub mode: Mode,
+    pub mode: ProgressMode,
     /// The number of append messages in flight to the peer.
     pub inflight: usize,
     /// Whether the peer has responded since the last quorum check.
@@ -70,9 +70,9 @@ impl Raft {
     }
 
     /// Whether this member is the leader and `peer` has responded within the last two quorum check intervals.
-    pub fn hears(&self, other: MemberId) -> bool {
+    pub fn is_peer_active(&self, peer: MemberId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        leader.progress.get(other).is_some_and(Progress::is_heard)
+        leader.progress.get(peer).is_some_and(Progress::is_recently_active)
     }
 
     pub fn status(&self) -> Status {
@@ -95,8 +95,8 @@ impl Raft {
             vote: self.ballot.vote,
             leader: self.leader,
             commit: self.commit,
-            applied: self.applying,
-            durable: self.durability.durable(),
+            applied: self.applying_index,
+            durable: self.durability.durable_index(),
             last_index: self.log.last_index(),
             last_term: self.log.last_term(),
             conf_state: self.membership.conf_state(),

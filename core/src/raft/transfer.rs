@@ -2,7 +2,7 @@
 //!
 //! The leader catches the target up and then tells it to campaign immediately (MsgTimeoutNow). It drops proposals
 //! meanwhile, and aborts the transfer after an election timeout.
-use super::candidate::Campaign;
+use super::candidate::CampaignType;
 use super::progress::Progress;
 use super::{Raft, Role, message};
 use crate::{ClientError, MemberId, Moment, Note, SeededBug, Span};
@@ -12,17 +12,21 @@ use detcd_proto::raftpb::MessageType;
 pub struct Transfer {
     pub to: MemberId,
     pub deadline: Moment,
-    is_told: bool,
+    is_timeout_now_sent: bool,
 }
 
 impl Raft {
     /// Starts a leadership transfer to `to`, or to the best suited voter, and returns the target. The outcome shows in
     /// `status` or a [`Note`]. Errors: `NotLeader`; `BadLeaderTransferee` if there is no such voter.
-    pub fn transfer(&mut self, now: Moment, to: Option<MemberId>) -> Result<MemberId, ClientError> {
+    pub fn transfer_leadership(
+        &mut self,
+        now: Moment,
+        to: Option<MemberId>,
+    ) -> Result<MemberId, ClientError> {
         let Role::Leader(leader) = &self.role else { return Err(ClientError::NotLeader) };
-        let under_way = leader.transfer.as_ref().map(|transfer| transfer.to);
+        let current_target = leader.transfer.as_ref().map(|transfer| transfer.to);
         let to = to.or_else(|| self.transfer_target(|_| true)).ok_or(ClientError::BadLeaderTransferee)?;
-        if to == self.id || under_way == Some(to) {
+        if to == self.id || current_target == Some(to) {
             return Ok(to);
         }
         if !self.membership.is_voter(to) {
@@ -33,14 +37,14 @@ impl Raft {
         if let Role::Leader(leader) = &mut self.role {
             let never_aborts = self.bugs.has(SeededBug::TransferNeverAborts);
             let deadline = now + if never_aborts { Span(u64::MAX) } else { self.settings.election_timeout };
-            leader.transfer = Some(Transfer { to, deadline, is_told: false });
+            leader.transfer = Some(Transfer { to, deadline, is_timeout_now_sent: false });
         }
         self.notes.push(Note::TransferStarted { to });
         self.finish_transfer_when_ready();
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(to).filter(|progress| progress.matched < last)
         {
-            progress.nudge();
+            progress.force_append();
         }
         Ok(to)
     }
@@ -52,8 +56,8 @@ impl Raft {
         let Some(transfer) = &mut leader.transfer else { return };
         let is_ready = leader.progress.get(transfer.to).is_some_and(|progress| progress.matched == last);
         let target = transfer.to;
-        if is_ready && !transfer.is_told {
-            transfer.is_told = true;
+        if is_ready && !transfer.is_timeout_now_sent {
+            transfer.is_timeout_now_sent = true;
             self.send(message::to(MessageType::MsgTimeoutNow, target));
         }
     }
@@ -72,22 +76,22 @@ impl Raft {
         let is_allowed = |member: MemberId| self.membership.is_voter(member) && is_allowed(member);
         let voters = leader.progress.iter().filter(|(member, _)| is_allowed(*member));
         // `max_by_key` returns the last maximum, so iterate in reverse to prefer the lowest ID.
-        let merit = |(_, peer): &(MemberId, &Progress)| (peer.active, peer.was_active, peer.matched);
-        voters.rev().max_by_key(merit).map(|(member, _)| member)
+        let rank = |(_, peer): &(MemberId, &Progress)| (peer.active, peer.was_active, peer.matched);
+        voters.rev().max_by_key(rank).map(|(member, _)| member)
     }
 
     pub(super) fn handle_transfer_request(&mut self, now: Moment, from: MemberId) {
-        if self.transfer(now, Some(from)).is_err() {
-            self.refuse(from, "it cannot become leader by transfer");
+        if self.transfer_leadership(now, Some(from)).is_err() {
+            self.refuse_message(from, "it cannot become leader by transfer");
         }
     }
 
     pub(super) fn handle_timeout_now(&mut self, now: Moment) {
         let is_follower = matches!(self.role, Role::Follower(_));
         if is_follower && self.may_campaign() && !self.has_unapplied_conf_change() {
-            self.campaign(now, Campaign::Transfer);
+            self.campaign(now, CampaignType::Transfer);
         }
     }
 }
 
-crate::saved::saved!(struct Transfer { to, deadline, is_told });
+crate::saved::saved!(struct Transfer { to, deadline, is_timeout_now_sent });

@@ -45,7 +45,7 @@ impl Raft {
         };
         let refuses_as_learner =
             self.bugs.has(SeededBug::LearnerRefusesVote) && !self.membership.is_voter(self.id);
-        let may_vote = self.lost == 0 && !refuses_as_learner;
+        let may_vote = self.lost_tail_index == 0 && !refuses_as_learner;
         let is_up_to_date =
             self.log.is_behind_or_equal(m.index, m.log_term) || self.bugs.has(SeededBug::NoUptodateCheck);
         let is_future_pre_vote = is_pre_vote && m.term > self.ballot.term;
@@ -74,11 +74,12 @@ impl Raft {
 
     /// Whether this member is the leader or has heard from it within an election timeout. If so, it ignores vote
     /// requests, so that a partitioned member cannot disrupt a live leader (Ongaro's thesis §4.2.3 and §6.2).
-    pub(super) fn has_working_leader(&self, now: Moment) -> bool {
-        self.leader.is_some() && (self.is_leader() || now - self.heard < self.settings.election_timeout)
+    pub(super) fn has_live_leader(&self, now: Moment) -> bool {
+        self.leader.is_some()
+            && (self.is_leader() || now - self.election_timer_started_at < self.settings.election_timeout)
     }
 
-    pub(super) fn refuse(&mut self, from: MemberId, reason: &'static str) {
+    pub(super) fn refuse_message(&mut self, from: MemberId, reason: &'static str) {
         self.notes.push(Note::MessageRefused { from, reason });
     }
 }

@@ -1,9 +1,9 @@
 //! Applies committed entries to the state machine and replies to the local clients that proposed them.
-use super::{Replica, boot::own_data, proposals::Waiter, reads::Reader};
+use super::{Replica, boot::copy_payload, proposals::Waiter, reads::ReadWaiter};
 use crate::{
     Effect, Effects, MemberId, Moment, Note, Outcome, Reply, SeededBug,
-    state::{AlarmChange, Applied, Budget, Event},
-    store::tree::FETCHED_TOGETHER,
+    state::{AlarmChange, ApplyBudget, ApplyEvent, ApplyResult},
+    store::tree::PREFETCH_BATCH,
     wal::LearnerLimit,
 };
 use alloc::{boxed::Box, format};
@@ -16,34 +16,35 @@ use detcd_proto::{
 };
 
 /// Bytes of entries to fetch from Raft per record left in the apply budget, so that few entries need to be put back.
-const ENTRY_BYTES_PER_VISIT: usize = 128;
+const FETCH_BYTES_PER_BUDGET_RECORD: usize = 128;
 
 impl Replica {
     /// Applies committed entries within the budget of one turn. Returns whether the record budget ran out.
     pub(super) fn apply_committed(&mut self, now: Moment, effects: &mut Effects) -> bool {
         // Under a memory limit, WAL replay must pause to compact and spill values, as the previous process did.
-        let is_whole = self.is_replaying && self.config.memory.is_none()
+        let is_unbounded = self.is_replaying && self.config.memory.is_none()
             || self.config.bugs.has(SeededBug::EntryAppliedInOneTurn);
         let mut budget =
-            Budget::new(if is_whole { usize::MAX } else { self.config.limits.apply_slice_records });
+            ApplyBudget::new(if is_unbounded { usize::MAX } else { self.config.limits.apply_slice_records });
         let mut bytes_left = self.config.max_apply_bytes;
         if let Some(entry) = self.paused_entry.take() {
             self.apply_slice(now, entry, &mut budget, effects);
         }
-        while !self.is_halted && self.paused_entry.is_none() && budget.left() > 0 && bytes_left > 0 {
-            let entries =
-                self.raft.take_committed(bytes_left.min(budget.left().saturating_mul(ENTRY_BYTES_PER_VISIT)));
+        while !self.is_halted && self.paused_entry.is_none() && budget.visits_left() > 0 && bytes_left > 0 {
+            let entries = self.raft.take_committed(
+                bytes_left.min(budget.visits_left().saturating_mul(FETCH_BYTES_PER_BUDGET_RECORD)),
+            );
             if entries.is_empty() {
                 break;
             }
             let mut entries = entries.into_iter();
             for nth in 0.. {
-                if nth % FETCHED_TOGETHER == 0 && entries.len() > 1 {
-                    self.state.fetch_keys(entries.as_slice());
+                if nth % PREFETCH_BATCH == 0 && entries.len() > 1 {
+                    self.state.prefetch_keys(entries.as_slice());
                 }
                 let Some(mut entry) = entries.next() else { break };
                 if self.is_replaying {
-                    own_data(&mut entry);
+                    copy_payload(&mut entry);
                 }
                 bytes_left = bytes_left.saturating_sub(entry.data.as_ref().map_or(0, |data| data.len()));
                 let index = entry.index;
@@ -51,26 +52,26 @@ impl Replica {
                 if self.is_halted {
                     break;
                 }
-                if (budget.left() == 0 || self.paused_entry.is_some()) && entries.len() > 0 {
+                if (budget.visits_left() == 0 || self.paused_entry.is_some()) && entries.len() > 0 {
                     self.raft.put_back_after(index);
                     break;
                 }
             }
         }
-        let is_sliced = budget.left() == 0 || self.paused_entry.is_some();
-        self.is_behind = !self.is_halted && (is_sliced || bytes_left == 0);
-        is_sliced
+        let is_budget_spent = budget.visits_left() == 0 || self.paused_entry.is_some();
+        self.has_apply_backlog = !self.is_halted && (is_budget_spent || bytes_left == 0);
+        is_budget_spent
     }
 
     /// Starts or resumes applying `entry`. If the budget runs out first, stores it in `paused_entry`.
-    fn apply_slice(&mut self, now: Moment, entry: Entry, budget: &mut Budget, effects: &mut Effects) {
+    fn apply_slice(&mut self, now: Moment, entry: Entry, budget: &mut ApplyBudget, effects: &mut Effects) {
         let is_next =
             entry.index == self.applied + 1 || self.config.bugs.has(SeededBug::PaginationLosesCommits);
         assert!(is_next, "entries are applied in order and each once");
         assert!(entry.term >= self.applied_term, "terms do not go back");
-        let altered = self.puts_another_value(&entry);
-        let is_awaited = |id| self.proposals.is_awaited(id);
-        let applied = self.state.apply_within(
+        let altered = self.seeded_corrupt_put(&entry);
+        let is_awaited = |id| self.proposals.has_waiter(id);
+        let applied = self.state.apply_with_budget(
             altered.as_ref().unwrap_or(&entry),
             &mut self.changes,
             budget,
@@ -81,122 +82,123 @@ impl Replica {
             return;
         };
         budget.spend(1);
-        self.end_entry(now, &entry, applied, effects);
-        if let Some(feed) = self.feed.as_mut().filter(|_| !self.is_halted) {
+        self.on_entry_applied(now, &entry, applied, effects);
+        if let Some(feed) = self.entry_feed.as_mut().filter(|_| !self.is_halted) {
             feed.push(entry);
         }
     }
 
     /// For [`SeededBug::PutsAnotherValue`]: occasionally returns a put with a corrupted value, on one member only.
-    fn puts_another_value(&self, entry: &Entry) -> Option<Entry> {
+    fn seeded_corrupt_put(&self, entry: &Entry) -> Option<Entry> {
         if !self.config.bugs.has(SeededBug::PutsAnotherValue) || !entry.index.is_multiple_of(16) {
             return None;
         }
-        let is_the_one = self.state.members.shared().last().is_some_and(|last| last.id == self.config.me.id);
+        let is_faulty_member =
+            self.state.members.to_arc().last().is_some_and(|last| last.id == self.config.me.id);
         let mut request = InternalRaftRequest::decode(entry.data.clone()?).ok()?;
-        let put = request.put.as_mut().filter(|_| is_the_one)?;
+        let put = request.put.as_mut().filter(|_| is_faulty_member)?;
         put.value = [&put.value[..], b"?"].concat().into();
         Some(Entry { data: Some(request.encode_to_vec().into()), ..entry.clone() })
     }
 
-    fn end_entry(&mut self, now: Moment, entry: &Entry, applied: Applied, effects: &mut Effects) {
-        let Applied { request, outcome, event } = applied;
-        if let Event::Unsupported(why) = event {
+    fn on_entry_applied(&mut self, now: Moment, entry: &Entry, applied: ApplyResult, effects: &mut Effects) {
+        let ApplyResult { request_id, outcome, event } = applied;
+        if let ApplyEvent::Unsupported(reason) = event {
             self.is_halted = true;
-            let why = format!("entry {} of the log cannot be carried out: {why}", entry.index);
-            return effects.push(Effect::Halt { why });
+            let reason = format!("entry {} of the log cannot be carried out: {reason}", entry.index);
+            return effects.push(Effect::Halt { why: reason });
         }
         assert!(entry.index <= self.raft.commit(), "applied before it was committed");
         self.applied = entry.index;
         self.applied_term = entry.term;
         self.is_dirty = true;
-        if let Some(ticket) = self.reconfig.changes.resolve(request) {
-            self.handle_event(now, request, event, effects);
+        if let Some(ticket) = self.reconfig.changes.resolve(request_id) {
+            self.handle_event(now, request_id, event, effects);
             return self.reply(ticket, outcome);
         }
-        let waiter = self.proposals.resolve(request);
-        let parked = match event {
-            Event::Compacted { bound, physical: true } => Some(bound),
+        let waiter = self.proposals.resolve(request_id);
+        let compaction_revision = match event {
+            ApplyEvent::Compacted { bound, physical: true } => Some(bound),
             _ => None,
         };
-        if matches!(waiter, Some(Waiter::Expiry { .. })) && outcome.is_ok() {
+        if matches!(waiter, Some(Waiter::LeaseExpiry { .. })) && outcome.is_ok() {
             self.state.tally_mut().leases_expired += 1;
         }
-        self.handle_event(now, request, event, effects);
-        match (waiter, parked) {
+        self.handle_event(now, request_id, event, effects);
+        match (waiter, compaction_revision) {
             (Some(Waiter::Client(ticket)), None) => {
                 let outcome = self.with_header(outcome);
                 self.reply(ticket, outcome);
             }
             (Some(Waiter::Client(ticket)), Some(bound)) => {
                 let outcome = self.with_header(outcome);
-                self.compactions.push((bound, ticket, outcome));
+                self.compaction_waiters.push((bound, ticket, outcome));
             }
-            (Some(Waiter::Publish), _) => self.published(),
+            (Some(Waiter::Publish), _) => self.on_attributes_published(),
             (Some(Waiter::Compaction), _) => self.auto_compaction_ended(now, outcome),
             // Leadership may have changed meanwhile, so confirm it again before renewing the lease.
-            (Some(Waiter::Renewal { ticket, lease }), _) => {
-                self.read_as_leader(now, Reader::KeepAlive { ticket, lease });
+            (Some(Waiter::LeaseRenewal { ticket, lease }), _) => {
+                self.read_as_leader(now, ReadWaiter::KeepAlive { ticket, lease });
             }
-            (Some(Waiter::Expiry { lease }), _) => {
+            (Some(Waiter::LeaseExpiry { lease }), _) => {
                 if let Err(error) = outcome {
-                    self.lease_not_revoked(now, lease, error);
+                    self.on_revocation_failed(now, lease, error);
                 }
             }
-            (Some(Waiter::Alarm | Waiter::Checkpoint) | None, _) => {}
+            (Some(Waiter::Alarm | Waiter::LeaseCheckpoint) | None, _) => {}
         }
     }
 
-    fn handle_event(&mut self, now: Moment, request: u64, event: Event, effects: &mut Effects) {
+    fn handle_event(&mut self, now: Moment, request: u64, event: ApplyEvent, effects: &mut Effects) {
         match event {
-            Event::None | Event::Compacted { .. } | Event::Unsupported(_) => {}
-            Event::TermBegun => {
+            ApplyEvent::None | ApplyEvent::Compacted { .. } | ApplyEvent::Unsupported(_) => {}
+            ApplyEvent::TermStarted => {
                 if self.raft.is_leader() && self.applied_term == self.raft.term() {
                     // Handle the leader change first, which discards the lease deadlines of an earlier term.
-                    self.notice_leader(now);
+                    self.detect_leader_change(now);
                     // Promote leases only once per term: a rejected membership change also leaves a no-op entry, which
                     // must not extend them.
-                    if self.deadlines.is_none() {
+                    if self.lease_deadlines.is_none() {
                         self.promote_leases(now);
                     }
                 }
                 // The new leader has committed an entry of its term, so it can serve ReadIndex requests now.
                 self.retry_read_round(now);
             }
-            Event::Membership(change) => {
+            ApplyEvent::MembershipChanged(change) => {
                 if change.r#type == i32::from(ConfChangeType::ConfChangeAddLearnerNode) {
                     let max = self.config.max_learners as u64;
-                    self.persist.applied_with(LearnerLimit { upto: self.applied, max });
+                    self.wal_writes.record_learner_limit(LearnerLimit { upto: self.applied, max });
                 }
                 self.raft.apply_conf_change_v1(now, &change);
                 self.announce_member_change(&change, effects);
-                effects.push(self.peers());
+                effects.push(self.peers_effect());
             }
-            Event::Published(id) => {
+            ApplyEvent::MemberPublished(id) => {
                 if let Some(member) = self.state.members.get(id) {
                     effects.note(Note::MemberApplied { member: id, name: member.name.clone() });
                 }
             }
-            Event::ClusterVersion(version) => {
-                self.checkpoints.storage.changed(&version);
+            ApplyEvent::ClusterVersion(version) => {
+                self.checkpoints.storage_version.set_cluster_version(&version);
                 effects.note(Note::ClusterVersion { version: version.as_str().into() });
             }
-            Event::Alarm(AlarmChange::Raised(AlarmMember { member_id, alarm })) => {
-                self.alarm_raised(now);
+            ApplyEvent::Alarm(AlarmChange::Raised(AlarmMember { member_id, alarm })) => {
+                self.on_alarm_raised(now);
                 effects.note(Note::AlarmRaised { member: MemberId(member_id), alarm });
             }
-            Event::Alarm(AlarmChange::Cleared(AlarmMember { member_id, alarm })) => {
+            ApplyEvent::Alarm(AlarmChange::Cleared(AlarmMember { member_id, alarm })) => {
                 effects.note(Note::AlarmCleared { member: MemberId(member_id), alarm });
             }
-            Event::LeaseGranted(id) => self.lease_granted(now, id),
-            Event::LeaseRevoked(id) => self.lease_revoked(id),
+            ApplyEvent::LeaseGranted(id) => self.on_lease_granted(now, id),
+            ApplyEvent::LeaseRevoked(id) => self.on_lease_revoked(id),
             // Auth tokens do not survive a restart, so ignore token changes during WAL replay.
-            Event::Tokens(_) if self.is_replaying => {}
-            Event::Tokens(change) => effects.push(Effect::Tokens(change)),
-            Event::LeasesCheckpointed(ids) => self.leases_checkpointed(request, &ids),
-            Event::OverQuota { granted } => {
-                if let Some(id) = granted {
-                    self.lease_granted(now, id);
+            ApplyEvent::TokensChanged(_) if self.is_replaying => {}
+            ApplyEvent::TokensChanged(change) => effects.push(Effect::Tokens(change)),
+            ApplyEvent::LeasesCheckpointed(ids) => self.on_leases_checkpointed(request, &ids),
+            ApplyEvent::OverQuota { granted_lease } => {
+                if let Some(id) = granted_lease {
+                    self.on_lease_granted(now, id);
                 }
                 self.raise_no_space(now);
             }
@@ -222,7 +224,7 @@ impl Replica {
             if let Some(header) = header_of(&mut reply) {
                 *header = self.config.header(header.revision, self.raft.term());
             }
-            if self.old_pacer.is_some() { reply.complete() } else { reply }
+            if self.legacy_pacer.is_some() { reply.complete() } else { reply }
         })
     }
 }

@@ -4,24 +4,24 @@ use super::{
     checkpoints::Checkpoints,
     compactor::Compactor,
     force,
-    ids::Ids,
-    install::Install,
+    ids::IdGenerator,
+    install::SnapshotInstall,
     members::Reconfig,
-    memory::Memory,
-    persist::{Persist, Purpose},
+    memory::MemoryState,
+    persist::{WalWrites, WritePurpose},
     proposals::Proposals,
-    publish::Publish,
+    publish::PublishPhase,
     reads::Reads,
-    space::Space,
+    space::QuotaMonitor,
     storage::StorageVersion,
 };
 use crate::{
     Config, Effects, Moment, Note, Pace, Rng, SeededBug, Span,
     checkpoint::LogPosition,
-    raft::{Raft, Setup},
-    state::{State, founding_entries},
-    store::{ColdRecords, Holder, Keyspace, Written},
-    view::Restored,
+    raft::{Raft, RaftSetup},
+    state::{State, bootstrap_entries},
+    store::{ColdRecords, Keyspace, RelocationTarget, WriteStats},
+    view::RestoredState,
     wal,
 };
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
@@ -37,90 +37,98 @@ const FIRST_ELECTION_WINDOW: Span = Span::secs(5);
 
 /// A member's data as read back from its disk.
 #[derive(Debug)]
-pub struct Recovered {
+pub struct RecoveredData {
     /// The checkpoint to start from. If `None`, the WAL must start at index 1 and record no restored snapshot.
-    pub checkpoint: Option<Restored>,
-    /// The WAL's contents. Must have passed [`wal::Replayed::check`] for a start from `checkpoint`.
-    pub log: wal::Replayed,
+    pub checkpoint: Option<RestoredState>,
+    /// The WAL's contents. Must have passed [`wal::ReplayedWal::check_continues_from`] for a start from `checkpoint`.
+    pub wal: wal::ReplayedWal,
 }
 
 /// The state and the log that a member starts from.
-struct Origin {
+struct BootState {
     state: State,
     log_position: LogPosition,
     checkpoints: Checkpoints,
-    log: wal::Writer,
+    wal: wal::Writer,
     hard_state: raftpb::HardState,
     /// Index and term of the entry before `entries`.
     base: (u64, u64),
     entries: Vec<raftpb::Entry>,
     /// Whether the WAL must be created, or bootstrap entries written, before this member participates in Raft.
-    is_founding: bool,
+    is_bootstrapping: bool,
     /// The number of trailing `entries` that are not durable yet.
-    unwritten: usize,
+    unwritten_count: usize,
     /// The last index of possibly acked entries that the disk has lost, or 0.
-    forgotten: u64,
+    lost_tail_index: u64,
 }
 
-impl Origin {
+impl BootState {
     /// The initial state of a member without data. A member that joins an existing cluster starts with an empty log.
-    fn new(config: &Config) -> Origin {
+    fn new(config: &Config) -> BootState {
         let metadata = Metadata { node_id: config.me.id.0, cluster_id: config.cluster_id.0 };
-        let entries = founding_entries(&config.bootstrap);
+        let entries = bootstrap_entries(&config.bootstrap);
         let commit = entries.len() as u64;
-        Origin {
+        BootState {
             state: State::new(config),
             log_position: LogPosition::default(),
             checkpoints: Checkpoints::new(None, 0),
-            log: wal::Writer::create(&metadata, config.segment_bytes),
+            wal: wal::Writer::create(&metadata, config.segment_bytes),
             hard_state: raftpb::HardState { term: u64::from(commit > 0), vote: 0, commit },
             base: (0, 0),
-            unwritten: entries.len(),
+            unwritten_count: entries.len(),
             entries,
-            is_founding: true,
-            forgotten: 0,
+            is_bootstrapping: true,
+            lost_tail_index: 0,
         }
     }
 
-    fn recovered(config: &Config, Recovered { checkpoint, log }: Recovered) -> Origin {
-        let metadata = &log.metadata;
+    fn from_recovered(config: &Config, RecoveredData { checkpoint, wal }: RecoveredData) -> BootState {
+        let metadata = &wal.metadata;
         assert_eq!(metadata.node_id, config.me.id.0, "the log is this member's");
         assert_eq!(metadata.cluster_id, config.cluster_id.0, "the log is this cluster's");
-        let writer = wal::Writer::resume(&log, config.segment_bytes);
+        let writer = wal::Writer::resume(&wal, config.segment_bytes);
         let newest = checkpoint.as_ref().map(|restored| (restored.log_position.index, restored.bytes));
-        let led_from = led_from(config, &log, checkpoint.as_ref());
+        let restored_snapshot_index = restored_snapshot_index(config, &wal, checkpoint.as_ref());
         let (mut state, log_position, storage) = match checkpoint {
-            Some(Restored { view, log_position, .. }) => {
+            Some(RestoredState { view, log_position, .. }) => {
                 let state = State::from_view(config, view);
-                let storage = StorageVersion::restored(&state);
+                let storage = StorageVersion::from_checkpoint(&state);
                 (state, log_position, storage)
             }
             None => (State::new(config), LogPosition::default(), StorageVersion::default()),
         };
-        state.members.remember_limits(log.learner_limits);
-        let (base, entries) = behind((log_position.index, log_position.term), led_from, config, log.entries);
-        let behind = entries.iter().filter(|entry| entry.index > log_position.index);
-        let read_back = behind.map(|entry| entry.data.as_ref().map_or(0, |data| data.len() as u64)).sum();
-        let mut origin = Origin {
+        state.members.restore_learner_limits(wal.learner_limits);
+        let (base, entries) = entries_from_checkpoint(
+            (log_position.index, log_position.term),
+            restored_snapshot_index,
+            config,
+            wal.entries,
+        );
+        let entries_from_checkpoint = entries.iter().filter(|entry| entry.index > log_position.index);
+        let recovered_wal_bytes = entries_from_checkpoint
+            .map(|entry| entry.data.as_ref().map_or(0, |data| data.len() as u64))
+            .sum();
+        let mut boot_state = BootState {
             state,
             log_position,
-            checkpoints: Checkpoints::new(newest, read_back),
-            log: writer,
-            hard_state: log.hard_state,
+            checkpoints: Checkpoints::new(newest, recovered_wal_bytes),
+            wal: writer,
+            hard_state: wal.hard_state,
             base,
             entries,
-            is_founding: false,
-            unwritten: 0,
-            forgotten: log.forgotten,
+            is_bootstrapping: false,
+            unwritten_count: 0,
+            lost_tail_index: wal.lost_upto_index,
         };
-        origin.checkpoints.storage = storage;
+        boot_state.checkpoints.storage_version = storage;
         if config.force_new_cluster {
-            let members = origin.state.members.clone();
-            let (state, entries) = (&mut origin.hard_state, &mut origin.entries);
-            origin.unwritten = force::make_sole_member(config, &origin.log_position, members, state, entries);
-            origin.is_founding = origin.unwritten > 0;
+            let members = boot_state.state.members.clone();
+            let (state, entries) = (&mut boot_state.hard_state, &mut boot_state.entries);
+            boot_state.unwritten_count =
+                force::make_sole_member(config, &boot_state.log_position, members, state, entries);
+            boot_state.is_bootstrapping = boot_state.unwritten_count > 0;
         }
-        origin
+        boot_state
     }
 }
 
@@ -129,14 +137,14 @@ impl Replica {
     /// known to be committed.
     pub fn boot(
         config: Config,
-        recovered: Option<Recovered>,
+        recovered: Option<RecoveredData>,
         seed: u64,
         now: Moment,
         effects: &mut Effects,
     ) -> Replica {
         let mut replica = Replica::begin_boot(config, recovered, seed, now, effects);
         while replica.replay(now, effects).is_some() {
-            replica.replayed_spill(now, None);
+            replica.finish_replay_spill(now, None);
         }
         replica
     }
@@ -144,22 +152,22 @@ impl Replica {
     /// Like [`Replica::boot`], for a caller that can write spill files. Call [`Replica::replay`] next.
     pub fn begin_boot(
         config: Config,
-        recovered: Option<Recovered>,
+        recovered: Option<RecoveredData>,
         seed: u64,
         now: Moment,
         effects: &mut Effects,
     ) -> Replica {
         let mut rng = Rng::from_seed(seed);
-        let origin = match recovered {
-            Some(recovered) => Origin::recovered(&config, recovered),
-            None => Origin::new(&config),
+        let boot_state = match recovered {
+            Some(recovered) => BootState::from_recovered(&config, recovered),
+            None => BootState::new(&config),
         };
-        let Origin { log_position, hard_state, base, entries, .. } = origin;
-        let mut persist = Persist::new(origin.log);
-        if origin.is_founding {
-            let unwritten = &entries[entries.len() - origin.unwritten..];
+        let BootState { log_position, hard_state, base, entries, .. } = boot_state;
+        let mut wal_writes = WalWrites::new(boot_state.wal);
+        if boot_state.is_bootstrapping {
+            let unwritten = &entries[entries.len() - boot_state.unwritten_count..];
             let state = Some(&hard_state).filter(|state| **state != raftpb::HardState::default());
-            persist.start(Purpose::Founding, unwritten, state, None, effects);
+            wal_writes.start_write(WritePurpose::Bootstrap, unwritten, state, None, effects);
         }
         effects.note(Note::Booted {
             member: config.me.id,
@@ -169,7 +177,7 @@ impl Replica {
             commit: hard_state.commit,
         });
         let newest = (log_position.index > 0).then(|| log_position.metadata());
-        let setup = Setup {
+        let setup = RaftSetup {
             id: config.me.id,
             conf_state: log_position.conf_state,
             hard_state,
@@ -187,55 +195,55 @@ impl Replica {
         };
         let mut replica = Replica {
             raft: Raft::new(setup, now),
-            state: origin.state,
-            persist,
-            checkpoints: origin.checkpoints,
-            install: Install::default(),
-            space: Space::new(now),
-            memory: Memory { is_governed: true, ..Memory::default() },
+            state: boot_state.state,
+            wal_writes,
+            checkpoints: boot_state.checkpoints,
+            snapshot_install: SnapshotInstall::default(),
+            quota_monitor: QuotaMonitor::new(now),
+            memory: MemoryState { is_governed: true, ..MemoryState::default() },
             compactor: Compactor::new(None, now, 0),
-            is_founding: origin.is_founding,
+            is_bootstrapping: boot_state.is_bootstrapping,
             proposals: Proposals::default(),
             reads: Reads::default(),
-            request_ids: Ids::new(config.me.id, &mut rng),
-            read_ids: Ids::new(config.me.id, &mut rng),
-            lease_ids: Ids::new(config.me.id, &mut rng),
-            linked: BTreeMap::new(),
-            first_election: config.advance_first_election.then(|| now + FIRST_ELECTION_WINDOW),
+            request_ids: IdGenerator::new(config.me.id, &mut rng),
+            read_ids: IdGenerator::new(config.me.id, &mut rng),
+            lease_ids: IdGenerator::new(config.me.id, &mut rng),
+            peers_connected_since: BTreeMap::new(),
+            fast_election_until: config.advance_first_election.then(|| now + FIRST_ELECTION_WINDOW),
             applied: log_position.index,
             applied_term: log_position.term,
             paused_entry: None,
             leader: None,
-            elected: None,
-            publish: Publish::Wanted,
+            elected_at: None,
+            publish_phase: PublishPhase::NotProposed,
             transfer: None,
             reconfig: Reconfig::at_boot(),
-            deadlines: None,
-            parked: Vec::new(),
-            compactions: Vec::new(),
+            lease_deadlines: None,
+            parked_renewals: Vec::new(),
+            compaction_waiters: Vec::new(),
             pace: Pace::default(),
-            written: Written::default(),
-            old_pacer: None,
+            last_turn_writes: WriteStats::default(),
+            legacy_pacer: None,
             is_disk_full: false,
             changes: Vec::new(),
             replies: Vec::new(),
             notes: Vec::new(),
-            feed: None,
-            update: None,
+            entry_feed: None,
+            last_update: None,
             previous_update: None,
             is_dirty: true,
-            has_jumped: false,
-            is_behind: true,
+            is_state_replaced: false,
+            has_apply_backlog: true,
             is_halted: false,
             is_replaying: true,
             config,
         };
-        replica.raft.forgot(origin.forgotten);
+        replica.raft.record_lost_tail(boot_state.lost_tail_index);
         if let Some(newest) = newest {
-            replica.raft.has_snapshot(newest);
-            effects.push(replica.peers());
+            replica.raft.register_snapshot(newest);
+            effects.push(replica.peers_effect());
             if replica.state.members.is_removed(replica.config.me.id) {
-                replica.expelled(None);
+                replica.on_self_removed(None);
             }
         }
         replica
@@ -246,40 +254,40 @@ impl Replica {
     /// Pauses and returns the keyspace when values must move from the heap to a spill file. The caller then calls
     /// [`Replica::finish_replay_spill`], and `replay` again.
     pub fn replay(&mut self, now: Moment, effects: &mut Effects) -> Option<Keyspace> {
-        self.state.members.overlooks_promotions = true;
-        while self.is_behind {
+        self.state.members.ignores_promotions = true;
+        while self.has_apply_backlog {
             self.apply_committed(now, effects);
-            self.count_written();
+            self.account_writes();
             // Discard the watch events: there are no watchers during WAL replay.
             self.changes = Vec::new();
-            self.raft.forget_replicated(self.config.log_memory_bytes, self.config.snapshot_catchup_entries);
+            self.raft.evict_replicated(self.config.log_memory_bytes, self.config.snapshot_catchup_entries);
             if let Some(budget) = self.config.memory {
                 // Finish compactions now: the records that the previous process had removed may not fit in memory.
                 while !self.state.store.compact_step(self.config.compaction_batch) {}
-                self.raft.forget_for_silent(budget.log);
+                self.raft.evict_ignoring_inactive_peers(budget.log);
                 if self.is_over_hot_budget() && self.is_spill_idle() {
                     return Some(self.begin_spill());
                 }
             }
         }
-        self.raft.edit_entries(own_data);
+        self.raft.edit_entries(copy_payload);
         self.end_replay(now);
         None
     }
 
     /// Accepts the spill file that [`Replica::replay`] requested. `cold` is `None` if writing it failed.
-    pub fn replayed_spill(&mut self, now: Moment, cold: Option<ColdRecords>) {
-        self.spilled(now, cold);
-        self.state.store.relocate_step(Holder::Spill, usize::MAX, 0);
+    pub fn finish_replay_spill(&mut self, now: Moment, cold: Option<ColdRecords>) {
+        self.on_spill_finished(now, cold);
+        self.state.store.relocate_step(RelocationTarget::Spill, usize::MAX, 0);
     }
 
     fn end_replay(&mut self, now: Moment) {
         self.is_replaying = false;
-        self.state.members.overlooks_promotions = false;
+        self.state.members.ignores_promotions = false;
         let revision = self.state.store.keyspace().revision();
         self.compactor = Compactor::new(self.config.auto_compaction, now, revision);
         // Reset the counters, so that they exclude the entries replayed from the WAL.
-        self.written = Written::default();
+        self.last_turn_writes = WriteStats::default();
         self.state.tally = Arc::default();
         if self.config.bugs.has(SeededBug::AuthNotReplayedEqually) {
             self.state.auth.count_last_change_again();
@@ -298,7 +306,7 @@ impl Replica {
 }
 
 /// Copies a recovered entry's payload, so that it does not pin the buffer of a whole WAL segment.
-pub(super) fn own_data(entry: &mut raftpb::Entry) {
+pub(super) fn copy_payload(entry: &mut raftpb::Entry) {
     entry.data = entry.data.as_deref().map(Bytes::copy_from_slice);
 }
 
@@ -306,22 +314,27 @@ pub(super) fn own_data(entry: &mut raftpb::Entry) {
 ///
 /// In a cluster restored from a snapshot, the entries up to this index only add the members and contain none of the
 /// snapshot's data. Only later entries may be sent to a joining member.
-fn led_from(config: &Config, log: &wal::Replayed, checkpoint: Option<&Restored>) -> u64 {
+fn restored_snapshot_index(
+    config: &Config,
+    log: &wal::ReplayedWal,
+    checkpoint: Option<&RestoredState>,
+) -> u64 {
     // Bootstrap entries never change keys, so any revision in a checkpoint of the bootstrap term came from a restored
     // snapshot.
-    let is_brought = |restored: &&Restored| {
-        restored.log_position.term <= wal::FOUNDING_TERM && restored.view.keyspace.revision() > FIRST_REVISION
+    let is_from_snapshot = |restored: &&RestoredState| {
+        restored.log_position.term <= wal::BOOTSTRAP_TERM
+            && restored.view.keyspace.revision() > FIRST_REVISION
     };
-    let brought = checkpoint.filter(is_brought).map(|restored| restored.log_position.index);
-    let index = log.restored.map(|restored| restored.index).max(brought).unwrap_or(0);
+    let snapshot_index = checkpoint.filter(is_from_snapshot).map(|restored| restored.log_position.index);
+    let index = log.restored_snapshot.map(|restored| restored.index).max(snapshot_index).unwrap_or(0);
     if config.bugs.has(SeededBug::RestoredLogIsWhole) { 0 } else { index }
 }
 
 /// Selects the entries to keep in memory: all after the checkpoint at `start`, plus catch-up entries before it, but
 /// none up to `restored_snapshot_index`. Also returns the index and term of the entry preceding them.
-fn behind(
+fn entries_from_checkpoint(
     start: (u64, u64),
-    led_from: u64,
+    restored_snapshot_index: u64,
     config: &Config,
     mut entries: Vec<raftpb::Entry>,
 ) -> ((u64, u64), Vec<raftpb::Entry>) {
@@ -334,14 +347,15 @@ fn behind(
     if first > start.0 {
         return (start, entries);
     }
-    let wanted = start.0.saturating_sub(config.snapshot_catchup_entries).max(led_from.min(start.0));
-    if wanted < first {
+    let base_index =
+        start.0.saturating_sub(config.snapshot_catchup_entries).max(restored_snapshot_index.min(start.0));
+    if base_index < first {
         if first == 1 {
             return ((0, 0), entries);
         }
         let base = entries.remove(0);
         return ((base.index, base.term), entries);
     }
-    let kept = entries.split_off((wanted - first + 1) as usize);
+    let kept = entries.split_off((base_index - first + 1) as usize);
     (entries.last().map_or(start, |base| (base.index, base.term)), kept)
 }

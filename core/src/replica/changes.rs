@@ -7,17 +7,17 @@ use alloc::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 #[derive(Clone, Debug, Default)]
-pub struct Changes {
+pub struct PendingMemberChanges {
     waiting: BTreeMap<u64, Ticket>,
     arrivals: VecDeque<u64>,
     /// Membership changes queued until there is a leader. Each is proposed only once.
     unsent: VecDeque<(u64, Bytes)>,
 }
 
-impl Changes {
+impl PendingMemberChanges {
     /// Registers a waiting client. Clients that give up are never removed, so beyond `limit` the oldest ticket is
     /// evicted and returned.
-    pub fn wait(&mut self, id: u64, ticket: Ticket, limit: usize) -> Option<Ticket> {
+    pub fn register_waiter(&mut self, id: u64, ticket: Ticket, limit: usize) -> Option<Ticket> {
         self.waiting.insert(id, ticket);
         self.arrivals.push_back(id);
         self.arrivals.retain(|id| self.waiting.contains_key(id));
@@ -51,29 +51,29 @@ impl Changes {
     }
 }
 
-crate::saved::saved!(struct Changes { waiting, arrivals, unsent });
+crate::saved::saved!(struct PendingMemberChanges { waiting, arrivals, unsent });
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_resolved_once_and_the_oldest_makes_room() {
-        let mut changes = Changes::default();
+    fn a_change_is_resolved_once_and_the_oldest_waiter_is_evicted() {
+        let mut changes = PendingMemberChanges::default();
         for id in 1..=3 {
-            assert_eq!(changes.wait(id, Ticket(id), 3), None);
+            assert_eq!(changes.register_waiter(id, Ticket(id), 3), None);
         }
         assert_eq!(changes.resolve(1), Some(Ticket(1)));
         assert_eq!(changes.resolve(1), None);
-        assert_eq!(changes.wait(4, Ticket(4), 3), None);
-        assert_eq!(changes.wait(5, Ticket(5), 3), Some(Ticket(2)));
+        assert_eq!(changes.register_waiter(4, Ticket(4), 3), None);
+        assert_eq!(changes.register_waiter(5, Ticket(5), 3), Some(Ticket(2)));
     }
 
     #[test]
     fn queued_changes_are_proposed_once_and_in_order() {
-        let mut changes = Changes::default();
+        let mut changes = PendingMemberChanges::default();
         for id in 1..=3 {
-            changes.wait(id, Ticket(id), 3);
+            changes.register_waiter(id, Ticket(id), 3);
             changes.queue(id, Bytes::new());
         }
         changes.resolve(2);

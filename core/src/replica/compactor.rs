@@ -19,36 +19,41 @@ const CHECK_INTERVAL_MIN: Span = Span::millis(10);
 pub struct Compactor {
     retention: Option<Retention>,
     /// When the next auto-compaction check is due.
-    due: Moment,
+    next_check_at: Moment,
     /// Periodic mode only: samples of (time, revision), oldest first. At most the first is older than the retention
     /// period.
-    seen: VecDeque<(Moment, i64)>,
+    revision_samples: VecDeque<(Moment, i64)>,
     /// The time of the last successful compaction, or of this member's startup.
-    last: Moment,
-    under_way: Option<Attempt>,
+    last_compacted_at: Moment,
+    in_flight: Option<CompactionAttempt>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Attempt {
+struct CompactionAttempt {
     revision: i64,
-    since: Moment,
+    started_at: Moment,
 }
 
 impl Compactor {
     pub fn new(retention: Option<Retention>, now: Moment, revision: i64) -> Compactor {
-        let mut compactor =
-            Compactor { retention, due: now, seen: VecDeque::new(), last: now, under_way: None };
-        compactor.note(now, revision);
-        compactor.due = now + compactor.pause();
+        let mut compactor = Compactor {
+            retention,
+            next_check_at: now,
+            revision_samples: VecDeque::new(),
+            last_compacted_at: now,
+            in_flight: None,
+        };
+        compactor.sample_revision(now, revision);
+        compactor.next_check_at = now + compactor.check_interval();
         compactor
     }
 
-    pub fn due(&self) -> Option<Moment> {
-        self.retention.map(|_| self.due)
+    pub fn next_check_at(&self) -> Option<Moment> {
+        self.retention.map(|_| self.next_check_at)
     }
 
     /// The interval between two auto-compaction checks.
-    fn pause(&self) -> Span {
+    fn check_interval(&self) -> Span {
         match self.retention {
             Some(Retention::Period(period)) => {
                 Span(interval(period).0 / CHECKS_PER_INTERVAL).max(CHECK_INTERVAL_MIN)
@@ -58,25 +63,25 @@ impl Compactor {
         }
     }
 
-    fn note(&mut self, now: Moment, revision: i64) {
+    fn sample_revision(&mut self, now: Moment, revision: i64) {
         let Some(Retention::Period(period)) = self.retention else { return };
-        if self.seen.back().is_none_or(|(_, last)| *last != revision) {
-            self.seen.push_back((now, revision));
+        if self.revision_samples.back().is_none_or(|(_, last)| *last != revision) {
+            self.revision_samples.push_back((now, revision));
         }
-        while self.seen.get(1).is_some_and(|(since, _)| *since + period <= now) {
-            self.seen.pop_front();
+        while self.revision_samples.get(1).is_some_and(|(since, _)| *since + period <= now) {
+            self.revision_samples.pop_front();
         }
     }
 
     /// The revision to compact to, given the current `revision`. `None` if no compaction is due.
-    fn wanted(&self, now: Moment, revision: i64) -> Option<i64> {
+    fn target_revision(&self, now: Moment, revision: i64) -> Option<i64> {
         match self.retention? {
             Retention::Period(period) => {
-                let (since, seen) = *self.seen.front()?;
-                (since + period <= now && self.last + interval(period) <= now).then_some(seen)
+                let (since, seen) = *self.revision_samples.front()?;
+                (since + period <= now && self.last_compacted_at + interval(period) <= now).then_some(seen)
             }
             Retention::Revisions { kept, .. } => {
-                Some(revision.saturating_sub(kept)).filter(|wanted| *wanted > 0)
+                Some(revision.saturating_sub(kept)).filter(|target_revision| *target_revision > 0)
             }
         }
     }
@@ -89,28 +94,29 @@ fn interval(period: Span) -> Span {
 impl Replica {
     /// Samples the revision periodically, and proposes a compaction if one is due.
     pub(super) fn compact_automatically(&mut self, now: Moment) {
-        if self.compactor.due().is_none_or(|due| now < due) {
+        if self.compactor.next_check_at().is_none_or(|due| now < due) {
             return;
         }
-        self.compactor.due = now + self.compactor.pause();
+        self.compactor.next_check_at = now + self.compactor.check_interval();
         let keyspace = self.state.store.keyspace();
         let (revision, compacted) = (keyspace.revision(), keyspace.compact_revision());
-        self.compactor.note(now, revision);
-        if !self.raft.is_leader() || self.compactor.under_way.is_some() {
+        self.compactor.sample_revision(now, revision);
+        if !self.raft.is_leader() || self.compactor.in_flight.is_some() {
             return;
         }
         let Some(retention) = self.compactor.retention else { return };
-        let Some(wanted) = self.compactor.wanted(now, revision) else { return };
-        let wanted = if self.config.bugs.has(SeededBug::CompactsTooMuch) { revision } else { wanted };
-        if wanted <= compacted {
+        let Some(target_revision) = self.compactor.target_revision(now, revision) else { return };
+        let target_revision =
+            if self.config.bugs.has(SeededBug::CompactsTooMuch) { revision } else { target_revision };
+        if target_revision <= compacted {
             // A client has already compacted at least up to the target revision.
-            self.compactor.last = now;
+            self.compactor.last_compacted_at = now;
             return;
         }
-        self.notes.push(Note::CompactionStarted { revision: wanted, retention });
-        self.compactor.under_way = Some(Attempt { revision: wanted, since: now });
-        let compaction = Some(CompactionRequest { revision: wanted, physical: false });
-        let header = self.own_header();
+        self.notes.push(Note::CompactionStarted { revision: target_revision, retention });
+        self.compactor.in_flight = Some(CompactionAttempt { revision: target_revision, started_at: now });
+        let compaction = Some(CompactionRequest { revision: target_revision, physical: false });
+        let header = self.internal_request_header();
         let request = Box::new(InternalRaftRequest { header, compaction, ..Default::default() });
         if let Err(error) = self.propose(now, Waiter::Compaction, request) {
             self.auto_compaction_ended(now, Err(error));
@@ -119,17 +125,19 @@ impl Replica {
 
     /// Records the outcome of an automatic compaction. A failure is retried at the next check.
     pub(super) fn auto_compaction_ended(&mut self, now: Moment, outcome: Outcome) {
-        let Some(Attempt { revision, since }) = self.compactor.under_way.take() else { return };
+        let Some(CompactionAttempt { revision, started_at }) = self.compactor.in_flight.take() else {
+            return;
+        };
         let Some(retention) = self.compactor.retention else { return };
         self.notes.push(match outcome {
             Ok(_) | Err(ClientError::Compacted) => {
-                self.compactor.last = now;
-                Note::CompactionCompleted { revision, retention, took: now - since }
+                self.compactor.last_compacted_at = now;
+                Note::CompactionCompleted { revision, retention, took: now - started_at }
             }
             Err(error) => Note::CompactionFailed { revision, retention, error },
         });
     }
 }
 
-crate::saved::saved!(struct Compactor { retention, due, seen, last, under_way });
-crate::saved::saved!(struct Attempt { revision, since });
+crate::saved::saved!(struct Compactor { retention, next_check_at, revision_samples, last_compacted_at, in_flight });
+crate::saved::saved!(struct CompactionAttempt { revision, started_at });

@@ -8,7 +8,7 @@ use crate::{
     checkpoint::LogPosition,
     state::{
         Members,
-        member_json::{self, Described},
+        member_json::{self, MemberContext},
     },
 };
 use alloc::vec::Vec;
@@ -26,11 +26,11 @@ pub fn make_sole_member(
     state: &mut HardState,
     entries: &mut Vec<Entry>,
 ) -> usize {
-    let behind = entries.iter().filter(|entry| entry.index > log_position.index);
-    for entry in behind.filter(|entry| entry.r#type == EntryType::EntryConfChange as i32) {
+    let after_checkpoint = entries.iter().filter(|entry| entry.index > log_position.index);
+    for entry in after_checkpoint.filter(|entry| entry.r#type == EntryType::EntryConfChange as i32) {
         if let Ok(change) = ConfChange::decode(entry.data.clone().unwrap_or_default()) {
             // Ignore errors: a change that is rejected here was also rejected at apply time.
-            members.change(entry.index, &change).ok();
+            members.apply_conf_change(entry.index, &change).ok();
         }
     }
     let changes = changes(config, &members);
@@ -55,8 +55,8 @@ pub fn make_sole_member(
 /// Builds changes that make this member a voter before removing its peers, so that the cluster always has a voter.
 fn changes(config: &Config, members: &Members) -> Vec<ConfChange> {
     let me = &config.me;
-    let described = |member: Member, is_promote| {
-        let context = member_json::encode(&Described { member, is_promote });
+    let add_voter_change = |member: Member, is_promote| {
+        let context = member_json::encode(&MemberContext { member, is_promote });
         ConfChange {
             id: 0,
             r#type: ConfChangeType::ConfChangeAddNode.into(),
@@ -66,8 +66,8 @@ fn changes(config: &Config, members: &Members) -> Vec<ConfChange> {
     };
     let mut changes = Vec::new();
     match members.get(me.id) {
-        None => changes.push(described(Member { client_urls: Vec::new(), ..me.clone() }, false)),
-        Some(member) if member.is_learner => changes.push(described(
+        None => changes.push(add_voter_change(Member { client_urls: Vec::new(), ..me.clone() }, false)),
+        Some(member) if member.is_learner => changes.push(add_voter_change(
             Member { peer_urls: Vec::new(), is_learner: false, ..Member::unnamed(me.id) },
             true,
         )),

@@ -4,23 +4,23 @@ use crate::{MemberId, Rng};
 /// Generates IDs in etcd's request ID format: the low 16 bits of the member ID, followed by a 48-bit counter with a
 /// random start.
 #[derive(Clone, Debug)]
-pub struct Ids {
-    owner: u64,
+pub struct IdGenerator {
+    member_prefix: u64,
     next: u64,
 }
 
-const BELOW: u64 = (1 << 48) - 1;
+const COUNTER_MASK: u64 = (1 << 48) - 1;
 
-impl Ids {
-    pub fn new(me: MemberId, rng: &mut Rng) -> Ids {
+impl IdGenerator {
+    pub fn new(me: MemberId, rng: &mut Rng) -> IdGenerator {
         // The counter's lowest byte starts at zero, as in etcd.
-        Ids { owner: me.0 << 48, next: rng.u64() & BELOW & !0xff }
+        IdGenerator { member_prefix: me.0 << 48, next: rng.u64() & COUNTER_MASK & !0xff }
     }
 
     pub fn next(&mut self) -> u64 {
         loop {
-            self.next = (self.next + 1) & BELOW;
-            let id = self.owner | self.next;
+            self.next = (self.next + 1) & COUNTER_MASK;
+            let id = self.member_prefix | self.next;
             if id != 0 {
                 return id;
             }
@@ -28,7 +28,7 @@ impl Ids {
     }
 }
 
-crate::saved::saved!(struct Ids { owner, next });
+crate::saved::saved!(struct IdGenerator { member_prefix, next });
 
 #[cfg(test)]
 mod tests {
@@ -36,18 +36,18 @@ mod tests {
 
     #[test]
     fn ids_contain_their_member_and_count_up() {
-        let mut ids = Ids::new(MemberId(0xabcd_1234), &mut Rng::from_seed(7));
+        let mut ids = IdGenerator::new(MemberId(0xabcd_1234), &mut Rng::from_seed(7));
         let first = ids.next();
         assert_eq!(first >> 48, 0x1234);
         assert_eq!(first & 0xff, 1);
         assert_eq!(ids.next(), first + 1);
-        ids.next = BELOW;
+        ids.next = COUNTER_MASK;
         assert_eq!(ids.next(), 0x1234 << 48, "the count stays below the member's bits");
     }
 
     #[test]
     fn no_id_is_zero() {
-        let mut ids = Ids { owner: 0, next: BELOW };
+        let mut ids = IdGenerator { member_prefix: 0, next: COUNTER_MASK };
         assert_eq!(ids.next(), 1);
     }
 }

@@ -5,11 +5,11 @@
 //! so that this member never serves a state that it could not recover from disk.
 use super::{Replica, storage::StorageVersion};
 use crate::{
-    Effect, Effects, MemberId, Moment, Note, SeededBug, Shipment,
+    Effect, Effects, MemberId, Moment, Note, SeededBug, SnapshotSendResult,
     auth::TokenChange,
-    saved::{Damaged, Reader, Saved, Writer},
+    saved::{Reader, Saved, SavedStateError, Writer},
     state::State,
-    view::Restored,
+    view::RestoredState,
 };
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::raftpb::{Message, SnapshotMetadata};
@@ -18,7 +18,7 @@ use detcd_proto::raftpb::{Message, SnapshotMetadata};
 pub const RESTART_FOR_SNAPSHOT: &str = "the leader's snapshot is saved, but does not fit into the memory limit beside the present state; start this member again, and it continues from the snapshot";
 
 #[derive(Clone, Debug, Default)]
-pub struct Install {
+pub struct SnapshotInstall {
     phase: Phase,
     /// Effects that stage or delete received snapshot files, emitted at the end of the turn.
     effects: Vec<Effect>,
@@ -31,12 +31,12 @@ enum Phase {
     /// The driver is loading the received snapshot file and making it durable.
     Staging { draft: u64, from: MemberId, snapshot: Box<SnapshotMetadata> },
     /// The snapshot has replaced the in-memory log, but the WAL does not record that yet.
-    Restoring(Box<Restored>),
+    Restoring(Box<RestoredState>),
     /// The snapshot has replaced the log, but fits in memory only after a restart.
     Restarting,
 }
 
-impl Install {
+impl SnapshotInstall {
     /// Whether a snapshot has replaced the log but not yet the state machine.
     pub fn is_restoring(&self) -> bool {
         matches!(self.phase, Phase::Restoring(_) | Phase::Restarting)
@@ -45,51 +45,61 @@ impl Install {
 
 impl Replica {
     /// Handles a peer's snapshot that was fully received into the temporary file `draft`.
-    pub(super) fn checkpoint_arrived(
+    pub(super) fn on_checkpoint_arrived(
         &mut self,
         now: Moment,
         from: MemberId,
         message: Box<Message>,
         draft: u64,
     ) {
-        if self.is_founding {
-            return self.install.effects.push(Effect::DropCheckpoint { draft });
+        if self.is_bootstrapping {
+            return self.snapshot_install.effects.push(Effect::DropCheckpoint { draft });
         }
         self.raft.step(now, from, message);
-        let offer = self.raft.take_offer();
+        let needed_snapshot = self.raft.take_received_snapshot();
         // Drop a snapshot that arrives during another installation. The leader resends it if it is still needed.
-        let is_free = matches!(self.install.phase, Phase::Idle);
-        match offer.filter(|_| is_free) {
+        let is_idle = matches!(self.snapshot_install.phase, Phase::Idle);
+        match needed_snapshot.filter(|_| is_idle) {
             Some(snapshot) => {
                 self.notes.push(Note::SnapshotApplying { index: snapshot.index, applied: self.applied });
-                self.install
+                self.snapshot_install
                     .effects
                     .push(Effect::StageCheckpoint { draft, snapshot: Box::new(snapshot.clone()) });
-                self.install.phase = Phase::Staging { draft, from, snapshot: Box::new(snapshot) };
+                self.snapshot_install.phase = Phase::Staging { draft, from, snapshot: Box::new(snapshot) };
             }
-            None => self.install.effects.push(Effect::DropCheckpoint { draft }),
+            None => self.snapshot_install.effects.push(Effect::DropCheckpoint { draft }),
         }
     }
 
     /// Handles a received snapshot that is now a durable checkpoint. `restored` is `None` if it was unusable.
-    pub(super) fn checkpoint_staged(&mut self, now: Moment, draft: u64, restored: Option<Box<Restored>>) {
-        self.stage(now, draft, restored.as_ref().map(|restored| restored.view.keyspace.revision()), restored);
+    pub(super) fn on_checkpoint_staged(
+        &mut self,
+        now: Moment,
+        draft: u64,
+        restored: Option<Box<RestoredState>>,
+    ) {
+        self.restore_staged_snapshot(
+            now,
+            draft,
+            restored.as_ref().map(|restored| restored.view.keyspace.revision()),
+            restored,
+        );
     }
 
     /// Resets Raft's log to the staged snapshot. `revision` is `None` if the snapshot is unusable, and `restored` is
     /// `None` if its state was not loaded into memory.
-    pub(super) fn stage(
+    pub(super) fn restore_staged_snapshot(
         &mut self,
         now: Moment,
         draft: u64,
         revision: Option<i64>,
-        restored: Option<Box<Restored>>,
+        restored: Option<Box<RestoredState>>,
     ) {
-        let phase = core::mem::take(&mut self.install.phase);
-        let Phase::Staging { draft: asked, from, snapshot } = phase else {
+        let phase = core::mem::take(&mut self.snapshot_install.phase);
+        let Phase::Staging { draft: expected_draft, from, snapshot } = phase else {
             panic!("only a checkpoint that was wanted can be staged")
         };
-        assert_eq!(draft, asked, "the checkpoint that was wanted is staged");
+        assert_eq!(draft, expected_draft, "the checkpoint that was wanted is staged");
         let Some(revision) = revision else { return };
         if let Some(restored) = &restored {
             assert_eq!(restored.log_position.index, snapshot.index, "what was staged is what was wanted");
@@ -99,30 +109,36 @@ impl Replica {
             return self.notes.push(Note::MessageRefused { from, reason });
         }
         if self.raft.restore(now, &snapshot) {
-            self.install.phase = restored.map_or(Phase::Restarting, Phase::Restoring);
+            self.snapshot_install.phase = restored.map_or(Phase::Restarting, Phase::Restoring);
         }
     }
 
-    pub(super) fn checkpoint_sent(&mut self, now: Moment, to: MemberId, index: u64, shipment: Shipment) {
-        if shipment == Shipment::Unreadable {
-            self.raft.lost_snapshot(index);
-            self.checkpoints.lost(index, now + self.config.election_timeout);
+    pub(super) fn on_checkpoint_sent(
+        &mut self,
+        now: Moment,
+        to: MemberId,
+        index: u64,
+        shipment: SnapshotSendResult,
+    ) {
+        if shipment == SnapshotSendResult::Unreadable {
+            self.raft.unregister_snapshot(index);
+            self.checkpoints.on_unreadable(index, now + self.config.election_timeout);
         }
-        self.raft.snapshot_sent(to, index, shipment == Shipment::Complete);
+        self.raft.report_snapshot(to, index, shipment == SnapshotSendResult::Complete);
     }
 
     /// Replaces the state machine with the leader's snapshot, once the log reset is durable in the WAL.
     pub(super) fn replace_state(&mut self, effects: &mut Effects) {
-        self.install.effects.drain(..).for_each(|effect| effects.push(effect));
-        let Some(index) = self.raft.take_restored() else { return };
-        if matches!(self.install.phase, Phase::Restarting) {
+        self.snapshot_install.effects.drain(..).for_each(|effect| effects.push(effect));
+        let Some(index) = self.raft.take_restored_index() else { return };
+        if matches!(self.snapshot_install.phase, Phase::Restarting) {
             self.is_halted = true;
             return effects.push(Effect::Halt { why: RESTART_FOR_SNAPSHOT.into() });
         }
-        let Phase::Restoring(restored) = core::mem::take(&mut self.install.phase) else {
+        let Phase::Restoring(restored) = core::mem::take(&mut self.snapshot_install.phase) else {
             panic!("the log begins anew behind what was staged")
         };
-        let Restored { view, log_position, bytes } = *restored;
+        let RestoredState { view, log_position, bytes } = *restored;
         assert_eq!(log_position.index, index, "the state and the log begin at the same place");
         assert!(index > self.applied, "a snapshot leads forward");
         let tally = self.state.tally.clone();
@@ -136,13 +152,13 @@ impl Replica {
         self.applied_term = log_position.term;
         // Discard pending watch events: watchers catch up from the snapshot's view.
         self.changes.clear();
-        (self.is_dirty, self.has_jumped) = (true, true);
-        self.checkpoints.restored(index, bytes, self.persist.written());
-        self.memory.restored();
-        self.checkpoints.storage = StorageVersion::restored(&self.state);
-        effects.push(self.peers());
+        (self.is_dirty, self.is_state_replaced) = (true, true);
+        self.checkpoints.on_snapshot_restored(index, bytes, self.wal_writes.bytes_written());
+        self.memory.on_snapshot_restored();
+        self.checkpoints.storage_version = StorageVersion::from_checkpoint(&self.state);
+        effects.push(self.peers_effect());
         if self.state.members.is_removed(self.config.me.id) {
-            self.expelled(None);
+            self.on_self_removed(None);
         }
         // Invalidate all auth tokens: the entries that the snapshot skips may have revoked any of them.
         if !self.config.bugs.has(SeededBug::TokensSurviveSnapshot) {
@@ -159,7 +175,7 @@ crate::saved::saved!(enum Phase {
     3 Restarting {}
 });
 
-impl Saved for Install {
+impl Saved for SnapshotInstall {
     fn save(&self, to: &mut Writer<'_>) {
         self.phase.save(to);
         let decision = |effect: &Effect| match effect {
@@ -169,13 +185,13 @@ impl Saved for Install {
         };
         self.effects.iter().filter_map(decision).collect::<Vec<_>>().save(to);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         let phase = Saved::load(from)?;
         let decisions: Vec<(u64, Option<Box<SnapshotMetadata>>)> = Saved::load(from)?;
         let effect = |(draft, snapshot)| match snapshot {
             Some(snapshot) => Effect::StageCheckpoint { draft, snapshot },
             None => Effect::DropCheckpoint { draft },
         };
-        Ok(Install { phase, effects: decisions.into_iter().map(effect).collect() })
+        Ok(SnapshotInstall { phase, effects: decisions.into_iter().map(effect).collect() })
     }
 }

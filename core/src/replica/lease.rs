@@ -3,7 +3,7 @@
 //!
 //! A leader tracks expiry only after applying an entry of its own term, and responds only after a quorum has confirmed
 //! its leadership. Otherwise two members could promise conflicting deadlines.
-use super::{Replica, proposals::Waiter, reads::Reader};
+use super::{Replica, proposals::Waiter, reads::ReadWaiter};
 use crate::{
     ClientError, Moment, Note, Reply, SeededBug, Ticket,
     lease::{Deadlines, Lease},
@@ -17,32 +17,35 @@ use detcd_proto::etcdserverpb::{
 
 /// A renewal of an expired lease. Its response waits for the outcome of the revocation.
 #[derive(Clone, Debug)]
-pub struct Parked {
+pub struct ParkedRenewal {
     ticket: Ticket,
     lease: i64,
 }
 
 impl Replica {
-    pub(super) fn read_as_leader(&mut self, now: Moment, reader: Reader) {
-        if self.is_founding || !self.raft.is_leader() {
+    pub(super) fn read_as_leader(&mut self, now: Moment, reader: ReadWaiter) {
+        if self.is_bootstrapping || !self.raft.is_leader() {
             return self.reply(reader.ticket(), Err(ClientError::NotPrimary));
         }
-        if let Reader::KeepAlive { ticket, lease } = reader
+        if let ReadWaiter::KeepAlive { ticket, lease } = reader
             && self.config.bugs.has(SeededBug::KeepaliveLies)
         {
             return self.renew(now, ticket, lease);
         }
-        self.read(now, reader);
+        self.enqueue_read(now, reader);
     }
 
     /// Starts the lease expiry timers. Called once the leader has applied an entry of its own term.
     pub(super) fn promote_leases(&mut self, now: Moment) {
         let resets_ttl = self.config.bugs.has(SeededBug::TtlResetOnLeaderChange);
-        let left = |(id, lease): (&i64, &Lease)| (*id, if resets_ttl { lease.ttl } else { lease.ttl_left() });
-        let leases = self.state.leases.iter().map(left);
-        let (extra, every) = (self.config.election_timeout, self.config.lease_checkpoint_interval);
+        let remaining_ttl =
+            |(id, lease): (&i64, &Lease)| (*id, if resets_ttl { lease.ttl } else { lease.ttl_left() });
+        let leases = self.state.leases.iter().map(remaining_ttl);
+        let (grace_period, checkpoint_interval) =
+            (self.config.election_timeout, self.config.lease_checkpoint_interval);
         let (limits, bugs) = (self.config.limits, self.config.bugs);
-        self.deadlines = Some(Deadlines::promote(limits, now, leases, extra, every, bugs));
+        self.lease_deadlines =
+            Some(Deadlines::for_new_leader(limits, now, leases, grace_period, checkpoint_interval, bugs));
     }
 
     /// Stops the lease expiry timers and fails parked renewals, because another member may be the leader now.
@@ -50,26 +53,27 @@ impl Replica {
         if self.config.bugs.has(SeededBug::OldLeaderRevokes) {
             return;
         }
-        self.deadlines = None;
-        for Parked { ticket, .. } in core::mem::take(&mut self.parked) {
+        self.lease_deadlines = None;
+        for ParkedRenewal { ticket, .. } in core::mem::take(&mut self.parked_renewals) {
             self.reply(ticket, Err(ClientError::NotPrimary));
         }
     }
 
-    pub(super) fn lease_granted(&mut self, now: Moment, id: i64) {
-        if let (Some(deadlines), Some(lease)) = (&mut self.deadlines, self.state.leases.get(id)) {
+    pub(super) fn on_lease_granted(&mut self, now: Moment, id: i64) {
+        if let (Some(deadlines), Some(lease)) = (&mut self.lease_deadlines, self.state.leases.get(id)) {
             deadlines.grant(now, id, lease.ttl);
             // A faster follower may already have acknowledged the grant, so the lease's first renewal may be waiting.
-            self.reads.screen_again();
+            self.reads.reset_renewal_scan();
         }
     }
 
-    pub(super) fn lease_revoked(&mut self, id: i64) {
-        if let Some(deadlines) = &mut self.deadlines {
+    pub(super) fn on_lease_revoked(&mut self, id: i64) {
+        if let Some(deadlines) = &mut self.lease_deadlines {
             deadlines.remove(id);
         }
-        let gone: Vec<Parked> = self.parked.extract_if(.., |parked| parked.lease == id).collect();
-        for parked in gone {
+        let revoked_renewals: Vec<ParkedRenewal> =
+            self.parked_renewals.extract_if(.., |parked| parked.lease == id).collect();
+        for parked in revoked_renewals {
             self.reply_keep_alive(parked.ticket, id, 0);
         }
     }
@@ -78,8 +82,8 @@ impl Replica {
     /// TTL. This is safe because only a revocation among the unapplied entries could change the result. Unapplied lease
     /// checkpoints come from this leader, and `renew` accounts for them.
     pub(super) fn renew_ahead_of_apply(&mut self, now: Moment) {
-        let Some(index) = self.reads.unscreened_index() else { return };
-        if self.deadlines.is_none() || self.config.bugs.has(SeededBug::RenewalWaitsForApply) {
+        let Some(index) = self.reads.highest_unscanned_index() else { return };
+        if self.lease_deadlines.is_none() || self.config.bugs.has(SeededBug::RenewalWaitsForApply) {
             return;
         }
         let mut revoked = BTreeSet::new();
@@ -104,21 +108,21 @@ impl Replica {
     /// Renews a lease. A quorum must have confirmed this leader, and the lease's state must be current at that read
     /// index.
     pub(super) fn renew(&mut self, now: Moment, ticket: Ticket, id: i64) {
-        let Some(deadlines) = &mut self.deadlines else {
+        let Some(deadlines) = &mut self.lease_deadlines else {
             return self.reply(ticket, Err(ClientError::NotPrimary));
         };
         let Some(lease) = self.state.leases.get(id) else {
-            let is_counted = deadlines.remaining_secs(now, id).is_some();
-            assert!(!is_counted, "lease {id} is counted and not granted");
+            let has_deadline = deadlines.remaining_secs(now, id).is_some();
+            assert!(!has_deadline, "lease {id} is counted and not granted");
             return self.reply_keep_alive(ticket, id, 0);
         };
         if deadlines.is_expired(now, id) && !self.config.bugs.has(SeededBug::KeepaliveLies) {
-            return self.parked.push(Parked { ticket, lease: id });
+            return self.parked_renewals.push(ParkedRenewal { ticket, lease: id });
         }
         let is_checkpointing = deadlines.is_checkpointing(id)
             && !self.config.bugs.has(SeededBug::RenewalOvertakesLeaseCheckpoint);
         if lease.remaining_ttl > 0 || is_checkpointing {
-            return self.forget_checkpoint(now, ticket, id);
+            return self.clear_lease_checkpoint(now, ticket, id);
         }
         let ttl = lease.ttl;
         deadlines.renew(now, id, ttl);
@@ -127,9 +131,10 @@ impl Replica {
 
     /// Proposes to clear the lease's checkpointed TTL before a renewal is acked. A new leader would otherwise resume
     /// from it.
-    fn forget_checkpoint(&mut self, now: Moment, ticket: Ticket, lease: i64) {
+    fn clear_lease_checkpoint(&mut self, now: Moment, ticket: Ticket, lease: i64) {
         let checkpoint = LeaseCheckpoint { id: lease, remaining_ttl: 0 };
-        if let Err(error) = self.propose_checkpoints(now, Waiter::Renewal { ticket, lease }, vec![checkpoint])
+        if let Err(error) =
+            self.propose_lease_checkpoints(now, Waiter::LeaseRenewal { ticket, lease }, vec![checkpoint])
         {
             self.reply(ticket, Err(error));
         }
@@ -137,18 +142,18 @@ impl Replica {
 
     /// Proposes to checkpoint the remaining TTL of long leases. Failed proposals are retried later.
     pub(super) fn checkpoint_leases(&mut self, now: Moment) {
-        let Some(deadlines) = &mut self.deadlines else { return };
+        let Some(deadlines) = &mut self.lease_deadlines else { return };
         let mut checkpoints = deadlines.checkpoints(now);
         checkpoints.retain(|checkpoint| {
             self.state.leases.get(checkpoint.id).is_some_and(|lease| checkpoint.remaining_ttl < lease.ttl)
         });
         if !checkpoints.is_empty() {
             // The proposal fails during a leadership transfer, which is harmless: a later lease checkpoint replaces it.
-            self.propose_checkpoints(now, Waiter::Checkpoint, checkpoints).ok();
+            self.propose_lease_checkpoints(now, Waiter::LeaseCheckpoint, checkpoints).ok();
         }
     }
 
-    fn propose_checkpoints(
+    fn propose_lease_checkpoints(
         &mut self,
         now: Moment,
         waiter: Waiter,
@@ -161,20 +166,20 @@ impl Replica {
         let lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints });
         let request = Box::new(InternalRaftRequest { lease_checkpoint, ..Default::default() });
         let id = self.propose(now, waiter, request)?;
-        if let Some(deadlines) = &mut self.deadlines {
+        if let Some(deadlines) = &mut self.lease_deadlines {
             deadlines.checkpointing(id, &leases);
         }
         Ok(())
     }
 
-    pub(super) fn leases_checkpointed(&mut self, request: u64, leases: &[i64]) {
-        if let Some(deadlines) = &mut self.deadlines {
-            deadlines.checkpointed(request, leases);
+    pub(super) fn on_leases_checkpointed(&mut self, request: u64, leases: &[i64]) {
+        if let Some(deadlines) = &mut self.lease_deadlines {
+            deadlines.on_checkpoint_applied(request, leases);
         }
     }
 
     pub(super) fn reply_time_to_live(&mut self, now: Moment, ticket: Ticket, id: i64, with_keys: bool) {
-        let Some(deadlines) = &self.deadlines else {
+        let Some(deadlines) = &self.lease_deadlines else {
             return self.reply(ticket, Err(ClientError::NotPrimary));
         };
         let header = Some(self.config.header(self.state.revision(), self.raft.term()));
@@ -192,7 +197,7 @@ impl Replica {
     }
 
     pub(super) fn reply_leases(&mut self, ticket: Ticket) {
-        let outcome = match &self.deadlines {
+        let outcome = match &self.lease_deadlines {
             Some(deadlines) => Ok(Reply::Leases(deadlines.ends())),
             None => Err(ClientError::NotPrimary),
         };
@@ -200,7 +205,7 @@ impl Replica {
     }
 
     pub(super) fn lease_deadline(&self) -> Option<Moment> {
-        self.deadlines.as_ref().and_then(Deadlines::next)
+        self.lease_deadlines.as_ref().and_then(Deadlines::next_wakeup)
     }
 
     /// Proposes to revoke expired leases; failures are retried. A revocation is never forwarded to another leader,
@@ -210,25 +215,25 @@ impl Replica {
             return;
         }
         let retry = self.config.request_timeout();
-        let expired = self.deadlines.as_mut().map(|deadlines| deadlines.expired(now, retry));
+        let expired = self.lease_deadlines.as_mut().map(|deadlines| deadlines.poll_expired(now, retry));
         for id in expired.unwrap_or_default() {
             let lease_revoke = Some(LeaseRevokeRequest { id });
-            let header = self.own_header();
+            let header = self.internal_request_header();
             let request = Box::new(InternalRaftRequest { header, lease_revoke, ..Default::default() });
-            match self.propose(now, Waiter::Expiry { lease: id }, request) {
+            match self.propose(now, Waiter::LeaseExpiry { lease: id }, request) {
                 Ok(_) => self.notes.push(Note::LeaseExpired { lease: id }),
-                Err(error) => self.lease_not_revoked(now, id, error),
+                Err(error) => self.on_revocation_failed(now, id, error),
             }
         }
     }
 
     /// Handles the failed revocation of an expired lease: the leader dropped the proposal, or apply rejected it because
     /// authentication was enabled in the meantime.
-    pub(super) fn lease_not_revoked(&mut self, now: Moment, lease: i64, error: ClientError) {
-        if let Some(deadlines) = &mut self.deadlines
+    pub(super) fn on_revocation_failed(&mut self, now: Moment, lease: i64, error: ClientError) {
+        if let Some(deadlines) = &mut self.lease_deadlines
             && self.state.leases.exists(lease)
         {
-            deadlines.refused(now, lease);
+            deadlines.on_revocation_rejected(now, lease);
             self.notes.push(Note::LeaseNotRevoked { lease, error });
         }
     }
@@ -239,4 +244,4 @@ impl Replica {
     }
 }
 
-crate::saved::saved!(struct Parked { ticket, lease });
+crate::saved::saved!(struct ParkedRenewal { ticket, lease });

@@ -2,10 +2,10 @@
 //! handles this member's own removal.
 //!
 //! Committed changes are applied to Raft in `raft::conf_change`, and to the replicated state in `state::members`.
-use super::{Replica, changes::Changes};
+use super::{Replica, changes::PendingMemberChanges};
 use crate::{
     ClientError, Effect, Effects, Member, MemberChange, MemberId, Moment, Note, SeededBug, Span, Ticket,
-    state::member_json::{self, Described},
+    state::member_json::{self, MemberContext},
 };
 use alloc::{string::String, vec::Vec};
 use bytes::Bytes;
@@ -15,25 +15,25 @@ use detcd_proto::{
 };
 
 /// How long a peer must have been connected to count as healthy in reconfiguration checks.
-const HEALTHY_AFTER: Span = Span::secs(5);
+const HEALTHY_CONNECTION_AGE: Span = Span::secs(5);
 
 /// The local, unreplicated state of membership changes.
 #[derive(Clone, Debug, Default)]
 pub struct Reconfig {
-    pub changes: Changes,
+    pub changes: PendingMemberChanges,
     /// When to look again for learners to promote.
     promote_due: Moment,
     /// Set once this member was removed. Holds the peer that reported the removal, or `None` if it came from the log.
-    removed: Option<Option<MemberId>>,
+    own_removal: Option<Option<MemberId>>,
     /// Whether the driver was notified of this member's removal, with `Effect::Expelled`.
-    is_told: bool,
+    is_removal_announced: bool,
     /// The peers that reported this member's removal. `None` once `Effect::Released` was emitted.
-    told_by: Option<Vec<MemberId>>,
+    removal_reported_by: Option<Vec<MemberId>>,
 }
 
 impl Reconfig {
     pub fn at_boot() -> Reconfig {
-        Reconfig { told_by: Some(Vec::new()), ..Reconfig::default() }
+        Reconfig { removal_reported_by: Some(Vec::new()), ..Reconfig::default() }
     }
 }
 
@@ -60,26 +60,26 @@ impl Replica {
         use ConfChangeType::{
             ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode, ConfChangeUpdateNode,
         };
-        let described = |id, peer_urls, is_learner, is_promote| {
+        let member_context = |id, peer_urls, is_learner, is_promote| {
             let member = Member { peer_urls, is_learner, ..Member::unnamed(id) };
-            Some(member_json::encode(&Described { member, is_promote }).into())
+            Some(member_json::encode(&MemberContext { member, is_promote }).into())
         };
         let (kind, id, context) = match change {
             MemberChange::Add { id, peer_urls, is_learner } => {
                 self.may_add(now, is_learner)?;
                 let kind = if is_learner { ConfChangeAddLearnerNode } else { ConfChangeAddNode };
-                (kind, id, described(id, peer_urls, is_learner, false))
+                (kind, id, member_context(id, peer_urls, is_learner, false))
             }
             MemberChange::Remove(id) => {
                 self.may_remove(now, id)?;
                 (ConfChangeRemoveNode, id, None)
             }
             MemberChange::Update { id, peer_urls } => {
-                (ConfChangeUpdateNode, id, described(id, peer_urls, false, false))
+                (ConfChangeUpdateNode, id, member_context(id, peer_urls, false, false))
             }
             MemberChange::Promote(id) => {
                 self.may_promote(id)?;
-                (ConfChangeAddNode, id, described(id, Vec::new(), false, true))
+                (ConfChangeAddNode, id, member_context(id, Vec::new(), false, true))
             }
         };
         Ok(ConfChange { id: 0, r#type: kind.into(), node_id: id.0, context })
@@ -94,7 +94,9 @@ impl Replica {
             Err(error) => return Err(error),
         }
         let limit = self.config.limits.member_changes_waiting;
-        if let Some(displaced) = ticket.and_then(|ticket| self.reconfig.changes.wait(id, ticket, limit)) {
+        if let Some(displaced) =
+            ticket.and_then(|ticket| self.reconfig.changes.register_waiter(id, ticket, limit))
+        {
             self.reply(displaced, Err(ClientError::Timeout));
         }
         Ok(())
@@ -119,12 +121,12 @@ impl Replica {
         let voters = self.voters().count();
         if self.config.strict_reconfig_check {
             let started = self.voters().filter(is_started).count();
-            let alone = voters == 1 && started == 1;
-            if !is_learner && !alone && started < quorum(voters + 1) {
+            let is_sole_voter = voters == 1 && started == 1;
+            if !is_learner && !is_sole_voter && started < quorum(voters + 1) {
                 return Err(ClientError::MemberNotEnoughStarted);
             }
             let added = usize::from(!self.config.bugs.has(SeededBug::AdditionKeepsOldQuorum));
-            if voters != 1 && self.connected(now) < quorum(voters + added) {
+            if voters != 1 && self.healthy_voter_count(now) < quorum(voters + added) {
                 return Err(ClientError::Unhealthy);
             }
         }
@@ -149,10 +151,11 @@ impl Replica {
             return Err(ClientError::MemberNotEnoughStarted);
         }
         // Removing a member that is already down cannot break the active quorum.
-        let is_up = id == self.config.me.id || self.linked.contains_key(&id);
+        let is_up = id == self.config.me.id || self.peers_connected_since.contains_key(&id);
         let leaving = usize::from(!self.config.bugs.has(SeededBug::RemovalCountsVictim));
         if is_up
-            && self.connected(now).saturating_sub(leaving) < quorum(self.voters().count().saturating_sub(1))
+            && self.healthy_voter_count(now).saturating_sub(leaving)
+                < quorum(self.voters().count().saturating_sub(1))
         {
             return Err(ClientError::Unhealthy);
         }
@@ -188,17 +191,19 @@ impl Replica {
     }
 
     /// The number of voters connected for longer than `HEALTHY_CONNECTION_AGE`, including this member.
-    fn connected(&self, now: Moment) -> usize {
-        let stands = |id: MemberId| self.linked.get(&id).is_some_and(|since| *since + HEALTHY_AFTER < now);
-        self.voters().filter(|voter| voter.id == self.config.me.id || stands(voter.id)).count()
+    fn healthy_voter_count(&self, now: Moment) -> usize {
+        let is_healthy = |id: MemberId| {
+            self.peers_connected_since.get(&id).is_some_and(|since| *since + HEALTHY_CONNECTION_AGE < now)
+        };
+        self.voters().filter(|voter| voter.id == self.config.me.id || is_healthy(voter.id)).count()
     }
 
     // ---- automatic promotion of learners
 
     /// The learners that have started. Empty unless this member is the leader and automatic promotion is enabled.
     fn promotable_learners(&self) -> impl Iterator<Item = &Member> {
-        let wanted = self.config.promote_learners && self.raft.is_leader();
-        self.state.members.iter().filter(move |member| wanted && member.is_learner && is_started(member))
+        let is_enabled = self.config.promote_learners && self.raft.is_leader();
+        self.state.members.iter().filter(move |member| is_enabled && member.is_learner && is_started(member))
     }
 
     pub(super) fn promotion_due(&self) -> Option<Moment> {
@@ -224,47 +229,47 @@ impl Replica {
 
     // ---- removal of this member from the cluster
 
-    pub(super) fn expelled(&mut self, by: Option<MemberId>) {
-        self.reconfig.removed.get_or_insert(by);
+    pub(super) fn on_self_removed(&mut self, by: Option<MemberId>) {
+        self.reconfig.own_removal.get_or_insert(by);
         if by.is_some() {
             // A removed member does not exit while it knows a leader, and a learner would never time its leader out.
-            self.raft.doubt_leader();
+            self.raft.forget_leader();
         }
-        if let (Some(by), Some(told_by)) = (by, &mut self.reconfig.told_by)
-            && !told_by.contains(&by)
+        if let (Some(by), Some(removal_reported_by)) = (by, &mut self.reconfig.removal_reported_by)
+            && !removal_reported_by.contains(&by)
         {
-            told_by.push(by);
+            removal_reported_by.push(by);
         }
     }
 
     /// Notifies the driver that this member was removed. A removed leader first keeps leading until its peers know of
     /// the removal, and then transfers leadership.
-    pub(super) fn leave_if_expelled(&mut self, effects: &mut Effects) {
-        let Some(by) = self.reconfig.removed.filter(|_| !self.raft.is_leader()) else { return };
-        if !self.reconfig.is_told {
-            self.reconfig.is_told = true;
+    pub(super) fn leave_if_removed(&mut self, effects: &mut Effects) {
+        let Some(by) = self.reconfig.own_removal.filter(|_| !self.raft.is_leader()) else { return };
+        if !self.reconfig.is_removal_announced {
+            self.reconfig.is_removal_announced = true;
             effects.note(Note::Expelled { by });
             effects.push(Effect::Expelled);
         }
-        if self.is_known_as_removed() {
-            self.reconfig.told_by = None;
+        if self.is_removal_confirmed_by_quorum() {
+            self.reconfig.removal_reported_by = None;
             effects.push(Effect::Released);
         }
     }
 
     /// Whether a quorum of the other voters has applied this member's removal, and so can elect a leader without it. A
     /// single peer's report is not enough: that peer may have left with `--force-new-cluster`.
-    fn is_known_as_removed(&self) -> bool {
-        let Some(told_by) = &self.reconfig.told_by else { return false };
+    fn is_removal_confirmed_by_quorum(&self) -> bool {
+        let Some(removal_reported_by) = &self.reconfig.removal_reported_by else { return false };
         let others = || self.voters().filter(|voter| voter.id != self.config.me.id);
-        let agree = others().filter(|voter| told_by.contains(&voter.id)).count();
-        agree >= quorum(others().count())
+        let confirmations = others().filter(|voter| removal_reported_by.contains(&voter.id)).count();
+        confirmations >= quorum(others().count())
     }
 
-    pub(super) fn peers(&self) -> Effect {
+    pub(super) fn peers_effect(&self) -> Effect {
         let members = &self.state.members;
         Effect::Peers {
-            peers: members.others(self.config.me.id),
+            peers: members.peers_of(self.config.me.id),
             removed: members.removed().iter().copied().collect(),
         }
     }
@@ -277,14 +282,14 @@ impl Replica {
         }
         let member = self.state.members.get(id).cloned();
         let is_promotion = |member: &Member| {
-            let described = member_json::decode(change.context.as_deref().unwrap_or_default());
-            !member.is_learner && described.is_some_and(|described| described.is_promote)
+            let member_context = member_json::decode(change.context.as_deref().unwrap_or_default());
+            !member.is_learner && member_context.is_some_and(|member_context| member_context.is_promote)
         };
         match member {
             None => {
-                self.linked.remove(&id);
+                self.peers_connected_since.remove(&id);
                 if id == self.config.me.id {
-                    self.expelled(None);
+                    self.on_self_removed(None);
                 }
                 effects.note(Note::MemberRemoved(id));
             }
@@ -312,4 +317,4 @@ impl Member {
     }
 }
 
-crate::saved::saved!(struct Reconfig { changes, promote_due, removed, is_told } since 2 { told_by });
+crate::saved::saved!(struct Reconfig { changes, promote_due, own_removal, is_removal_announced } since 2 { removal_reported_by });

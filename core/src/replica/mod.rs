@@ -47,35 +47,35 @@ mod space;
 mod storage;
 mod upkeep;
 
-pub use crate::view::Restored;
+pub use crate::view::RestoredState;
 use crate::{
     Config, Effects, Input, MemberId, Moment, Note, Outcome, Pace, RaftStatus, SeededBug, Span, StateUpdate,
     Ticket, View,
     checkpoint::LogPosition,
     lease::Deadlines,
     raft::{Raft, trace::Step},
-    state::{State, Tally},
-    store::{Change, Written},
+    state::{ApplyCounters, State},
+    store::{Change, WriteStats},
     wal::LearnerLimit,
 };
 use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
-pub use boot::Recovered;
+pub use boot::RecoveredData;
 pub(crate) use checkpoints::CheckpointBacklog;
 use checkpoints::Checkpoints;
 use compactor::Compactor;
 use detcd_proto::raftpb::{Entry, MessageType};
-use ids::Ids;
-use install::Install;
+use ids::IdGenerator;
 pub use install::RESTART_FOR_SNAPSHOT;
-use memory::Memory;
-use old_pacer::OldPacer;
+use install::SnapshotInstall;
+use memory::MemoryState;
+use old_pacer::LegacyPacer;
 pub(crate) use old_pacer::limits_of_layout;
-use persist::{Persist, Purpose};
-pub use pressure::Demand;
+use persist::{WalWrites, WritePurpose};
+pub use pressure::ResourceDemand;
 use proposals::Proposals;
-use publish::Publish;
+use publish::PublishPhase;
 use reads::Reads;
-use space::Space;
+use space::QuotaMonitor;
 pub(crate) use upkeep::Backlog;
 
 #[derive(Clone, Debug)]
@@ -83,25 +83,25 @@ pub struct Replica {
     config: Config,
     raft: Raft,
     state: State,
-    persist: Persist,
+    wal_writes: WalWrites,
     checkpoints: Checkpoints,
-    install: Install,
-    space: Space,
-    memory: Memory,
+    snapshot_install: SnapshotInstall,
+    quota_monitor: QuotaMonitor,
+    memory: MemoryState,
     compactor: Compactor,
     /// Whether the bootstrap entries are not durable yet. Until they are, this member does not participate in Raft.
-    is_founding: bool,
+    is_bootstrapping: bool,
 
     proposals: Proposals,
     reads: Reads,
-    request_ids: Ids,
-    read_ids: Ids,
-    lease_ids: Ids,
+    request_ids: IdGenerator,
+    read_ids: IdGenerator,
+    lease_ids: IdGenerator,
 
     /// When the connection to each connected peer was made.
-    linked: BTreeMap<MemberId, Moment>,
+    peers_connected_since: BTreeMap<MemberId, Moment>,
     /// Until this time, peer connections shorten the first election timeout. `None` if already shortened or disabled.
-    first_election: Option<Moment>,
+    fast_election_until: Option<Moment>,
     applied: u64,
     applied_term: u64,
     /// The entry after `applied`, while it is partly applied.
@@ -109,23 +109,23 @@ pub struct Replica {
     /// The leader and its term as of the last `detect_leader_change`.
     leader: Option<(MemberId, u64)>,
     /// When this member last became the leader.
-    elected: Option<Moment>,
-    publish: Publish,
-    transfer: Option<admin::Transfer>,
+    elected_at: Option<Moment>,
+    publish_phase: PublishPhase,
+    transfer: Option<admin::PendingTransfer>,
     reconfig: members::Reconfig,
     /// The expiry deadlines of the leases. `None` unless this member is the leader.
-    deadlines: Option<Deadlines>,
+    lease_deadlines: Option<Deadlines>,
     /// Renewals of expired leases that wait for the revocation's outcome.
-    parked: Vec<lease::Parked>,
+    parked_renewals: Vec<lease::ParkedRenewal>,
     /// Clients that wait for a physical compaction, each with its compaction revision and prepared response.
-    compactions: Vec<(i64, Ticket, Outcome)>,
+    compaction_waiters: Vec<(i64, Ticket, Outcome)>,
     /// How much background work the pacer has assigned to this turn.
     pace: Pace,
     /// The amount of data written to the keyspace in the last turn.
-    written: Written,
+    last_turn_writes: WriteStats,
     /// The legacy scheduler of background work. Set only when replaying a recording of layouts 1 to 4, which lacks
     /// [`Pace`] inputs.
-    old_pacer: Option<Box<OldPacer>>,
+    legacy_pacer: Option<Box<LegacyPacer>>,
 
     /// Whether a WAL write is blocked by a full disk.
     is_disk_full: bool,
@@ -135,16 +135,16 @@ pub struct Replica {
     replies: Vec<(Ticket, Outcome)>,
     notes: Vec<Note>,
     /// The entries applied in this turn. `None` unless [`Replica::enable_entry_feed`] was called.
-    feed: Option<Vec<Entry>>,
-    update: Option<Arc<StateUpdate>>,
+    entry_feed: Option<Vec<Entry>>,
+    last_update: Option<Arc<StateUpdate>>,
     /// The state update preceding `last_update`. Kept only for seeded bugs.
     previous_update: Option<Arc<StateUpdate>>,
     /// Whether the state has changed since the last published update.
     is_dirty: bool,
     /// Whether a snapshot has replaced the state since the last published update.
-    has_jumped: bool,
+    is_state_replaced: bool,
     /// Whether committed entries remain that did not fit into the last turn's apply budget.
-    is_behind: bool,
+    has_apply_backlog: bool,
     /// Set when an entry cannot be applied. No later entry is applied, and the member exits.
     is_halted: bool,
     /// Whether the WAL is being replayed at startup. Its events were already reported before the restart.
@@ -161,27 +161,27 @@ impl Replica {
         effects: &mut Effects,
     ) -> Option<Moment> {
         self.pace = Pace::default();
-        self.propose_held(now);
+        self.propose_throttled(now);
         for input in inputs {
-            self.deliver(now, input);
+            self.handle_input(now, input);
         }
         self.fire_timers(now);
-        self.settle(now, effects);
+        self.finish_turn(now, effects);
         self.deadline(now)
     }
 
-    fn deliver(&mut self, now: Moment, input: Input) {
+    fn handle_input(&mut self, now: Moment, input: Input) {
         match input {
             Input::Propose { ticket, request } => self.propose_for_client(now, ticket, request),
-            Input::ReadPoint { ticket } => self.read(now, reads::Reader::Point(ticket)),
+            Input::ReadPoint { ticket } => self.enqueue_read(now, reads::ReadWaiter::Linearizable(ticket)),
             Input::KeepAlive { ticket, lease } => {
-                self.read_as_leader(now, reads::Reader::KeepAlive { ticket, lease });
+                self.read_as_leader(now, reads::ReadWaiter::KeepAlive { ticket, lease });
             }
             Input::TimeToLive { ticket, lease, keys } => {
-                self.read_as_leader(now, reads::Reader::TimeToLive { ticket, lease, keys });
+                self.read_as_leader(now, reads::ReadWaiter::TimeToLive { ticket, lease, keys });
             }
             Input::Leases { ticket } => self.reply_leases(ticket),
-            Input::Admin { ticket, order } => self.handle_order(now, ticket, order),
+            Input::Admin { ticket, order } => self.handle_admin_request(now, ticket, order),
             Input::Receive { from, message } => {
                 // Until its bootstrap entries are durable, a member ignores Raft messages, so it neither votes nor
                 // acks.
@@ -189,56 +189,60 @@ impl Replica {
                 if is_snapshot {
                     let reason = "it sends a snapshot without its data";
                     self.notes.push(Note::MessageRefused { from, reason });
-                } else if !self.is_founding {
+                } else if !self.is_bootstrapping {
                     self.raft.step(now, from, message);
                 }
             }
             Input::Linked { peer } => {
-                self.linked.entry(peer).or_insert(now);
+                self.peers_connected_since.entry(peer).or_insert(now);
                 // The first election timeout is shortened once two peers are connected, as in etcd.
-                if self.linked.len() > 1
-                    && let Some(until) = self.first_election.take()
+                if self.peers_connected_since.len() > 1
+                    && let Some(until) = self.fast_election_until.take()
                     && now <= until
                 {
-                    self.raft.advance_election(now);
+                    self.raft.shorten_election_timeout(now);
                 }
             }
             Input::Lost { peer } => {
-                self.linked.remove(&peer);
-                self.raft.unreachable(peer);
+                self.peers_connected_since.remove(&peer);
+                self.raft.report_unreachable(peer);
             }
-            Input::Expelled { by } => self.expelled(Some(by)),
+            Input::Expelled { by } => self.on_self_removed(Some(by)),
             Input::Persisted { upto } => {
                 self.is_disk_full = false;
-                match self.persist.finished(upto) {
-                    Purpose::Founding => self.is_founding = false,
-                    Purpose::Running { raft, mark } => {
+                match self.wal_writes.finish_write(upto) {
+                    WritePurpose::Bootstrap => self.is_bootstrapping = false,
+                    WritePurpose::Regular { raft, mark } => {
                         if let Some(number) = raft {
-                            self.raft.persisted(now, number);
+                            self.raft.on_persisted(now, number);
                         }
                         if mark {
-                            self.checkpoint_marked();
+                            self.on_checkpoint_recorded();
                         }
                     }
                 }
             }
             Input::DiskFull => self.is_disk_full = true,
             Input::CheckpointDone { index, bytes, cold } => {
-                if self.checkpoint_done(index, bytes)
+                if self.on_checkpoint_written(index, bytes)
                     && let Some(cold) = cold
                 {
-                    self.checkpoint_mapped(bytes, cold);
+                    self.on_checkpoint_mapped(bytes, cold);
                 }
             }
-            Input::Spilled { cold } => self.spilled(now, cold),
-            Input::MemoryTight { is_tight } => self.memory_tight(now, is_tight),
-            Input::CheckpointFailed { index } => self.checkpoint_failed(now, index),
-            Input::CheckpointSent { to, index, shipment } => self.checkpoint_sent(now, to, index, shipment),
-            Input::CheckpointArrived { from, message, draft } => {
-                self.checkpoint_arrived(now, from, message, draft);
+            Input::Spilled { cold } => self.on_spill_finished(now, cold),
+            Input::MemoryTight { is_tight } => self.on_memory_pressure(now, is_tight),
+            Input::CheckpointFailed { index } => self.on_checkpoint_failed(now, index),
+            Input::CheckpointSent { to, index, shipment } => {
+                self.on_checkpoint_sent(now, to, index, shipment)
             }
-            Input::CheckpointStaged { draft, restored } => self.checkpoint_staged(now, draft, restored),
-            Input::CheckpointTooLarge { draft, revision } => self.stage(now, draft, Some(revision), None),
+            Input::CheckpointArrived { from, message, draft } => {
+                self.on_checkpoint_arrived(now, from, message, draft);
+            }
+            Input::CheckpointStaged { draft, restored } => self.on_checkpoint_staged(now, draft, restored),
+            Input::CheckpointTooLarge { draft, revision } => {
+                self.restore_staged_snapshot(now, draft, Some(revision), None)
+            }
             Input::Pace(pace) => {
                 self.pace = Pace { checkpoint: pace.checkpoint || self.pace.checkpoint, ..pace }
             }
@@ -252,14 +256,14 @@ impl Replica {
         self.expire_proposals(now);
         self.expire_reads(now);
         self.expire_transfer(now);
-        if self.is_founding {
+        if self.is_bootstrapping {
             return;
         }
         if self.raft.deadline() <= now {
             self.raft.tick(now);
         }
-        if self.leader_doubt_due().is_some_and(|due| due <= now) {
-            self.raft.doubt_leader();
+        if self.leader_silence_deadline().is_some_and(|due| due <= now) {
+            self.raft.forget_leader();
         }
         if self.lease_deadline().is_some_and(|due| due <= now) {
             self.expire_leases(now);
@@ -277,41 +281,46 @@ impl Replica {
                 next = next.min(due);
             }
         };
-        if !self.is_founding {
+        if !self.is_bootstrapping {
             wake_at(Some(self.raft.deadline()));
             wake_at(self.alarm_clear_due());
-            wake_at(self.compactor.due());
-            wake_at((self.is_behind || self.is_held_due()).then_some(now));
+            wake_at(self.compactor.next_check_at());
+            wake_at((self.has_apply_backlog || self.can_propose_throttled()).then_some(now));
             // Wake immediately to start a ReadIndex round for the reads and renewals still queued. Reads that arrive in
             // the next turn share that round.
-            let begins_round = self.reads.wants_round() && !self.config.bugs.has(SeededBug::NextRoundWaits);
+            let begins_round =
+                self.reads.should_start_round() && !self.config.bugs.has(SeededBug::NextRoundWaits);
             wake_at(begins_round.then_some(now));
-            wake_at(self.old_pacer_due(now));
-            wake_at(self.memory.due());
-            wake_at(self.leader_doubt_due());
+            wake_at(self.legacy_pacer_deadline(now));
+            wake_at(self.memory.retry_deadline());
+            wake_at(self.leader_silence_deadline());
         }
         let timeout = self.config.request_timeout();
-        wake_at(self.proposals.oldest().map(|since| since + timeout));
-        wake_at(self.reads.oldest().map(|since| since + timeout));
-        wake_at(self.reads.asked().map(|asked| asked + read_point::RETRY));
+        wake_at(self.proposals.oldest_arrival().map(|since| since + timeout));
+        wake_at(self.reads.oldest_arrival().map(|since| since + timeout));
+        wake_at(
+            self.reads
+                .requested_at()
+                .map(|requested_at| requested_at + read_point::READ_INDEX_RETRY_INTERVAL),
+        );
         wake_at(self.lease_deadline());
         wake_at(self.promotion_due());
         wake_at(self.transfer.as_ref().map(|transfer| transfer.deadline));
-        wake_at(self.publish.due());
-        wake_at(self.checkpoints.due());
+        wake_at(self.publish_phase.retry_deadline());
+        wake_at(self.checkpoints.retry_deadline());
         (next < Moment(u64::MAX)).then_some(next)
     }
 
     /// When a learner that serves reads gives up on a silent leader. It has no election timer to detect a partition.
-    fn leader_doubt_due(&self) -> Option<Moment> {
-        self.raft.leader_doubt_due().filter(|_| {
+    fn leader_silence_deadline(&self) -> Option<Moment> {
+        self.raft.leader_silence_deadline().filter(|_| {
             self.config.learner_reads && !self.config.bugs.has(SeededBug::LearnerTrustsSilentLeader)
         })
     }
 
     /// Enables tracing of Raft's state transitions for a checker; see [`Replica::take_raft_steps`].
     pub fn trace_raft(&mut self) {
-        self.raft.trace_steps();
+        self.raft.enable_tracing();
     }
 
     /// Drains the Raft steps traced since the last call, in order.
@@ -321,10 +330,10 @@ impl Replica {
 
     /// Makes future state updates include their applied entries. Returns the applied entries that are still in memory,
     /// and the learner limits under which this member applies membership changes.
-    pub fn begin_feed(&mut self) -> (Vec<Entry>, Vec<LearnerLimit>) {
-        self.feed = Some(Vec::new());
+    pub fn enable_entry_feed(&mut self) -> (Vec<Entry>, Vec<LearnerLimit>) {
+        self.entry_feed = Some(Vec::new());
         let applied = self.raft.entries().take_while(|entry| entry.index <= self.applied);
-        (applied.cloned().collect(), self.state.members.limits())
+        (applied.cloned().collect(), self.state.members.learner_limits())
     }
 
     /// Read access to Raft's state, for the simulator's checkers and the archiver.
@@ -339,27 +348,27 @@ impl Replica {
 
     /// Whether new proposals cannot progress until the WAL write in flight completes, as in a single-member cluster.
     pub fn proposals_await_wal(&self) -> bool {
-        !self.persist.is_idle()
+        !self.wal_writes.is_idle()
             && !self.is_disk_full
             && self.raft.is_leader()
             && self.state.members.iter().nth(1).is_none()
     }
 
     /// Whether an entry is partly applied. The replica cannot be serialized in that state.
-    pub fn is_mid_entry(&self) -> bool {
+    pub fn is_entry_partly_applied(&self) -> bool {
         self.paused_entry.is_some()
     }
 
     /// The state that is currently visible to this member's clients.
-    pub fn update(&self) -> Arc<StateUpdate> {
+    pub fn last_update(&self) -> Arc<StateUpdate> {
         let raft_status = self.raft_status();
-        match &self.update {
+        match &self.last_update {
             Some(update) if update.raft_status == raft_status => update.clone(),
             _ => Arc::new(StateUpdate {
                 view: self.view(),
                 changes: Vec::new(),
                 entries: Vec::new(),
-                is_jump: false,
+                is_from_snapshot: false,
                 raft_status,
                 log_position: self.log_position(),
                 tally: self.state.tally.clone(),
@@ -372,7 +381,7 @@ impl Replica {
     }
 
     /// The metrics counters as of the end of the last turn.
-    pub fn tally(&self) -> &Arc<Tally> {
+    pub fn counters(&self) -> &Arc<ApplyCounters> {
         &self.state.tally
     }
 
@@ -388,8 +397,8 @@ impl Replica {
             commit: self.raft.commit(),
             applied: self.applied,
             is_learner: self.state.members.get(self.config.me.id).is_some_and(|me| me.is_learner),
-            is_published: self.publish == Publish::Done,
-            storage_above_cluster: self.checkpoints.storage.above_cluster(),
+            is_published: self.publish_phase == PublishPhase::Done,
+            storage_above_cluster: self.checkpoints.storage_version.version_if_above_cluster(),
         }
     }
 
@@ -398,12 +407,12 @@ impl Replica {
     }
 
     /// Whether the number of pending proposals and reads has reached its limit.
-    fn is_full(&self) -> bool {
+    fn is_at_request_limit(&self) -> bool {
         self.proposals.len() + self.reads.len() >= self.config.limits.requests_waiting
     }
 
     /// The timeout cutoff: requests that arrived at or before the returned time have timed out.
-    fn timed_out_since(&self, now: Moment) -> Option<Moment> {
+    fn timeout_cutoff(&self, now: Moment) -> Option<Moment> {
         let timeout: Span = self.config.request_timeout();
         now.0.checked_sub(timeout.0).map(Moment)
     }

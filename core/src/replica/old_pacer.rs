@@ -4,34 +4,34 @@
 //! the state for them. Only a replica loaded from such a recording has a [`LegacyPacer`].
 use super::{
     CheckpointBacklog, Replica,
-    memory::{Memory, Spill},
+    memory::{MemoryState, SpillPhase},
 };
 use crate::{
     Config, Limits, Moment, SeededBug,
-    saved::{Damaged, Reader, saved},
-    store::{ColdRecords, Written},
+    saved::{Reader, SavedStateError, saved},
+    store::{ColdRecords, WriteStats},
 };
 
 #[derive(Clone, Debug, Default)]
-pub struct OldPacer {
+pub struct LegacyPacer {
     /// When the next compaction batch may start. Until then, `compaction_visits_left` more records may be visited.
     pub compaction_due: Moment,
-    pub compaction_left: usize,
+    pub compaction_visits_left: usize,
     /// When the next slice of background work is due, and until when clients count as actively writing.
-    pub slices: (Moment, Moment),
+    pub slice_deadlines: (Moment, Moment),
     /// Since layout 4, a large checkpoint waits for the end of a burst of writes.
-    pub awaits_bursts: bool,
-    pub log_growth: Growth,
-    hot_growth: Growth,
+    pub waits_for_write_burst_end: bool,
+    pub log_growth: GrowthSampler,
+    hot_bytes_growth: GrowthSampler,
     /// The value of `MemoryState::hot_bytes` at the end of the last turn.
-    hot: u64,
+    hot_bytes: u64,
 }
 
 /// Samples a counter to detect the end of a write burst. Holds the next sampling time and the last sampled value.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Growth(Option<(Moment, u64)>);
+pub struct GrowthSampler(Option<(Moment, u64)>);
 
-impl Growth {
+impl GrowthSampler {
     fn due(self) -> Option<Moment> {
         self.0.map(|(at, _)| at)
     }
@@ -81,27 +81,35 @@ fn is_before_layout_3(config: &Config) -> bool {
     config.cold_from_bytes.is_none()
 }
 
-impl OldPacer {
+impl LegacyPacer {
     /// Deserializes `MemoryState` in the format of recording layouts 3 and 4.
-    pub fn load_memory(&mut self, from: &mut Reader<'_>) -> Result<Memory, Damaged> {
-        let (hot, since_checkpoint) = (from.since(3)?, from.since(3)?);
-        let (spill, spills) = (from.since(3)?, from.since(3)?);
-        (self.hot_growth, self.hot) = (from.since(3)?, hot);
-        Ok(Memory { hot, since_checkpoint, spill, spills, is_tight: from.since(3)?, ..Memory::default() })
+    pub fn load_memory(&mut self, from: &mut Reader<'_>) -> Result<MemoryState, SavedStateError> {
+        let (hot_bytes, bytes_since_checkpoint) = (from.load_since_layout(3)?, from.load_since_layout(3)?);
+        let (spill, spill_file_count) = (from.load_since_layout(3)?, from.load_since_layout(3)?);
+        (self.hot_bytes_growth, self.hot_bytes) = (from.load_since_layout(3)?, hot_bytes);
+        Ok(MemoryState {
+            hot_bytes,
+            bytes_since_checkpoint,
+            spill,
+            spill_file_count,
+            is_near_limit: from.load_since_layout(3)?,
+            ..MemoryState::default()
+        })
     }
 }
 
 impl Replica {
-    pub(super) fn old_upkeep(&mut self, now: Moment, written: Written) {
-        let Some(mut old) = self.old_pacer.take() else { return };
-        if self.has_jumped {
-            old.hot_growth = Growth::default();
+    pub(super) fn run_legacy_background_work(&mut self, now: Moment, written: WriteStats) {
+        let Some(mut pacer) = self.legacy_pacer.take() else { return };
+        if self.is_state_replaced {
+            pacer.hot_bytes_growth = GrowthSampler::default();
         }
         // Lower the last sample by the bytes that a checkpoint moved off the heap, so that they do not mask growth.
-        if let Some((_, sample)) = &mut old.hot_growth.0 {
-            *sample = sample.saturating_sub(old.hot.saturating_sub(self.memory.hot - written.bytes));
+        if let Some((_, sample)) = &mut pacer.hot_bytes_growth.0 {
+            *sample =
+                sample.saturating_sub(pacer.hot_bytes.saturating_sub(self.memory.hot_bytes - written.bytes));
         }
-        let (pause, (next_slice, busy_until)) = (self.config.upkeep_pause, &mut old.slices);
+        let (pause, (next_slice, busy_until)) = (self.config.upkeep_pause, &mut pacer.slice_deadlines);
         if written.records > 0 {
             *busy_until = now + pause.times(2);
         }
@@ -110,30 +118,40 @@ impl Replica {
             *next_slice = now + pause;
         }
         if self.state.store.is_compacting() {
-            self.old_compaction(&mut old, now, has_slice, written);
+            self.run_legacy_compaction(&mut pacer, now, has_slice, written);
         }
-        self.old_relocation(has_slice, written);
-        self.old_pacer = Some(old);
+        self.run_legacy_relocation(has_slice, written);
+        self.legacy_pacer = Some(pacer);
     }
 
-    fn old_compaction(&mut self, old: &mut OldPacer, now: Moment, has_slice: bool, written: Written) {
+    fn run_legacy_compaction(
+        &mut self,
+        pacer: &mut LegacyPacer,
+        now: Moment,
+        has_slice: bool,
+        written: WriteStats,
+    ) {
         let Config { limits, bugs, compaction_batch, compaction_pause, .. } = self.config;
-        if old.compaction_left == 0 && old.compaction_due <= now {
-            (old.compaction_left, old.compaction_due) = (compaction_batch, now + compaction_pause);
+        if pacer.compaction_visits_left == 0 && pacer.compaction_due <= now {
+            (pacer.compaction_visits_left, pacer.compaction_due) = (compaction_batch, now + compaction_pause);
         }
         let per_write = if bugs.has(SeededBug::WritersOutrunCompaction) { 0 } else { limits.upkeep };
-        let earned = written.visits.saturating_mul(per_write);
-        old.compaction_left = old.compaction_left.saturating_add(earned);
-        let visits = old.compaction_left.min(earned.max(if has_slice { limits.compaction_slice } else { 0 }));
-        old.compaction_left -= visits;
-        self.compact(visits, earned);
+        let earned_visits = written.visit_cost.saturating_mul(per_write);
+        pacer.compaction_visits_left = pacer.compaction_visits_left.saturating_add(earned_visits);
+        let visits = pacer.compaction_visits_left.min(earned_visits.max(if has_slice {
+            limits.compaction_slice
+        } else {
+            0
+        }));
+        pacer.compaction_visits_left -= visits;
+        self.compact(visits, earned_visits);
         if !self.state.store.is_compacting() {
-            old.compaction_left = 0;
+            pacer.compaction_visits_left = 0;
         }
     }
 
-    fn old_relocation(&mut self, has_slice: bool, written: Written) {
-        let Some(holder) = self.relocating() else { return };
+    fn run_legacy_relocation(&mut self, has_slice: bool, written: WriteStats) {
+        let Some(holder) = self.relocation_target() else { return };
         let batch = if has_slice { self.config.relocation_batch } else { 0 };
         if is_before_layout_3(&self.config) {
             let visits = if written.bytes > 0 && self.config.limits.upkeep > 0 { usize::MAX } else { batch };
@@ -143,65 +161,69 @@ impl Replica {
         let keyspace = self.state.store.keyspace();
         let period =
             (keyspace.bytes_total() / 4).min(self.config.memory.map_or(u64::MAX, |budget| budget.hot));
-        let earned = (2 * keyspace.records() as u64).saturating_mul(written.bytes) / period.max(1);
+        let earned_visits =
+            (2 * keyspace.record_count() as u64).saturating_mul(written.bytes) / period.max(1);
         self.continue_relocation(
-            batch.saturating_add(usize::try_from(earned).unwrap_or(usize::MAX)),
+            batch.saturating_add(usize::try_from(earned_visits).unwrap_or(usize::MAX)),
             written,
             true,
         );
     }
 
     /// The number of records that a relocation visits in recordings older than layout 3. Otherwise `None`.
-    pub(super) fn old_relocation_visits(&self, cold: &ColdRecords) -> Option<usize> {
-        (self.old_pacer.is_some() && is_before_layout_3(&self.config)).then(|| cold.len())
+    pub(super) fn legacy_relocation_visits(&self, cold: &ColdRecords) -> Option<usize> {
+        (self.legacy_pacer.is_some() && is_before_layout_3(&self.config)).then(|| cold.len())
     }
 
-    pub(super) fn is_old_checkpoint_due(&mut self, now: Moment) -> bool {
-        if self.old_pacer.is_none() {
+    pub(super) fn is_legacy_checkpoint_due(&mut self, now: Moment) -> bool {
+        if self.legacy_pacer.is_none() {
             return false;
         }
-        let CheckpointBacklog { bytes, entries, log_bytes, spills, is_relocating } = self.since_checkpoint();
-        let (Some(old), config) = (&mut self.old_pacer, &self.config) else { return false };
-        let may = entries > config.snapshot_count && (!is_relocating || is_before_layout_3(config));
+        let CheckpointBacklog { bytes, entries, log_bytes, spill_file_count, is_relocating } =
+            self.growth_since_checkpoint();
+        let (Some(pacer), config) = (&mut self.legacy_pacer, &self.config) else { return false };
+        let can_start = entries > config.snapshot_count && (!is_relocating || is_before_layout_3(config));
         let is_urgent = bytes < config.limits.checkpoint_small_bytes as u64
-            || log_bytes >= bytes / if old.awaits_bursts { 2 } else { 4 }
-            || spills >= 64
+            || log_bytes >= bytes / if pacer.waits_for_write_burst_end { 2 } else { 4 }
+            || spill_file_count >= 64
             || config.memory.is_some_and(|budget| entries > budget.checkpoint_entries);
-        let waits = may && !is_urgent && log_bytes >= bytes / 4;
-        old.log_growth.has_slowed(now, waits.then_some(log_bytes), config) || may && is_urgent
+        let waits = can_start && !is_urgent && log_bytes >= bytes / 4;
+        pacer.log_growth.has_slowed(now, waits.then_some(log_bytes), config) || can_start && is_urgent
     }
 
-    pub(super) fn is_old_spill_due(&mut self, now: Moment) -> bool {
-        let Some(old) = &mut self.old_pacer else { return false };
-        let hot = self.memory.hot;
-        let is_worth =
-            self.config.has_small_values_cold(self.state.store.keyspace().bytes_total().min(8 * hot));
-        old.hot_growth.has_slowed(now, is_worth.then_some(hot), &self.config) || self.is_over_hot_budget()
+    pub(super) fn is_legacy_spill_due(&mut self, now: Moment) -> bool {
+        let Some(pacer) = &mut self.legacy_pacer else { return false };
+        let hot_bytes = self.memory.hot_bytes;
+        let is_worth_spilling = self
+            .config
+            .keeps_small_values_on_disk(self.state.store.keyspace().bytes_total().min(8 * hot_bytes));
+        pacer.hot_bytes_growth.has_slowed(now, is_worth_spilling.then_some(hot_bytes), &self.config)
+            || self.is_over_hot_budget()
     }
 
     /// Updates the legacy pacer at the end of a turn, and returns when it next needs to run.
-    pub(super) fn old_pacer_due(&mut self, now: Moment) -> Option<Moment> {
-        self.old_pacer.as_ref()?;
-        let is_relocating = self.relocating().is_some();
-        let old = self.old_pacer.as_mut()?;
-        old.hot = self.memory.hot;
+    pub(super) fn legacy_pacer_deadline(&mut self, now: Moment) -> Option<Moment> {
+        self.legacy_pacer.as_ref()?;
+        let is_relocating = self.relocation_target().is_some();
+        let pacer = self.legacy_pacer.as_mut()?;
+        pacer.hot_bytes = self.memory.hot_bytes;
         if self.checkpoints.is_writing() {
-            old.log_growth = Growth::default();
+            pacer.log_growth = GrowthSampler::default();
         }
-        if matches!(self.memory.spill, Spill::Writing { .. }) {
-            old.hot_growth = Growth::default();
+        if matches!(self.memory.spill, SpillPhase::Writing { .. }) {
+            pacer.hot_bytes_growth = GrowthSampler::default();
         }
-        let (is_compacting, slice) = (self.state.store.is_compacting(), now.max(old.slices.0));
-        let upkeep = if is_relocating || is_compacting && old.compaction_left > 0 {
+        let (is_compacting, slice) = (self.state.store.is_compacting(), now.max(pacer.slice_deadlines.0));
+        let upkeep = if is_relocating || is_compacting && pacer.compaction_visits_left > 0 {
             Some(slice)
         } else {
-            is_compacting.then_some(old.compaction_due.max(slice))
+            is_compacting.then_some(pacer.compaction_due.max(slice))
         };
-        let spill = old.hot_growth.due().filter(|_| matches!(self.memory.spill, Spill::Idle));
-        let checkpoint = old.log_growth.due().filter(|_| self.checkpoints.is_idle());
+        let spill = pacer.hot_bytes_growth.due().filter(|_| matches!(self.memory.spill, SpillPhase::Idle));
+        let checkpoint = pacer.log_growth.due().filter(|_| self.checkpoints.is_idle());
         [upkeep, spill, checkpoint].into_iter().flatten().min()
     }
 }
 
-saved!(struct OldPacer { compaction_due, compaction_left, slices, awaits_bursts, log_growth, hot_growth, hot });
-saved!(tuple Growth(sample));
+saved!(struct LegacyPacer { compaction_due, compaction_visits_left, slice_deadlines, waits_for_write_burst_end, log_growth, hot_bytes_growth, hot_bytes });
+saved!(tuple GrowthSampler(sample));

@@ -1,25 +1,25 @@
 //! Reports memory and disk demand to the driver's resource governor, and carries out the governor's decisions.
-use super::{Replica, memory::Spill};
+use super::{Replica, memory::SpillPhase};
 use crate::{
     Moment, Pressure,
     budget::DiskDemand,
-    store::{Heap, Holder},
+    store::{HeapUsage, RelocationTarget},
 };
 use detcd_proto::etcdserverpb::{AlarmMember, AlarmType};
 
 /// The size of one lease in a checkpoint's bbolt file, in bytes.
-const LEASE_ROW: u64 = 48;
+const LEASE_ROW_BYTES: u64 = 48;
 
 /// A member's demand for memory and disk space after a turn. Sizes are in bytes.
 #[derive(Clone, Copy, Debug)]
-pub struct Demand {
-    pub heap: Heap,
+pub struct ResourceDemand {
+    pub heap: HeapUsage,
     pub disk: DiskDemand,
     /// Whether physical compaction has reached the current revision, so freeing more requires a new revision first.
     pub is_fully_compacted: bool,
     /// The cumulative bytes of keys and record metadata removed by compactions. Only a checkpoint is certain to free
     /// them.
-    pub removed_heads: u64,
+    pub compacted_metadata_bytes: u64,
     /// The number of puts applied since this process started.
     pub puts: u64,
     pub leases: usize,
@@ -27,7 +27,7 @@ pub struct Demand {
     pub has_peers: bool,
     pub is_learner: bool,
     /// The index of the newest checkpoint; 0 if there is none.
-    pub checkpoint: u64,
+    pub checkpoint_index: u64,
     /// Whether values are still being relocated to the newest checkpoint's mmap.
     pub is_relocating: bool,
     pub is_spilling: bool,
@@ -38,24 +38,27 @@ pub struct Demand {
 }
 
 impl Replica {
-    pub fn demand(&self) -> Demand {
+    pub fn resource_demand(&self) -> ResourceDemand {
         let (store, memory, me) = (&self.state.store, &self.memory, self.config.me.id);
         let (keyspace, leases) = (store.keyspace(), self.state.leases.len());
-        let is_relocating = store.is_relocating(Holder::Checkpoint);
-        Demand {
-            heap: keyspace.heap().with_leases(leases),
+        let is_relocating = store.is_relocating(RelocationTarget::Checkpoint);
+        ResourceDemand {
+            heap: keyspace.heap_usage().with_leases(leases),
             disk: DiskDemand {
-                data: keyspace.bytes_total() + leases as u64 * LEASE_ROW,
-                deletion: keyspace.deletion_bytes(),
-                spilled: memory.spilled,
-                unspilled: self.config.memory.map_or(0, |budget| memory.hot.min(2 * budget.hot)),
-                is_checkpointing: self.checkpoints.is_under_way(),
+                data: keyspace.bytes_total() + leases as u64 * LEASE_ROW_BYTES,
+                deletion_bytes: keyspace.deletion_bytes(),
+                spilled_bytes: memory.spilled_bytes,
+                pending_spill_bytes: self
+                    .config
+                    .memory
+                    .map_or(0, |budget| memory.hot_bytes.min(2 * budget.hot)),
+                is_checkpointing: self.checkpoints.is_in_progress(),
                 may_checkpoint: !is_relocating
                     && self.checkpoints.is_idle()
-                    && self.applied > self.checkpoints.newest(),
+                    && self.applied > self.checkpoints.newest_index(),
             },
-            is_fully_compacted: keyspace.compacted_physically() == keyspace.revision(),
-            removed_heads: keyspace.removed_head_bytes(),
+            is_fully_compacted: keyspace.physical_compact_revision() == keyspace.revision(),
+            compacted_metadata_bytes: keyspace.removed_header_bytes(),
             puts: self.state.tally.puts,
             leases,
             has_alarm: self
@@ -64,33 +67,35 @@ impl Replica {
                 .has(&AlarmMember { member_id: me.0, alarm: AlarmType::Nospace.into() }),
             has_peers: self.state.members.iter().nth(1).is_some(),
             is_learner: self.state.members.get(me).is_none_or(|me| me.is_learner),
-            checkpoint: self.checkpoints.newest(),
+            checkpoint_index: self.checkpoints.newest_index(),
             is_relocating,
-            is_spilling: matches!(memory.spill, Spill::Writing { .. }) || store.is_relocating(Holder::Spill),
-            cannot_spill: memory.has_failed,
-            wal_bytes: self.persist.written() + self.raft.unwritten_bytes(),
+            is_spilling: matches!(memory.spill, SpillPhase::Writing { .. })
+                || store.is_relocating(RelocationTarget::Spill),
+            cannot_spill: memory.has_spill_failed,
+            wal_bytes: self.wal_writes.bytes_written() + self.raft.unwritten_bytes(),
         }
     }
 
     pub(super) fn apply_pressure(&mut self, now: Moment, pressure: Pressure) {
-        (self.memory.lacks_room, self.memory.log_bytes) = (pressure.lacks_room, pressure.log_bytes);
-        self.checkpoints.lacks_room = pressure.lacks_checkpoint_room;
+        (self.memory.lacks_room, self.memory.log_bytes_max) = (pressure.lacks_room, pressure.log_bytes);
+        self.checkpoints.lacks_disk_space = pressure.lacks_checkpoint_room;
         self.pace.checkpoint |= pressure.checkpoint;
         if pressure.raises_alarm {
             self.raise_no_space(now);
         }
         if pressure.transfers_leadership
             && self.transfer.is_none()
-            && let Some(to) = self.raft.transfer_target(|voter| self.linked.contains_key(&voter))
+            && let Some(to) =
+                self.raft.transfer_target(|voter| self.peers_connected_since.contains_key(&voter))
         {
             // Ignore errors: the governor detects a failed transfer because this member is still the leader.
-            self.raft.transfer(now, Some(to)).ok();
+            self.raft.transfer_leadership(now, Some(to)).ok();
         }
         if pressure.drops_older {
-            self.checkpoints.drop_older();
+            self.checkpoints.purge_all_but_newest();
         }
         if pressure.cuts_segment {
-            self.persist.log.cut_after_next_write();
+            self.wal_writes.wal.rotate_after_next_write();
         }
     }
 }

@@ -10,7 +10,7 @@ use detcd_proto::{
 };
 
 /// A request larger than `max_write_bytes / LARGE_REQUEST_DIVISOR` waits until a WAL write has room for it.
-const LARGE_PART: u64 = 64;
+const LARGE_REQUEST_DIVISOR: u64 = 64;
 
 impl Replica {
     pub(super) fn propose_for_client(
@@ -20,7 +20,7 @@ impl Replica {
         request: Box<InternalRaftRequest>,
     ) {
         let is_behind = self.raft.commit() - self.applied > self.config.limits.apply_gap as u64;
-        if is_behind || self.is_full() {
+        if is_behind || self.is_at_request_limit() {
             return self.reply(ticket, Err(ClientError::TooManyRequests));
         }
         if self.is_disk_full && self.raft.is_leader() {
@@ -33,7 +33,7 @@ impl Replica {
     }
 
     /// The header for internal requests. With authentication enabled they run as root, since users may lack permission.
-    pub(super) fn own_header(&self) -> Option<RequestHeader> {
+    pub(super) fn internal_request_header(&self) -> Option<RequestHeader> {
         let auth = &self.state.auth;
         let Principal { name, revision } =
             if auth.is_enabled() { Principal::root(auth.revision()) } else { Principal::default() };
@@ -54,7 +54,7 @@ impl Replica {
             grant.id = self.unused_lease_id();
         }
         if self.config.bugs.has(SeededBug::GrantKeepaliveRace)
-            && let (Some(grant), Some(deadlines)) = (&request.lease_grant, &mut self.deadlines)
+            && let (Some(grant), Some(deadlines)) = (&request.lease_grant, &mut self.lease_deadlines)
         {
             // Seeded bug: start the lease's timer before its grant is applied.
             deadlines.renew(now, grant.id, grant.ttl);
@@ -67,19 +67,19 @@ impl Replica {
         let data = Bytes::from(data);
         // Throttle only client requests. A delayed leader decision, such as a lease expiry, could reach the next
         // leader.
-        if matches!(waiter, Waiter::Client(_)) && self.must_hold(data.len()) {
-            if self.proposals.held_bytes() + data.len() as u64 > self.config.max_uncommitted_bytes {
+        if matches!(waiter, Waiter::Client(_)) && self.must_throttle(data.len()) {
+            if self.proposals.throttled_bytes() + data.len() as u64 > self.config.max_uncommitted_bytes {
                 return Err(ClientError::ProposalDropped);
             }
-            self.proposals.wait(id, waiter, now);
-            self.proposals.hold(id, data);
+            self.proposals.register_waiter(id, waiter, now);
+            self.proposals.throttle(id, data);
             return Ok(id);
         }
         let sent = self.propose_to_raft(EntryType::EntryNormal, data.clone());
         if !matches!(sent, Ok(()) | Err(ClientError::NoLeader)) {
             return sent.map(|()| id);
         }
-        self.proposals.wait(id, waiter, now);
+        self.proposals.register_waiter(id, waiter, now);
         if sent.is_err() {
             self.proposals.queue(id, data);
         }
@@ -88,52 +88,52 @@ impl Replica {
 
     /// Whether a large request must wait for a later WAL write. This keeps large requests from causing head-of-line
     /// blocking for small requests.
-    fn must_hold(&mut self, bytes: usize) -> bool {
-        let is_large = bytes as u64 > self.config.max_write_bytes / LARGE_PART;
-        is_large && (self.proposals.next_held_bytes().is_some() || !self.has_room(bytes))
+    fn must_throttle(&mut self, bytes: usize) -> bool {
+        let is_large = bytes as u64 > self.config.max_write_bytes / LARGE_REQUEST_DIVISOR;
+        is_large && (self.proposals.next_throttled_bytes().is_some() || !self.fits_next_wal_write(bytes))
     }
 
     /// Whether the next WAL write has room for `bytes` more. Always true on a non-leader, which only forwards
     /// proposals.
-    fn has_room(&self, bytes: usize) -> bool {
+    fn fits_next_wal_write(&self, bytes: usize) -> bool {
         let unwritten = self.raft.unwritten_bytes();
         !self.raft.is_leader() || unwritten == 0 || unwritten + bytes as u64 <= self.config.max_write_bytes
     }
 
     /// Whether the oldest throttled request now fits into the next WAL write.
-    pub(super) fn is_held_due(&mut self) -> bool {
-        self.proposals.held_bytes() > 0
-            && self.proposals.next_held_bytes().is_some_and(|bytes| self.has_room(bytes))
+    pub(super) fn can_propose_throttled(&mut self) -> bool {
+        self.proposals.throttled_bytes() > 0
+            && self.proposals.next_throttled_bytes().is_some_and(|bytes| self.fits_next_wal_write(bytes))
     }
 
     /// Proposes the requests that waited for a leader or for room in a WAL write.
     pub(super) fn propose_queued_requests(&mut self, now: Moment) {
         while let Some((id, data)) = self.proposals.next_unsent() {
-            if !self.propose_again(now, id, &data) {
+            if !self.propose_dequeued(now, id, &data) {
                 self.proposals.requeue(id, data);
                 break;
             }
         }
-        self.propose_held(now);
+        self.propose_throttled(now);
     }
 
     /// Proposes the throttled large requests that fit into the next WAL write. Runs at the start of every turn, the
     /// only time when that write is empty under a steady stream of small requests.
-    pub(super) fn propose_held(&mut self, now: Moment) {
-        while self.is_held_due()
-            && let Some((id, data)) = self.proposals.next_held()
+    pub(super) fn propose_throttled(&mut self, now: Moment) {
+        while self.can_propose_throttled()
+            && let Some((id, data)) = self.proposals.next_throttled()
         {
             if self.config.bugs.has(SeededBug::HeldProposedTwice) {
-                self.propose_again(now, id, &data);
+                self.propose_dequeued(now, id, &data);
             }
-            if !self.propose_again(now, id, &data) {
+            if !self.propose_dequeued(now, id, &data) {
                 self.proposals.queue(id, data);
             }
         }
     }
 
     /// Proposes a request taken from a queue. Returns false if there is no leader.
-    fn propose_again(&mut self, now: Moment, id: u64, data: &Bytes) -> bool {
+    fn propose_dequeued(&mut self, now: Moment, id: u64, data: &Bytes) -> bool {
         match self.propose_to_raft(EntryType::EntryNormal, data.clone()) {
             Ok(()) => {}
             Err(ClientError::NoLeader) => return false,
@@ -147,21 +147,26 @@ impl Replica {
     }
 
     pub(super) fn propose_to_raft(&mut self, kind: EntryType, data: Bytes) -> Result<(), ClientError> {
-        if self.is_founding {
+        if self.is_bootstrapping {
             return Err(ClientError::NoLeader);
         }
         self.raft.propose(kind, data)
     }
 
     pub(super) fn expire_proposals(&mut self, now: Moment) {
-        let Some(limit) = self.timed_out_since(now) else { return };
-        let keeps = self.config.bugs.has(SeededBug::TimedOutRequestStays);
-        while let Some(waiting) =
-            if keeps { self.proposals.expired_and_kept(limit) } else { self.proposals.expired(limit) }
-        {
+        let Some(cutoff) = self.timeout_cutoff(now) else { return };
+        let keeps_waiter = self.config.bugs.has(SeededBug::TimedOutRequestStays);
+        while let Some(waiting) = if keeps_waiter {
+            self.proposals.pop_expired_keeping_waiter(cutoff)
+        } else {
+            self.proposals.pop_expired(cutoff)
+        } {
             // Match etcd, where a proposal blocks without a leader and the client gets a plain deadline error.
-            let error =
-                if waiting.is_unsent { ClientError::DeadlineExceeded } else { self.why_late(waiting.since) };
+            let error = if waiting.is_unsent {
+                ClientError::DeadlineExceeded
+            } else {
+                self.timeout_error(waiting.arrived_at)
+            };
             self.fail_waiter(now, waiting.waiter, error);
         }
     }
@@ -169,34 +174,35 @@ impl Replica {
     /// Reports to `waiter` that its request has timed out or was dropped.
     fn fail_waiter(&mut self, now: Moment, waiter: Waiter, error: ClientError) {
         match waiter {
-            Waiter::Client(ticket) | Waiter::Renewal { ticket, .. } => self.reply(ticket, Err(error)),
-            Waiter::Publish => self.publish_later(now),
+            Waiter::Client(ticket) | Waiter::LeaseRenewal { ticket, .. } => self.reply(ticket, Err(error)),
+            Waiter::Publish => self.schedule_publish_retry(now),
             Waiter::Compaction => self.auto_compaction_ended(now, Err(error)),
             // These requests are proposed again if they are still needed.
-            Waiter::Alarm | Waiter::Expiry { .. } | Waiter::Checkpoint => {}
+            Waiter::Alarm | Waiter::LeaseExpiry { .. } | Waiter::LeaseCheckpoint => {}
         }
     }
 
     /// Chooses etcd's timeout error, by likely cause, for a request that arrived at `since`.
-    fn why_late(&self, since: Moment) -> ClientError {
-        if let Some(elected) = self.elected
+    fn timeout_error(&self, since: Moment) -> ClientError {
+        if let Some(elected) = self.elected_at
             && since < elected
             && elected - since < self.config.election_timeout.times(2)
         {
             return ClientError::TimeoutDueToLeaderFail;
         }
-        let linked_since = |peer| self.linked.get(&peer).is_some_and(|linked| *linked < since);
-        let reached = match self.raft.leader() {
+        let was_connected =
+            |peer| self.peers_connected_since.get(&peer).is_some_and(|linked| *linked < since);
+        let connected = match self.raft.leader() {
             None => true,
             Some(leader) if leader == self.config.me.id => {
-                let members = self.state.members.shared();
+                let members = self.state.members.to_arc();
                 let me = self.config.me.id;
-                let reached = members.iter().filter(|m| m.id == me || linked_since(m.id)).count();
-                reached > members.len() / 2
+                let connected = members.iter().filter(|m| m.id == me || was_connected(m.id)).count();
+                connected > members.len() / 2
             }
-            Some(leader) => linked_since(leader),
+            Some(leader) => was_connected(leader),
         };
-        if reached { ClientError::Timeout } else { ClientError::TimeoutDueToConnectionLost }
+        if connected { ClientError::Timeout } else { ClientError::TimeoutDueToConnectionLost }
     }
 
     /// A lease id that is not in use. It is positive, as in etcd.

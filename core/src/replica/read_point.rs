@@ -1,32 +1,32 @@
 //! Linearizable reads: one ReadIndex request confirms the leader for all reads that wait. `raft::read_index` has the
 //! protocol.
-use super::{Replica, reads::Reader};
+use super::{Replica, reads::ReadWaiter};
 use crate::{ClientError, Moment, Reply, Span};
 use alloc::vec::Vec;
 
 /// A ReadIndex request without a response is retried after this time, as in etcd.
-pub const RETRY: Span = Span::millis(500);
+pub const READ_INDEX_RETRY_INTERVAL: Span = Span::millis(500);
 
 impl Replica {
-    pub(super) fn read(&mut self, now: Moment, reader: Reader) {
-        if self.is_full() {
+    pub(super) fn enqueue_read(&mut self, now: Moment, reader: ReadWaiter) {
+        if self.is_at_request_limit() {
             return self.reply(reader.ticket(), Err(ClientError::TooManyRequests));
         }
-        self.reads.arrive(reader, now);
+        self.reads.enqueue(reader, now);
     }
 
     /// Starts a ReadIndex round for queued reads unless one is in flight.
     pub(super) fn start_read_round(&mut self, now: Moment) {
-        if self.reads.wants_round() {
+        if self.reads.should_start_round() {
             let ctx = self.read_ids.next();
-            self.reads.begin(ctx, now);
+            self.reads.start_round(ctx, now);
             self.request_read_index(ctx);
         }
     }
 
     /// Retries the ReadIndex round in flight: its request may have been lost, or there was no leader.
     pub(super) fn retry_read_round(&mut self, now: Moment) {
-        if self.reads.asked().is_some() {
+        if self.reads.requested_at().is_some() {
             let ctx = self.read_ids.next();
             self.reads.retry(ctx, now);
             self.request_read_index(ctx);
@@ -34,14 +34,14 @@ impl Replica {
     }
 
     fn request_read_index(&mut self, ctx: u64) {
-        if !self.is_founding {
+        if !self.is_bootstrapping {
             // Without a leader the request is repeated later, until the reads time out.
             self.raft.read_index(ctx).ok();
         }
     }
 
     pub(super) fn confirm_reads(&mut self) {
-        for (ctx, index) in self.raft.take_reads() {
+        for (ctx, index) in self.raft.take_read_states() {
             self.reads.confirm(ctx, index);
         }
     }
@@ -49,12 +49,12 @@ impl Replica {
     /// Responds to the reads whose read index has been applied.
     pub(super) fn reply_to_reads(&mut self, now: Moment) {
         let mut ready = Vec::new();
-        self.reads.ready(self.applied, &mut ready);
+        self.reads.take_ready(self.applied, &mut ready);
         for reader in ready {
             match reader {
-                Reader::Point(ticket) => self.reply(ticket, Ok(Reply::ReadPoint)),
-                Reader::KeepAlive { ticket, lease } => self.renew(now, ticket, lease),
-                Reader::TimeToLive { ticket, lease, keys } => {
+                ReadWaiter::Linearizable(ticket) => self.reply(ticket, Ok(Reply::ReadPoint)),
+                ReadWaiter::KeepAlive { ticket, lease } => self.renew(now, ticket, lease),
+                ReadWaiter::TimeToLive { ticket, lease, keys } => {
                     self.reply_time_to_live(now, ticket, lease, keys)
                 }
             }
@@ -65,25 +65,29 @@ impl Replica {
     /// respond.
     pub(super) fn abandon_reads(&mut self) {
         let mut abandoned = Vec::new();
-        self.reads.abandon(&mut abandoned);
+        self.reads.abandon_round(&mut abandoned);
         for reader in abandoned {
             let error = match reader {
-                Reader::Point(_) => ClientError::LeaderChanged,
-                Reader::KeepAlive { .. } | Reader::TimeToLive { .. } => ClientError::NotPrimary,
+                ReadWaiter::Linearizable(_) => ClientError::LeaderChanged,
+                ReadWaiter::KeepAlive { .. } | ReadWaiter::TimeToLive { .. } => ClientError::NotPrimary,
             };
             self.reply(reader.ticket(), Err(error));
         }
     }
 
     pub(super) fn expire_reads(&mut self, now: Moment) {
-        if let Some(limit) = self.timed_out_since(now) {
+        if let Some(cutoff) = self.timeout_cutoff(now) {
             let mut expired = Vec::new();
-            self.reads.expired(limit, &mut expired);
+            self.reads.take_expired(cutoff, &mut expired);
             for reader in expired {
                 self.reply(reader.ticket(), Err(ClientError::Timeout));
             }
         }
-        if self.reads.asked().is_some_and(|asked| asked + RETRY <= now) {
+        if self
+            .reads
+            .requested_at()
+            .is_some_and(|requested_at| requested_at + READ_INDEX_RETRY_INTERVAL <= now)
+        {
             self.retry_read_round(now);
         }
     }

@@ -1,26 +1,26 @@
 //! The phases that finish every turn. They batch the work caused by the turn's inputs into a few large effects.
-use super::{Replica, persist::Purpose};
+use super::{Replica, persist::WritePurpose};
 use crate::{Effect, Effects, MemberId, Moment, SeededBug, StateUpdate, raft::Write};
 use alloc::sync::Arc;
 
 impl Replica {
-    pub(super) fn settle(&mut self, now: Moment, effects: &mut Effects) {
+    pub(super) fn finish_turn(&mut self, now: Moment, effects: &mut Effects) {
         // A member does not participate in Raft until its bootstrap entries are durable.
-        if !self.is_founding {
+        if !self.is_bootstrapping {
             self.propose_queued(now);
-            self.raft.settle(now);
-            let is_sliced = self.apply_ready(now, effects);
-            self.answer_ready(now, is_sliced);
+            self.raft.flush(now);
+            let is_budget_spent = self.apply_ready(now, effects);
+            self.respond_and_run_background_work(now, is_budget_spent);
             self.persist(now, effects);
-            self.send(effects);
-            self.check();
+            self.send_messages(effects);
+            self.check_invariants();
         }
         self.publish_and_reply(effects);
     }
 
     /// Submits queued proposals and reads before Raft flushes, so that they are batched into one message per peer.
     fn propose_queued(&mut self, now: Moment) {
-        self.notice_leader(now);
+        self.detect_leader_change(now);
         self.propose_queued_requests(now);
         self.propose_queued_changes();
         self.start_read_round(now);
@@ -35,39 +35,39 @@ impl Replica {
 
     /// Responds to reads and runs background work. Runs after apply, so that reads see this turn's entries, and checks
     /// for a leader change first, so that only the confirming leader's reads succeed.
-    fn answer_ready(&mut self, now: Moment, is_sliced: bool) {
-        self.notice_leader(now);
-        self.notice_failed_transfer();
+    fn respond_and_run_background_work(&mut self, now: Moment, is_budget_spent: bool) {
+        self.detect_leader_change(now);
+        self.detect_failed_transfer();
         self.confirm_reads();
         self.reply_to_reads(now);
-        if is_sliced {
+        if is_budget_spent {
             self.renew_ahead_of_apply(now);
         }
-        let written = self.count_written();
-        self.continue_upkeep(now, written);
-        self.old_check_memory(now, written);
+        let written = self.account_writes();
+        self.run_background_work(now, written);
+        self.legacy_check_memory(now, written);
         self.check_space(now);
     }
 
     /// Starts one WAL write with all new entries before messages are sent, so that the local fsync overlaps with
     /// replication. Old files are purged only once a checkpoint recorded in the WAL replaces them.
     fn persist(&mut self, now: Moment, effects: &mut Effects) {
-        self.forget(effects);
-        self.write(effects);
+        self.purge_old_files(effects);
+        self.start_wal_write(effects);
         self.take_checkpoint(now, effects);
-        self.raft.forget_replicated(self.config.log_memory_bytes, self.config.snapshot_catchup_entries);
+        self.raft.evict_replicated(self.config.log_memory_bytes, self.config.snapshot_catchup_entries);
         if let Some(budget) = self.config.memory {
-            self.raft.forget_for_silent(budget.log);
+            self.raft.evict_ignoring_inactive_peers(budget.log);
         }
-        if let Some(bytes) = self.memory.log_bytes {
-            self.raft.forget_beyond(bytes);
+        if let Some(bytes) = self.memory.log_bytes_max {
+            self.raft.evict_ignoring_peers(bytes);
         }
         self.spill_if_due(now, effects);
     }
 
     /// Emits Raft's messages and notes. All messages are safe to send: Raft holds them until term and vote are durable.
-    fn send(&mut self, effects: &mut Effects) {
-        self.leave_if_expelled(effects);
+    fn send_messages(&mut self, effects: &mut Effects) {
+        self.leave_if_removed(effects);
         for message in self.raft.take_messages() {
             let to = MemberId(message.to);
             effects.push(if message.snapshot.is_some() {
@@ -92,30 +92,33 @@ impl Replica {
         }
     }
 
-    fn write(&mut self, effects: &mut Effects) {
-        if !self.persist.is_idle() {
+    fn start_wal_write(&mut self, effects: &mut Effects) {
+        if !self.wal_writes.is_idle() {
             return;
         }
         // While a snapshot is being installed, nothing may be written before the WAL record that resets the log.
-        let mark = if self.install.is_restoring() { None } else { self.checkpoints.mark() };
+        let mark =
+            if self.snapshot_install.is_restoring() { None } else { self.checkpoints.take_wal_record() };
         // A checkpoint's WAL record is valid only if the persisted commit index covers it.
-        let write = if mark.is_some() { self.raft.take_write_of_commit() } else { self.raft.take_write() };
-        let owes = self.persist.owes() && !self.install.is_restoring();
-        if write.is_none() && mark.is_none() && !owes {
+        let write =
+            if mark.is_some() { self.raft.take_write_flushing_commit() } else { self.raft.take_write() };
+        let has_unsaved_limit =
+            self.wal_writes.has_unsaved_learner_limit() && !self.snapshot_install.is_restoring();
+        if write.is_none() && mark.is_none() && !has_unsaved_limit {
             return;
         }
         let purpose =
-            Purpose::Running { raft: write.as_ref().map(|write| write.number), mark: mark.is_some() };
-        let Write { restored, entries, hard_state, .. } = write.unwrap_or_default();
-        if let Some(restored) = restored {
-            self.persist.restore(restored);
+            WritePurpose::Regular { raft: write.as_ref().map(|write| write.sequence), mark: mark.is_some() };
+        let Write { snapshot, entries, hard_state, .. } = write.unwrap_or_default();
+        if let Some(snapshot) = snapshot {
+            self.wal_writes.restore(snapshot);
         }
-        self.persist.start(purpose, &entries, hard_state.as_ref(), mark.as_ref(), effects);
+        self.wal_writes.start_write(purpose, &entries, hard_state.as_ref(), mark.as_ref(), effects);
     }
 
     /// Handles a leader change. The same leader in a new term counts as a change: another may have led in between.
     #[inline]
-    pub(super) fn notice_leader(&mut self, now: Moment) {
+    pub(super) fn detect_leader_change(&mut self, now: Moment) {
         let leader = self.raft.leader().map(|leader| (leader, self.raft.term()));
         if leader != self.leader {
             self.change_leader(now, leader);
@@ -128,26 +131,27 @@ impl Replica {
         self.demote_leases();
         let Some((leader, _)) = leader else { return };
         if leader == self.config.me.id {
-            self.elected = Some(now);
+            self.elected_at = Some(now);
         }
         if self.config.bugs.has(SeededBug::ReadVsLeaderChange) {
-            self.reads.join();
+            self.reads.merge_queued_into_round();
         } else {
             self.abandon_reads();
         }
-        self.transferred(leader);
+        self.resolve_transfer(leader);
     }
 
     fn publish_update(&mut self, effects: &mut Effects) {
         let raft_status = self.raft_status();
-        let is_news = self.update.as_ref().is_none_or(|update| update.raft_status != raft_status);
-        if !is_news && !self.is_dirty && self.changes.is_empty() {
+        let is_status_changed =
+            self.last_update.as_ref().is_none_or(|update| update.raft_status != raft_status);
+        if !is_status_changed && !self.is_dirty && self.changes.is_empty() {
             return;
         }
         self.is_dirty = false;
-        let is_jump = core::mem::take(&mut self.has_jumped);
+        let is_from_snapshot = core::mem::take(&mut self.is_state_replaced);
         let mut changes = core::mem::take(&mut self.changes);
-        if is_jump {
+        if is_from_snapshot {
             // After a snapshot install, watchers would see these changes but miss the changes that the snapshot
             // skipped.
             changes.clear();
@@ -155,21 +159,21 @@ impl Replica {
         let update = Arc::new(StateUpdate {
             view: self.view(),
             changes,
-            entries: self.feed.as_mut().map(core::mem::take).unwrap_or_default(),
-            is_jump,
+            entries: self.entry_feed.as_mut().map(core::mem::take).unwrap_or_default(),
+            is_from_snapshot,
             raft_status,
             log_position: self.log_position(),
             tally: self.state.tally.clone(),
         });
-        let previous = self.update.replace(update.clone());
-        if self.checkpoints_stale_state() {
+        let previous = self.last_update.replace(update.clone());
+        if self.has_stale_checkpoint_bug() {
             self.previous_update = previous;
         }
         effects.push(Effect::Publish(update));
     }
 
-    fn check(&self) {
-        self.raft.invariants();
+    fn check_invariants(&self) {
+        self.raft.check_invariants();
         assert!(self.applied <= self.raft.commit(), "applied before it was committed");
         assert!(self.changes.is_empty() || self.is_dirty, "changes are shown in the turn that made them");
     }

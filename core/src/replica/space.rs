@@ -12,101 +12,109 @@ use detcd_proto::etcdserverpb::{
 };
 
 /// Used space that causes a warning, in percent of the quota.
-const WARNINGS: [i64; 3] = [80, 90, 95];
+const WARNING_PERCENTS: [i64; 3] = [80, 90, 95];
 /// Hysteresis: a quota warning is re-armed once usage falls this many percentage points below its threshold.
-const FORGIVEN: i64 = 5;
+const WARNING_HYSTERESIS_PERCENT: i64 = 5;
 /// How long space must stay available before NOSPACE is cleared, in election timeouts. The delay lets operators see the
 /// alarm, and keeps a flapping alarm from filling the log.
-const CALM_TIMEOUTS: u64 = 5;
+const ALARM_CLEAR_ELECTION_TIMEOUTS: u64 = 5;
 
 #[derive(Clone, Debug)]
-pub struct Space {
+pub struct QuotaMonitor {
     /// The number of quota warning thresholds that are currently crossed.
-    warned: usize,
+    thresholds_crossed: usize,
     /// The start of the delay before NOSPACE is cleared. Reset when space is short, an alarm is raised or cleared, or
     /// this member starts or becomes the leader.
-    tight: Moment,
+    clear_delay_started_at: Moment,
     /// Whether this member was the leader at the last quota check.
-    led: bool,
+    was_leader: bool,
     /// The used bytes at the last quota check, and the cached result of `quota::has_room` for them.
-    measured: Option<(u64, bool)>,
+    last_usage: Option<(u64, bool)>,
 }
 
-impl Space {
-    pub fn new(now: Moment) -> Space {
-        Space { warned: 0, tight: now, led: false, measured: None }
+impl QuotaMonitor {
+    pub fn new(now: Moment) -> QuotaMonitor {
+        QuotaMonitor {
+            thresholds_crossed: 0,
+            clear_delay_started_at: now,
+            was_leader: false,
+            last_usage: None,
+        }
     }
 }
 
 impl Replica {
     pub(super) fn check_space(&mut self, now: Moment) {
         let used = self.state.store.keyspace().bytes_total();
-        let has_room = match self.space.measured {
-            Some((measured, has_room)) if measured == used => has_room,
+        let has_room = match self.quota_monitor.last_usage {
+            Some((last_usage, has_room)) if last_usage == used => has_room,
             _ => {
                 let has_room = quota::has_room(used, self.config.quota_backend_bytes);
-                self.space.measured = Some((used, has_room));
-                self.warn_of_space(used);
+                self.quota_monitor.last_usage = Some((used, has_room));
+                self.warn_if_near_quota(used);
                 has_room
             }
         };
-        let leads = self.raft.is_leader();
+        let is_leader = self.raft.is_leader();
         // A new leader restarts the delay: it has not heard from its peers yet, and must not assume they are down.
-        if !has_room || !self.has_room_to_grow() || leads && !self.space.led {
-            self.space.tight = now;
+        if !has_room || !self.has_room_to_grow() || is_leader && !self.quota_monitor.was_leader {
+            self.quota_monitor.clear_delay_started_at = now;
         }
-        self.space.led = leads;
+        self.quota_monitor.was_leader = is_leader;
         if self.alarm_clear_due().is_some_and(|due| due <= now) {
             self.clear_alarms(now);
         }
     }
 
     /// Warns once when usage crosses a threshold in `WARNING_PERCENTS`.
-    fn warn_of_space(&mut self, used: u64) {
+    fn warn_if_near_quota(&mut self, used: u64) {
         let quota = self.config.quota_backend_bytes;
-        let percent = quota::percent(used, quota);
-        let warned = &mut self.space.warned;
-        while let Some(next) = WARNINGS.get(*warned).filter(|next| percent >= **next) {
-            *warned += 1;
-            if WARNINGS.get(*warned).is_none_or(|next| percent < *next) {
-                let (used, quota) = (quota::image_bytes(used), quota::effective(quota));
+        let percent = quota::used_percent(used, quota);
+        let thresholds_crossed = &mut self.quota_monitor.thresholds_crossed;
+        while let Some(next) = WARNING_PERCENTS.get(*thresholds_crossed).filter(|next| percent >= **next) {
+            *thresholds_crossed += 1;
+            if WARNING_PERCENTS.get(*thresholds_crossed).is_none_or(|next| percent < *next) {
+                let (used, quota) = (quota::image_bytes(used), quota::effective_bytes(quota));
                 self.notes.push(Note::SpaceLow { used, quota, percent: *next });
             }
         }
-        while warned
+        while thresholds_crossed
             .checked_sub(1)
-            .and_then(|last| WARNINGS.get(last))
-            .is_some_and(|last| percent < last - FORGIVEN)
+            .and_then(|last| WARNING_PERCENTS.get(last))
+            .is_some_and(|last| percent < last - WARNING_HYSTERESIS_PERCENT)
         {
-            *warned -= 1;
+            *thresholds_crossed -= 1;
         }
     }
 
     /// When this member may clear an alarm, if there is one for it to clear.
     pub(super) fn alarm_clear_due(&self) -> Option<Moment> {
         let used = self.state.store.keyspace().bytes_total();
-        let may = self.config.auto_disarm
-            && self.state.alarms.any(AlarmType::Nospace)
+        let can_clear = self.config.auto_disarm
+            && self.state.alarms.has_type(AlarmType::Nospace)
             && quota::has_room(used, self.config.quota_backend_bytes)
             && self.has_room_to_grow()
-            && self.own_alarms().next().is_some();
-        may.then(|| self.space.tight + self.config.election_timeout.times(CALM_TIMEOUTS))
+            && self.clearable_alarms().next().is_some();
+        can_clear.then(|| {
+            self.quota_monitor.clear_delay_started_at
+                + self.config.election_timeout.times(ALARM_CLEAR_ELECTION_TIMEOUTS)
+        })
     }
 
     /// The NOSPACE alarms that this member may clear: its own and, as the leader, the alarms of inactive peers.
-    fn own_alarms(&self) -> impl Iterator<Item = AlarmMember> {
-        let leads = self.raft.is_leader() && !self.config.bugs.has(SeededBug::AlarmOfTheDead);
+    fn clearable_alarms(&self) -> impl Iterator<Item = AlarmMember> {
+        let is_leader = self.raft.is_leader() && !self.config.bugs.has(SeededBug::AlarmOfTheDead);
         let nospace = i32::from(AlarmType::Nospace);
         self.state.alarms.iter().filter(move |alarm| alarm.alarm == nospace).copied().filter(move |alarm| {
             let member = MemberId(alarm.member_id);
-            member == self.config.me.id || leads && !self.raft.hears(member)
+            member == self.config.me.id || is_leader && !self.raft.is_peer_active(member)
         })
     }
 
     fn clear_alarms(&mut self, now: Moment) {
         // Restart the delay, so that a failed proposal is retried later.
-        self.space.tight = now;
-        let alarms: Vec<AlarmMember> = self.own_alarms().collect();
+        self.quota_monitor.clear_delay_started_at = now;
+        let alarms: Vec<AlarmMember> = self.clearable_alarms().collect();
         for AlarmMember { member_id, alarm } in alarms {
             let alarm = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
             if self.config.bugs.has(SeededBug::AlarmClearedAlone) {
@@ -118,9 +126,9 @@ impl Replica {
         }
     }
 
-    pub(super) fn alarm_raised(&mut self, now: Moment) {
-        self.space.tight = now;
+    pub(super) fn on_alarm_raised(&mut self, now: Moment) {
+        self.quota_monitor.clear_delay_started_at = now;
     }
 }
 
-crate::saved::saved!(struct Space { warned, tight, led, measured });
+crate::saved::saved!(struct QuotaMonitor { thresholds_crossed, clear_delay_started_at, was_leader, last_usage });

@@ -5,7 +5,7 @@
 use super::{CheckpointBacklog, Replica};
 use crate::{
     Moment,
-    store::{Holder, Keyspace, Written},
+    store::{Keyspace, RelocationTarget, WriteStats},
 };
 
 /// The outstanding background work, from which the pacer schedules the next turn's share.
@@ -13,10 +13,10 @@ use crate::{
 pub struct Backlog<'a> {
     pub keyspace: &'a Keyspace,
     /// The amount of data written to the keyspace in the last turn.
-    pub written: Written,
+    pub last_turn_writes: WriteStats,
     pub is_compacting: bool,
     /// The kind of file, checkpoint or spill, to which values are being relocated.
-    pub relocating: Option<Holder>,
+    pub relocation_target: Option<RelocationTarget>,
     /// The log growth since the newest checkpoint, or `None` while no checkpoint can start.
     pub checkpoint: Option<CheckpointBacklog>,
     /// The size in bytes of the records that exist only on the heap, or `None` while no spill can start.
@@ -29,18 +29,18 @@ impl Replica {
         let store = &self.state.store;
         Backlog {
             keyspace: store.keyspace(),
-            written: self.written,
-            is_compacting: store.is_compacting() && !self.is_founding,
-            relocating: self.relocating(),
+            last_turn_writes: self.last_turn_writes,
+            is_compacting: store.is_compacting() && !self.is_bootstrapping,
+            relocation_target: self.relocation_target(),
             checkpoint: self.checkpoint_backlog(),
             hot_bytes: self.spillable_bytes(),
             is_over_hot_budget: self.is_over_hot_budget(),
         }
     }
 
-    pub(super) fn continue_upkeep(&mut self, now: Moment, written: Written) {
-        if self.old_pacer.is_some() {
-            self.old_upkeep(now, written);
+    pub(super) fn run_background_work(&mut self, now: Moment, written: WriteStats) {
+        if self.legacy_pacer.is_some() {
+            self.run_legacy_background_work(now, written);
         } else {
             let visits = self.pace.compaction_visits;
             self.compact(visits, visits);
@@ -52,16 +52,16 @@ impl Replica {
 
     /// Removes compacted records, visiting at most `visits` records. If a compaction pass finishes early, at most
     /// `carry_over_max` of the unused budget goes to the next pass.
-    pub(super) fn compact(&mut self, mut visits: usize, carried: usize) {
+    pub(super) fn compact(&mut self, mut visits: usize, carry_over_max: usize) {
         let store = &mut self.state.store;
         if visits == 0 || !store.is_compacting() {
             return;
         }
-        let records = store.keyspace().records();
+        let records = store.keyspace().record_count();
         while visits > 0 && store.is_compacting() {
-            visits = store.compact_jointly(visits, self.config.limits.compactions_joined).min(carried);
+            visits = store.compact_merged(visits, self.config.limits.compactions_joined).min(carry_over_max);
         }
-        let (is_done, removed) = (!store.is_compacting(), records - store.keyspace().records());
+        let (is_done, removed) = (!store.is_compacting(), records - store.keyspace().record_count());
         // Publish only when the compaction is done. Reads cannot see the removed records anyway, and each published
         // view would force the next slice to copy the tree nodes that it modifies.
         self.is_dirty |= is_done;
@@ -72,11 +72,11 @@ impl Replica {
 
     /// Responds to the clients that wait for a physical compaction, once its result is visible to reads.
     fn reply_to_compactions(&mut self) {
-        if self.compactions.is_empty() {
+        if self.compaction_waiters.is_empty() {
             return;
         }
-        let done = self.state.complete().0.compacted_physically();
-        let ended = self.compactions.extract_if(.., |(bound, ..)| *bound <= done);
+        let compacted_revision = self.state.fully_applied().0.physical_compact_revision();
+        let ended = self.compaction_waiters.extract_if(.., |(bound, ..)| *bound <= compacted_revision);
         self.replies.extend(ended.map(|(_, ticket, outcome)| (ticket, outcome)));
     }
 }

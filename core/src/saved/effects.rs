@@ -1,13 +1,13 @@
 //! Checksums of effects. A replay compares them with the recorded checksums to detect divergence.
 use super::{
     Saved, Writer,
-    hidden::{DELETE_RESPONSE, NOTHING, PUT_RESPONSE, TXN_RESPONSE},
+    hidden::{DELETE_RESPONSE, NO_REDACTION, PUT_RESPONSE, TXN_RESPONSE},
 };
 use crate::{Effect, Outcome, Reply, StateUpdate, auth::TokenChange, crc32c, wal};
 
 /// Returns an effect's kind number and the CRC-32C of its contents. Notes yield `None`: nothing depends on them, and a
 /// new version may reword them. `to` is scratch space, empty before and after the call.
-pub fn sum_of_effect(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)> {
+pub fn effect_checksum(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)> {
     let kind = match effect {
         Effect::Note(_) => return None,
         Effect::Persist { segment, upto, bytes } => {
@@ -76,14 +76,14 @@ pub fn sum_of_effect(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)> 
             14
         }
     };
-    let sum = crc32c::of(&to.bytes);
+    let checksum = crc32c::checksum(&to.bytes);
     to.bytes.clear();
-    Some((kind, sum))
+    Some((kind, checksum))
 }
 
 /// A human-readable name for a kind number from [`effect_checksum`].
-pub fn name_of_effect(kind: u8) -> &'static str {
-    const NAMES: [&str; 15] = [
+pub fn effect_name(kind: u8) -> &'static str {
+    const EFFECT_NAMES: [&str; 15] = [
         "a write to the log",
         "a checkpoint",
         "a removal of old files",
@@ -100,7 +100,7 @@ pub fn name_of_effect(kind: u8) -> &'static str {
         "the release of a removed member",
         "a spill file",
     ];
-    NAMES.get(usize::from(kind)).copied().unwrap_or("an effect of a later version")
+    EFFECT_NAMES.get(usize::from(kind)).copied().unwrap_or("an effect of a later version")
 }
 
 fn save_update(update: &StateUpdate, to: &mut Writer<'_>) {
@@ -108,7 +108,7 @@ fn save_update(update: &StateUpdate, to: &mut Writer<'_>) {
     update.log_position.index.save(to);
     update.view.keyspace.revision().save(to);
     update.changes.len().save(to);
-    update.is_jump.save(to);
+    update.is_from_snapshot.save(to);
 }
 
 fn save_tokens(change: &TokenChange, to: &mut Writer<'_>) {
@@ -139,36 +139,36 @@ fn save_reply(reply: &Reply, to: &mut Writer<'_>) {
             save_reply(&deferred.reply, to);
             deferred.reads.len().save(to);
         }
-        Reply::Put(response) => to.message(response, &PUT_RESPONSE),
-        Reply::DeleteRange(response) => to.message(response, &DELETE_RESPONSE),
-        Reply::Txn(response) => to.message(response, &TXN_RESPONSE),
-        Reply::Compaction(response) => to.message(response, &NOTHING),
-        Reply::LeaseGrant(response) => to.message(response, &NOTHING),
-        Reply::LeaseRevoke(response) => to.message(response, &NOTHING),
-        Reply::Alarm(response) => to.message(response, &NOTHING),
-        Reply::KeepAlive(response) => to.message(response, &NOTHING),
-        Reply::TimeToLive(response) => to.message(response, &NOTHING),
+        Reply::Put(response) => to.write_message(response, &PUT_RESPONSE),
+        Reply::DeleteRange(response) => to.write_message(response, &DELETE_RESPONSE),
+        Reply::Txn(response) => to.write_message(response, &TXN_RESPONSE),
+        Reply::Compaction(response) => to.write_message(response, &NO_REDACTION),
+        Reply::LeaseGrant(response) => to.write_message(response, &NO_REDACTION),
+        Reply::LeaseRevoke(response) => to.write_message(response, &NO_REDACTION),
+        Reply::Alarm(response) => to.write_message(response, &NO_REDACTION),
+        Reply::KeepAlive(response) => to.write_message(response, &NO_REDACTION),
+        Reply::TimeToLive(response) => to.write_message(response, &NO_REDACTION),
         Reply::Members(members) => members.save(to),
-        Reply::AuthEnable(response) => to.message(response, &NOTHING),
-        Reply::AuthDisable(response) => to.message(response, &NOTHING),
-        Reply::AuthStatus(response) => to.message(response, &NOTHING),
+        Reply::AuthEnable(response) => to.write_message(response, &NO_REDACTION),
+        Reply::AuthDisable(response) => to.write_message(response, &NO_REDACTION),
+        Reply::AuthStatus(response) => to.write_message(response, &NO_REDACTION),
         // Not checksummed: the response holds only the token, which may be redacted.
         Reply::Authenticate(_) => {}
-        Reply::UserAdd(response) => to.message(response, &NOTHING),
-        Reply::UserGet(response) => to.message(response, &NOTHING),
-        Reply::UserList(response) => to.message(response, &NOTHING),
-        Reply::UserDelete(response) => to.message(response, &NOTHING),
-        Reply::UserChangePassword(response) => to.message(response, &NOTHING),
-        Reply::UserGrantRole(response) => to.message(response, &NOTHING),
-        Reply::UserRevokeRole(response) => to.message(response, &NOTHING),
-        Reply::RoleAdd(response) => to.message(response, &NOTHING),
-        Reply::RoleGet(response) => to.message(response, &NOTHING),
-        Reply::RoleList(response) => to.message(response, &NOTHING),
-        Reply::RoleDelete(response) => to.message(response, &NOTHING),
-        Reply::RoleGrantPermission(response) => to.message(response, &NOTHING),
-        Reply::RoleRevokePermission(response) => to.message(response, &NOTHING),
-        Reply::Leases(leases) => leases.by_expiry().save(to),
-        Reply::ReadPoint => to.byte(1),
-        Reply::Done => to.byte(2),
+        Reply::UserAdd(response) => to.write_message(response, &NO_REDACTION),
+        Reply::UserGet(response) => to.write_message(response, &NO_REDACTION),
+        Reply::UserList(response) => to.write_message(response, &NO_REDACTION),
+        Reply::UserDelete(response) => to.write_message(response, &NO_REDACTION),
+        Reply::UserChangePassword(response) => to.write_message(response, &NO_REDACTION),
+        Reply::UserGrantRole(response) => to.write_message(response, &NO_REDACTION),
+        Reply::UserRevokeRole(response) => to.write_message(response, &NO_REDACTION),
+        Reply::RoleAdd(response) => to.write_message(response, &NO_REDACTION),
+        Reply::RoleGet(response) => to.write_message(response, &NO_REDACTION),
+        Reply::RoleList(response) => to.write_message(response, &NO_REDACTION),
+        Reply::RoleDelete(response) => to.write_message(response, &NO_REDACTION),
+        Reply::RoleGrantPermission(response) => to.write_message(response, &NO_REDACTION),
+        Reply::RoleRevokePermission(response) => to.write_message(response, &NO_REDACTION),
+        Reply::Leases(leases) => leases.ids_by_expiry().save(to),
+        Reply::ReadPoint => to.write_byte(1),
+        Reply::Done => to.write_byte(2),
     }
 }

@@ -1,17 +1,17 @@
 //! Serialization of a turn's inputs.
-use super::{Damaged, Reader, Saved, Writer, saved};
+use super::{Reader, Saved, SavedStateError, Writer, saved};
 use crate::{
-    Input, MemberChange, Order, Pace, Pressure, Shipment,
+    AdminRequest, Input, MemberChange, Pace, Pressure, SnapshotSendResult,
     store::ColdRecords,
-    view::{Restored, View},
+    view::{RestoredState, View},
 };
 
-saved!(enum Shipment {
+saved!(enum SnapshotSendResult {
     0 Complete {}
     1 Failed {}
     2 Unreadable {}
 });
-saved!(enum Order {
+saved!(enum AdminRequest {
     0 TransferLeadership { to: to }
     1 ChangeMembers { 0: change }
 });
@@ -26,23 +26,23 @@ saved!(struct Pressure {
     lacks_room, lacks_checkpoint_room, log_bytes, raises_alarm, transfers_leadership, checkpoint, drops_older, cuts_segment
 });
 saved!(struct View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade });
-saved!(struct Restored { view, log_position, bytes });
+saved!(struct RestoredState { view, log_position, bytes });
 
 /// Saves only the number of cold records: a replayed member keeps its values on the heap.
-fn save_cold(cold: Option<&ColdRecords>, to: &mut Writer<'_>) {
+fn save_cold_records(cold: Option<&ColdRecords>, to: &mut Writer<'_>) {
     cold.is_some().save(to);
     cold.map_or(0, ColdRecords::len).save(to);
 }
 
-fn load_cold(from: &mut Reader<'_>) -> Result<Option<ColdRecords>, Damaged> {
+fn load_cold_records(from: &mut Reader<'_>) -> Result<Option<ColdRecords>, SavedStateError> {
     let (is_mapped, len) = (bool::load(from)?, usize::load(from)?);
-    Ok(is_mapped.then(|| ColdRecords::absent(len)))
+    Ok(is_mapped.then(|| ColdRecords::placeholder(len)))
 }
 
 /// The contents of a staged checkpoint are recorded separately, see [`Reader::staged_checkpoint`].
 impl Saved for Input {
     fn save(&self, to: &mut Writer<'_>) {
-        let mut kind = |kind| to.byte(kind);
+        let mut kind = |kind| to.write_byte(kind);
         match self {
             Input::Propose { ticket, request } => {
                 kind(0);
@@ -99,7 +99,7 @@ impl Saved for Input {
                 kind(12);
                 index.save(to);
                 bytes.save(to);
-                save_cold(cold.as_ref(), to);
+                save_cold_records(cold.as_ref(), to);
             }
             Input::CheckpointFailed { index } => {
                 kind(13);
@@ -124,7 +124,7 @@ impl Saved for Input {
             }
             Input::Spilled { cold } => {
                 kind(17);
-                save_cold(cold.as_ref(), to);
+                save_cold_records(cold.as_ref(), to);
             }
             Input::MemoryTight { is_tight } => {
                 kind(18);
@@ -146,8 +146,8 @@ impl Saved for Input {
         }
     }
 
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        Ok(match from.byte()? {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        Ok(match from.read_byte()? {
             0 => Input::Propose { ticket: Saved::load(from)?, request: Saved::load(from)? },
             1 => Input::ReadPoint { ticket: Saved::load(from)? },
             2 => Input::KeepAlive { ticket: Saved::load(from)?, lease: Saved::load(from)? },
@@ -167,7 +167,7 @@ impl Saved for Input {
             12 => Input::CheckpointDone {
                 index: Saved::load(from)?,
                 bytes: Saved::load(from)?,
-                cold: load_cold(from)?,
+                cold: load_cold_records(from)?,
             },
             13 => Input::CheckpointFailed { index: Saved::load(from)? },
             14 => Input::CheckpointSent {
@@ -183,16 +183,16 @@ impl Saved for Input {
             16 => Input::CheckpointStaged {
                 draft: Saved::load(from)?,
                 restored: match bool::load(from)? {
-                    true => Some(from.staged.take().ok_or(Damaged)?),
+                    true => Some(from.staged_checkpoint.take().ok_or(SavedStateError)?),
                     false => None,
                 },
             },
-            17 => Input::Spilled { cold: load_cold(from)? },
+            17 => Input::Spilled { cold: load_cold_records(from)? },
             18 => Input::MemoryTight { is_tight: Saved::load(from)? },
             19 => Input::Pace(Saved::load(from)?),
             20 => Input::Pressure(Saved::load(from)?),
             21 => Input::CheckpointTooLarge { draft: Saved::load(from)?, revision: Saved::load(from)? },
-            _ => return Err(Damaged),
+            _ => return Err(SavedStateError),
         })
     }
 }

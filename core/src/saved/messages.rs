@@ -1,7 +1,7 @@
 //! Protobuf messages are saved in etcd's wire encoding.
 use super::{
-    Damaged, Reader, Saved, Writer,
-    hidden::{ENTRY, MESSAGE, NOTHING, REQUEST},
+    Reader, Saved, SavedStateError, Writer,
+    hidden::{ENTRY, MESSAGE, NO_REDACTION, REQUEST},
 };
 use crate::wal::LearnerLimit;
 use detcd_proto::{
@@ -15,10 +15,10 @@ macro_rules! messages {
     ($($message:ty: $schema:ident;)*) => {$(
         impl Saved for $message {
             fn save(&self, to: &mut Writer<'_>) {
-                to.message(self, &$schema);
+                to.write_message(self, &$schema);
             }
-            fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-                from.message()
+            fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+                from.read_message()
             }
         }
     )*};
@@ -28,13 +28,13 @@ messages! {
     raftpb::Entry: ENTRY;
     raftpb::Message: MESSAGE;
     InternalRaftRequest: REQUEST;
-    authpb::User: NOTHING;
-    authpb::Role: NOTHING;
-    AlarmMember: NOTHING;
-    CompactionResponse: NOTHING;
-    ConfState: NOTHING;
-    HardState: NOTHING;
-    SnapshotMetadata: NOTHING;
-    LearnerLimit: NOTHING;
-    walpb::Snapshot: NOTHING;
+    authpb::User: NO_REDACTION;
+    authpb::Role: NO_REDACTION;
+    AlarmMember: NO_REDACTION;
+    CompactionResponse: NO_REDACTION;
+    ConfState: NO_REDACTION;
+    HardState: NO_REDACTION;
+    SnapshotMetadata: NO_REDACTION;
+    LearnerLimit: NO_REDACTION;
+    walpb::Snapshot: NO_REDACTION;
 }

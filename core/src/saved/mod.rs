@@ -14,85 +14,85 @@ mod settings;
 mod sizes;
 mod values;
 
-pub use effects::{name_of_effect, sum_of_effect};
-pub use hidden::Hider;
-pub use sizes::{Sizes, sizes_of};
+pub use effects::{effect_checksum, effect_name};
+pub use hidden::Redactor;
+pub use sizes::{CollectionSizes, collection_sizes};
 
 use crate::varint;
 use alloc::vec::Vec;
 use core::{fmt, ops::RangeInclusive};
-use hidden::Schema;
+use hidden::RedactionSchema;
 
 /// The version of the serialization layout. Every release that changes a saved type increments it.
 ///
 /// Recordings of every released layout must replay. A new field therefore names the layout that introduced it, and
 /// takes its default in older layouts. That default must preserve the behaviour of the release that made the recording.
-pub const LAYOUT: u32 = 6;
+pub const LAYOUT_VERSION: u32 = 6;
 
 /// A type that is saved as a part of the core's state.
 pub trait Saved: Sized {
     fn save(&self, to: &mut Writer<'_>);
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged>;
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError>;
 }
 
 /// The saved bytes are corrupt or have a different layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Damaged;
+pub struct SavedStateError;
 
-impl fmt::Display for Damaged {
+impl fmt::Display for SavedStateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the saved state of the core is damaged, or has another layout")
     }
 }
 
-impl core::error::Error for Damaged {}
+impl core::error::Error for SavedStateError {}
 
 /// Whether client values are redacted when they are saved.
 #[derive(Clone, Copy, Debug, Default)]
-pub enum Values<'a> {
+pub enum ValueMode<'a> {
     #[default]
     Plain,
     /// Every value is redacted, and hashes of real values are omitted.
-    Hidden(&'a Hider),
+    Redact(&'a Redactor),
     /// The values are already redacted. Hashes are omitted, so that the output equals that of [`ValueMode::Redact`].
-    StandIns,
+    AlreadyRedacted,
 }
 
 /// Receives the serialized bytes in chunks.
 pub type Sink<'a> = dyn FnMut(&[u8]) + 'a;
 
 /// The number of bytes to buffer before flushing to the sink.
-const PIECE: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// Serializes saved types into a buffer, or streams them to a sink in chunks.
 #[derive(Default)]
 pub struct Writer<'a> {
     bytes: Vec<u8>,
     sink: Option<&'a mut Sink<'a>>,
-    values: Values<'a>,
+    value_mode: ValueMode<'a>,
     /// Write only the length of large values: they may be on disk, and a checksum must not read them all.
-    is_for_sum: bool,
+    is_for_checksum: bool,
     /// Collects collection lengths. Set only by [`collection_sizes`].
-    measurement: Option<alloc::boxed::Box<sizes::Measurement>>,
+    measurement: Option<alloc::boxed::Box<sizes::SizeCollector>>,
 }
 
 impl<'a> Writer<'a> {
-    pub fn new(values: Values<'a>) -> Writer<'a> {
-        Writer { values, ..Writer::default() }
+    pub fn new(values: ValueMode<'a>) -> Writer<'a> {
+        Writer { value_mode: values, ..Writer::default() }
     }
 
     /// Creates a writer that appends to `bytes`. [`Writer::finish`] returns the buffer.
-    pub fn behind(bytes: Vec<u8>, values: Values<'a>) -> Writer<'a> {
-        Writer { bytes, values, ..Writer::default() }
+    pub fn appending_to(bytes: Vec<u8>, values: ValueMode<'a>) -> Writer<'a> {
+        Writer { bytes, value_mode: values, ..Writer::default() }
     }
 
     /// Creates a writer that streams to `sink`, so that a large state is never in memory twice.
-    pub fn in_pieces(values: Values<'a>, sink: &'a mut Sink<'a>) -> Writer<'a> {
-        Writer { sink: Some(sink), values, ..Writer::default() }
+    pub fn streaming(values: ValueMode<'a>, sink: &'a mut Sink<'a>) -> Writer<'a> {
+        Writer { sink: Some(sink), value_mode: values, ..Writer::default() }
     }
 
-    pub fn for_sum(self) -> Writer<'a> {
-        Writer { is_for_sum: true, ..self }
+    pub fn for_checksum(self) -> Writer<'a> {
+        Writer { is_for_checksum: true, ..self }
     }
 
     /// Returns the serialized bytes. A streaming writer flushes them to its sink and returns an empty buffer.
@@ -111,73 +111,73 @@ impl<'a> Writer<'a> {
     }
 
     /// Flushes to the sink once a full chunk is buffered. Called between the items of a list.
-    fn item_ended(&mut self) {
-        if self.bytes.len() >= PIECE {
+    fn flush_if_full(&mut self) {
+        if self.bytes.len() >= CHUNK_BYTES {
             self.flush();
         }
     }
 
     /// Whether client values are unredacted, so that hashes derived from them may be written.
     pub fn has_real_values(&self) -> bool {
-        matches!(self.values, Values::Plain)
+        matches!(self.value_mode, ValueMode::Plain)
     }
 
-    pub fn byte(&mut self, byte: u8) {
+    pub fn write_byte(&mut self, byte: u8) {
         self.bytes.push(byte);
     }
 
     /// Writes a fixed-width little-endian `u32`, for checksums.
-    pub fn fixed(&mut self, number: u32) {
+    pub fn write_fixed32(&mut self, number: u32) {
         self.bytes.extend_from_slice(&number.to_le_bytes());
     }
 
-    pub fn number(&mut self, number: u64) {
+    pub fn write_varint(&mut self, number: u64) {
         varint::append(number, &mut self.bytes);
     }
 
     pub fn bytes(&mut self, bytes: &[u8]) {
-        self.number(bytes.len() as u64);
+        self.write_varint(bytes.len() as u64);
         self.bytes.extend_from_slice(bytes);
     }
 
     /// Writes a client's value, redacted if the mode requires it.
-    pub fn value(&mut self, value: &[u8], is_large: bool) {
-        self.number(value.len() as u64);
-        if self.is_for_sum && is_large {
+    pub fn write_value(&mut self, value: &[u8], is_large: bool) {
+        self.write_varint(value.len() as u64);
+        if self.is_for_checksum && is_large {
             return;
         }
         let start = self.bytes.len();
         self.bytes.extend_from_slice(value);
-        if let Values::Hidden(hider) = self.values {
-            hider.hide_value(&mut self.bytes[start..]);
+        if let ValueMode::Redact(redactor) = self.value_mode {
+            redactor.redact_value(&mut self.bytes[start..]);
         }
     }
 
     /// Writes an already encoded protobuf message. `schema` locates the client values to redact.
-    fn encoded(&mut self, bytes: &[u8], schema: &'static Schema) {
-        self.number(bytes.len() as u64);
+    fn write_encoded_message(&mut self, bytes: &[u8], schema: &'static RedactionSchema) {
+        self.write_varint(bytes.len() as u64);
         let start = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
-        if let Values::Hidden(hider) = self.values {
-            hider.hide_in(&mut self.bytes[start..], schema);
+        if let ValueMode::Redact(redactor) = self.value_mode {
+            redactor.redact_message(&mut self.bytes[start..], schema);
         }
     }
 
-    fn message(&mut self, message: &impl detcd_proto::Message, schema: &'static Schema) {
+    fn write_message(&mut self, message: &impl detcd_proto::Message, schema: &'static RedactionSchema) {
         if self.measurement.is_some() {
             return;
         }
-        self.number(message.encoded_len() as u64);
+        self.write_varint(message.encoded_len() as u64);
         let start = self.bytes.len();
         message.encode(&mut self.bytes).expect("a Vec grows as needed");
-        if let Values::Hidden(hider) = self.values {
-            hider.hide_in(&mut self.bytes[start..], schema);
+        if let ValueMode::Redact(redactor) = self.value_mode {
+            redactor.redact_message(&mut self.bytes[start..], schema);
         }
     }
 
     /// Writes the encoded `InternalRaftRequest` of a proposal.
-    pub fn request(&mut self, bytes: &[u8]) {
-        self.encoded(bytes, &hidden::REQUEST);
+    pub fn write_request(&mut self, bytes: &[u8]) {
+        self.write_encoded_message(bytes, &hidden::REQUEST);
     }
 }
 
@@ -187,32 +187,32 @@ pub struct Reader<'a> {
     /// The layout version that the bytes were written with.
     layout: u32,
     /// The checkpoint contents for the next `Input::CheckpointStaged`. They are recorded separately from the inputs.
-    pub staged: Option<alloc::boxed::Box<crate::view::Restored>>,
+    pub staged_checkpoint: Option<alloc::boxed::Box<crate::view::RestoredState>>,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader::of_layout(LAYOUT, bytes)
+        Reader::with_layout(LAYOUT_VERSION, bytes)
     }
 
-    pub fn of_layout(layout: u32, bytes: &'a [u8]) -> Reader<'a> {
-        Reader { rest: bytes, layout, staged: None }
+    pub fn with_layout(layout: u32, bytes: &'a [u8]) -> Reader<'a> {
+        Reader { rest: bytes, layout, staged_checkpoint: None }
     }
 
     /// Loads a field that was added in `layout`, or returns its default if the bytes are older.
-    pub fn since<T: Saved + Default>(&mut self, layout: u32) -> Result<T, Damaged> {
+    pub fn load_since_layout<T: Saved + Default>(&mut self, layout: u32) -> Result<T, SavedStateError> {
         if self.layout < layout { Ok(T::default()) } else { T::load(self) }
     }
 
     /// Loads a field that follows a removed field. The removed field exists only in `layouts`, and is loaded into
     /// `removed`.
-    pub fn after<G: Saved, T: Saved>(
+    pub fn load_after_removed_field<G: Saved, T: Saved>(
         &mut self,
         layouts: RangeInclusive<u32>,
-        gone: &mut G,
-    ) -> Result<T, Damaged> {
+        removed: &mut G,
+    ) -> Result<T, SavedStateError> {
         if layouts.contains(&self.layout) {
-            *gone = G::load(self)?;
+            *removed = G::load(self)?;
         }
         T::load(self)
     }
@@ -225,38 +225,38 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    pub fn byte(&mut self) -> Result<u8, Damaged> {
-        let (first, rest) = self.rest.split_first().ok_or(Damaged)?;
+    pub fn read_byte(&mut self) -> Result<u8, SavedStateError> {
+        let (first, rest) = self.rest.split_first().ok_or(SavedStateError)?;
         self.rest = rest;
         Ok(*first)
     }
 
-    pub fn fixed(&mut self) -> Result<u32, Damaged> {
-        let (number, rest) = self.rest.split_first_chunk().ok_or(Damaged)?;
+    pub fn read_fixed32(&mut self) -> Result<u32, SavedStateError> {
+        let (number, rest) = self.rest.split_first_chunk().ok_or(SavedStateError)?;
         self.rest = rest;
         Ok(u32::from_le_bytes(*number))
     }
 
-    pub fn number(&mut self) -> Result<u64, Damaged> {
-        varint::take(&mut self.rest).ok_or(Damaged)
+    pub fn read_varint(&mut self) -> Result<u64, SavedStateError> {
+        varint::take(&mut self.rest).ok_or(SavedStateError)
     }
 
-    pub fn bytes(&mut self) -> Result<&'a [u8], Damaged> {
-        let len = self.len()?;
-        let (bytes, rest) = self.rest.split_at_checked(len).ok_or(Damaged)?;
+    pub fn read_bytes(&mut self) -> Result<&'a [u8], SavedStateError> {
+        let len = self.read_len()?;
+        let (bytes, rest) = self.rest.split_at_checked(len).ok_or(SavedStateError)?;
         self.rest = rest;
         Ok(bytes)
     }
 
     /// Reads the length of a list. Every item takes at least one byte, so a length beyond the remaining input is
     /// corrupt.
-    fn len(&mut self) -> Result<usize, Damaged> {
-        let len = usize::try_from(self.number()?).map_err(|_| Damaged)?;
-        if len <= self.rest.len() { Ok(len) } else { Err(Damaged) }
+    fn read_len(&mut self) -> Result<usize, SavedStateError> {
+        let len = usize::try_from(self.read_varint()?).map_err(|_| SavedStateError)?;
+        if len <= self.rest.len() { Ok(len) } else { Err(SavedStateError) }
     }
 
-    fn message<M: detcd_proto::Message + Default>(&mut self) -> Result<M, Damaged> {
-        M::decode(self.bytes()?).map_err(|_| Damaged)
+    fn read_message<M: detcd_proto::Message + Default>(&mut self) -> Result<M, SavedStateError> {
+        M::decode(self.read_bytes()?).map_err(|_| SavedStateError)
     }
 }
 
@@ -269,12 +269,12 @@ macro_rules! saved {
         impl $crate::saved::Saved for $name {
             fn save(&self, to: &mut $crate::saved::Writer<'_>) {
                 let $name { $($field,)* $($($rest: _,)*)? $($($new,)*)* } = self;
-                $(to.field(stringify!($field), $field);)*
-                $($(to.field(stringify!($new), $new);)*)*
+                $(to.write_field(stringify!($field), $field);)*
+                $($(to.write_field(stringify!($new), $new);)*)*
             }
-            fn load(from: &mut $crate::saved::Reader<'_>) -> Result<Self, $crate::saved::Damaged> {
+            fn load(from: &mut $crate::saved::Reader<'_>) -> Result<Self, $crate::saved::SavedStateError> {
                 $(let $field = $crate::saved::Saved::load(from)?;)*
-                $($(let $new = from.since($layout)?;)*)*
+                $($(let $new = from.load_since_layout($layout)?;)*)*
                 Ok($name { $($field,)* $($($rest: Default::default(),)*)? $($($new,)*)* })
             }
         }
@@ -285,7 +285,7 @@ macro_rules! saved {
                 let $name($field) = self;
                 $crate::saved::Saved::save($field, to);
             }
-            fn load(from: &mut $crate::saved::Reader<'_>) -> Result<Self, $crate::saved::Damaged> {
+            fn load(from: &mut $crate::saved::Reader<'_>) -> Result<Self, $crate::saved::SavedStateError> {
                 $crate::saved::Saved::load(from).map($name)
             }
         }
@@ -296,18 +296,18 @@ macro_rules! saved {
             fn save(&self, to: &mut $crate::saved::Writer<'_>) {
                 match self {
                     $($name::$variant { $($field: $value),* } => {
-                        to.byte($number);
-                        $(to.field(stringify!($value), $value);)*
+                        to.write_byte($number);
+                        $(to.write_field(stringify!($value), $value);)*
                     })*
                 }
             }
-            fn load(from: &mut $crate::saved::Reader<'_>) -> Result<Self, $crate::saved::Damaged> {
-                match from.byte()? {
+            fn load(from: &mut $crate::saved::Reader<'_>) -> Result<Self, $crate::saved::SavedStateError> {
+                match from.read_byte()? {
                     $($number => {
                         $(let $value = $crate::saved::Saved::load(from)?;)*
                         Ok($name::$variant { $($field: $value),* })
                     })*
-                    _ => Err($crate::saved::Damaged),
+                    _ => Err($crate::saved::SavedStateError),
                 }
             }
         }

@@ -1,5 +1,5 @@
 //! Serialization of IDs, times and configuration.
-use super::{Damaged, Reader, Saved, Writer, saved};
+use super::{Reader, Saved, SavedStateError, Writer, saved};
 use crate::{
     ClusterId, Config, Limits, Member, MemberId, Moment, Retention, Rng, SeededBug, SeededBugs, Span, Ticket,
     replica::limits_of_layout,
@@ -40,13 +40,13 @@ since 6 { disk });
 impl Saved for Limits {
     fn save(&self, to: &mut Writer<'_>) {
         let mut limits = *self;
-        to.number(Limits::ALL.len() as u64);
+        to.write_varint(Limits::ALL.len() as u64);
         for limit in Limits::ALL {
             to.bytes(limit.name.as_bytes());
             (limit.of)(&mut limits).save(to);
         }
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         let mut limits = limits_of_layout(from.layout);
         for (name, value) in Vec::<(String, usize)>::load(from)? {
             if let Some(limit) = Limits::ALL.iter().find(|limit| limit.name == name) {
@@ -62,23 +62,23 @@ impl Saved for SeededBugs {
     fn save(&self, to: &mut Writer<'_>) {
         to.bytes(self.name().unwrap_or_default().as_bytes());
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        let name = from.bytes()?;
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        let name = from.read_bytes()?;
         if name.is_empty() {
             return Ok(SeededBugs::NONE);
         }
         let bug = SeededBug::ALL.into_iter().find(|bug| bug.name().as_bytes() == name);
-        bug.map(SeededBugs::only).ok_or(Damaged)
+        bug.map(SeededBugs::only).ok_or(SavedStateError)
     }
 }
 
 impl Saved for Rng {
     fn save(&self, to: &mut Writer<'_>) {
-        let (seed, drawn) = self.position();
+        let (seed, words_drawn) = self.position();
         seed.save(to);
-        to.number(drawn);
+        to.write_varint(words_drawn);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        Ok(Rng::at(<[u8; 32]>::load(from)?, from.number()?))
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        Ok(Rng::from_position(<[u8; 32]>::load(from)?, from.read_varint()?))
     }
 }

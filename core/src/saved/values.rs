@@ -1,5 +1,5 @@
 //! Serialization of numbers, strings and collections.
-use super::{Damaged, Reader, Saved, Writer};
+use super::{Reader, Saved, SavedStateError, Writer};
 use crate::store::tree::{Counted, Key, Tree};
 use alloc::{
     boxed::Box,
@@ -14,10 +14,10 @@ macro_rules! numbers {
     ($($number:ty)*) => {$(
         impl Saved for $number {
             fn save(&self, to: &mut Writer<'_>) {
-                to.number(*self as u64);
+                to.write_varint(*self as u64);
             }
-            fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-                <$number>::try_from(from.number()?).map_err(|_| Damaged)
+            fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+                <$number>::try_from(from.read_varint()?).map_err(|_| SavedStateError)
             }
         }
     )*};
@@ -27,33 +27,33 @@ numbers! { u32 u64 usize }
 
 impl Saved for u8 {
     fn save(&self, to: &mut Writer<'_>) {
-        to.byte(*self);
+        to.write_byte(*self);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        from.byte()
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        from.read_byte()
     }
 }
 
 impl Saved for i64 {
     /// Zigzag encoding, so that small numbers of either sign take few bytes.
     fn save(&self, to: &mut Writer<'_>) {
-        to.number(((self << 1) ^ (self >> 63)) as u64);
+        to.write_varint(((self << 1) ^ (self >> 63)) as u64);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        let number = from.number()?;
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        let number = from.read_varint()?;
         Ok((number >> 1) as i64 ^ -((number & 1) as i64))
     }
 }
 
 impl Saved for bool {
     fn save(&self, to: &mut Writer<'_>) {
-        to.byte(u8::from(*self));
+        to.write_byte(u8::from(*self));
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        match from.byte()? {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        match from.read_byte()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(Damaged),
+            _ => Err(SavedStateError),
         }
     }
 }
@@ -61,10 +61,10 @@ impl Saved for bool {
 /// `()` takes one byte, because the reader assumes that every list item takes at least one.
 impl Saved for () {
     fn save(&self, to: &mut Writer<'_>) {
-        to.byte(0);
+        to.write_byte(0);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        from.byte().map(|_| ())
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        from.read_byte().map(|_| ())
     }
 }
 
@@ -72,8 +72,8 @@ impl Saved for String {
     fn save(&self, to: &mut Writer<'_>) {
         to.bytes(self.as_bytes());
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        core::str::from_utf8(from.bytes()?).map(String::from).map_err(|_| Damaged)
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        core::str::from_utf8(from.read_bytes()?).map(String::from).map_err(|_| SavedStateError)
     }
 }
 
@@ -81,8 +81,8 @@ impl Saved for Bytes {
     fn save(&self, to: &mut Writer<'_>) {
         to.bytes(self);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        from.bytes().map(Bytes::copy_from_slice)
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        from.read_bytes().map(Bytes::copy_from_slice)
     }
 }
 
@@ -93,7 +93,7 @@ impl<T: Saved> Saved for Option<T> {
             value.save(to);
         }
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         if bool::load(from)? { T::load(from).map(Some) } else { Ok(None) }
     }
 }
@@ -102,7 +102,7 @@ impl<T: Saved> Saved for Box<T> {
     fn save(&self, to: &mut Writer<'_>) {
         (**self).save(to);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         T::load(from).map(Box::new)
     }
 }
@@ -111,7 +111,7 @@ impl<T: Saved> Saved for Arc<T> {
     fn save(&self, to: &mut Writer<'_>) {
         (**self).save(to);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         T::load(from).map(Arc::new)
     }
 }
@@ -121,7 +121,7 @@ impl<A: Saved, B: Saved> Saved for (A, B) {
         self.0.save(to);
         self.1.save(to);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         Ok((A::load(from)?, B::load(from)?))
     }
 }
@@ -132,7 +132,7 @@ impl<A: Saved, B: Saved, C: Saved> Saved for (A, B, C) {
         self.1.save(to);
         self.2.save(to);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         Ok((A::load(from)?, B::load(from)?, C::load(from)?))
     }
 }
@@ -141,7 +141,7 @@ impl<T: Saved + Copy + Default, const N: usize> Saved for [T; N] {
     fn save(&self, to: &mut Writer<'_>) {
         self.iter().for_each(|item| item.save(to));
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         let mut items = [T::default(); N];
         for item in &mut items {
             *item = T::load(from)?;
@@ -151,15 +151,15 @@ impl<T: Saved + Copy + Default, const N: usize> Saved for [T; N] {
 }
 
 pub(crate) fn save_list<'t, T: Saved + 't>(items: impl ExactSizeIterator<Item = &'t T>, to: &mut Writer<'_>) {
-    to.list(items.len());
+    to.begin_list(items.len());
     for item in items {
         item.save(to);
-        to.item_ended();
+        to.flush_if_full();
     }
 }
 
-pub(crate) fn load_list<T: Saved, L: FromIterator<T>>(from: &mut Reader<'_>) -> Result<L, Damaged> {
-    (0..from.len()?).map(|_| T::load(from)).collect()
+pub(crate) fn load_list<T: Saved, L: FromIterator<T>>(from: &mut Reader<'_>) -> Result<L, SavedStateError> {
+    (0..from.read_len()?).map(|_| T::load(from)).collect()
 }
 
 macro_rules! lists {
@@ -168,7 +168,7 @@ macro_rules! lists {
             fn save(&self, to: &mut Writer<'_>) {
                 save_list(self.iter(), to);
             }
-            fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+            fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
                 load_list::<T, _>(from)
             }
         }
@@ -183,33 +183,33 @@ lists! {
 
 impl<K: Saved + Ord, V: Saved> Saved for BTreeMap<K, V> {
     fn save(&self, to: &mut Writer<'_>) {
-        to.list(self.len());
+        to.begin_list(self.len());
         for (key, value) in self {
             key.save(to);
             value.save(to);
-            to.item_ended();
+            to.flush_if_full();
         }
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         load_list::<(K, V), _>(from)
     }
 }
 
 impl<K: Key + Saved, V: Counted + Saved> Saved for Tree<K, V> {
     fn save(&self, to: &mut Writer<'_>) {
-        to.list(self.len());
+        to.begin_list(self.len());
         for (key, value) in self.iter() {
             key.save(to);
             value.save(to);
-            to.item_ended();
+            to.flush_if_full();
         }
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         let entries: Vec<(K, V)> = load_list(from)?;
         if entries.is_sorted_by(|(a, _), (b, _)| a < b) {
-            Ok(Tree::of_ascending(entries.into_iter()))
+            Ok(Tree::from_sorted(entries.into_iter()))
         } else {
-            Err(Damaged)
+            Err(SavedStateError)
         }
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! Such an entry modifies the store in place, one batch per turn. Until it finishes, views show the keyspace and leases
 //! from before the entry, so its revision appears atomically.
-use super::{Applied, Event, State, tally::Begun};
+use super::{ApplyEvent, ApplyResult, State, tally::CounterBaseline};
 use crate::{
     ClientError, Reply, SeededBug,
     auth::Principal,
     command::{Command, Job},
-    deferred::Reads,
+    deferred::DeferredReads,
     lease, quota,
     store::{Change, Keyspace},
 };
@@ -17,67 +17,67 @@ use detcd_proto::etcdserverpb::InternalRaftRequest;
 
 /// The number of records that one turn may visit while applying entries.
 #[derive(Clone, Copy, Debug)]
-pub struct Budget {
-    whole: usize,
-    left: usize,
+pub struct ApplyBudget {
+    visits_max: usize,
+    visits_left: usize,
 }
 
-impl Budget {
-    pub fn new(visits: usize) -> Budget {
-        Budget { whole: visits, left: visits }
+impl ApplyBudget {
+    pub fn new(visits: usize) -> ApplyBudget {
+        ApplyBudget { visits_max: visits, visits_left: visits }
     }
 
     pub fn spend(&mut self, visits: usize) {
-        self.left = self.left.saturating_sub(visits);
+        self.visits_left = self.visits_left.saturating_sub(visits);
     }
 
-    pub fn left(&self) -> usize {
-        self.left
+    pub fn visits_left(&self) -> usize {
+        self.visits_left
     }
 }
 
 /// A command that has passed the alarm and permission checks.
-pub(super) struct Admitted {
+pub(super) struct AdmittedCommand {
     command: Command,
     fits_quota: bool,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Paused {
-    running: Running,
+pub(super) struct PausedJob {
+    running: RunningJob,
     /// The keyspace and leases from before the partly applied entry, which readers still see.
-    before: (Keyspace, lease::Table),
+    state_before: (Keyspace, lease::Table),
 }
 
 #[derive(Clone, Debug)]
-struct Running {
+struct RunningJob {
     job: Job,
     /// The proposal's ID, and the metrics baseline from before it was applied.
-    request: (u64, Begun),
+    request: (u64, CounterBaseline),
     fits_quota: bool,
 }
 
 impl State {
     /// The revision after the last fully applied entry.
     pub fn revision(&self) -> i64 {
-        self.complete().0.revision()
+        self.fully_applied().0.revision()
     }
 
     /// The keyspace and leases after the last fully applied entry.
-    pub(crate) fn complete(&self) -> (&Keyspace, &lease::Table) {
+    pub(crate) fn fully_applied(&self) -> (&Keyspace, &lease::Table) {
         match &self.paused {
-            Some(paused) => (&paused.before.0, &paused.before.1),
+            Some(paused) => (&paused.state_before.0, &paused.state_before.1),
             None => (self.store.keyspace(), &self.leases),
         }
     }
 
     /// Takes a transaction, delete or lease revocation out of `request`, and checks alarms and permissions. Returns
     /// `None` for any other kind of request.
-    pub(super) fn admit(
+    pub(super) fn admit_command(
         &self,
-        who: &Principal,
+        principal: &Principal,
         request: &mut InternalRaftRequest,
-    ) -> Result<Option<Admitted>, ClientError> {
+    ) -> Result<Option<AdmittedCommand>, ClientError> {
         let mut fits_quota = true;
         let command = if let Some(txn) = request.txn.take() {
             self.reject_if_corrupt()?;
@@ -85,17 +85,17 @@ impl State {
             if cost > 0 {
                 self.reject_if_no_space()?;
             }
-            self.auth.permit_txn(who, &self.leases, &txn)?;
-            fits_quota = self.fits(cost);
+            self.auth.permit_txn(principal, &self.leases, &txn)?;
+            fits_quota = self.fits_quota(cost);
             Command::Txn(txn)
         } else if let Some(delete) = request.delete_range.take() {
             self.reject_if_corrupt()?;
-            self.auth.permit_delete_range(who, &delete)?;
+            self.auth.permit_delete_range(principal, &delete)?;
             Command::Delete(delete)
         } else if let Some(revoke) = request.lease_revoke.take() {
             self.reject_if_corrupt()?;
             if !self.store.bugs.has(SeededBug::LeaseRevokeUnchecked) {
-                self.auth.permit_lease_change(who, &self.leases, revoke.id)?;
+                self.auth.permit_lease_change(principal, &self.leases, revoke.id)?;
             }
             if !self.leases.exists(revoke.id) {
                 return Err(ClientError::LeaseNotFound);
@@ -104,38 +104,39 @@ impl State {
         } else {
             return Ok(None);
         };
-        Ok(Some(Admitted { command, fits_quota }))
+        Ok(Some(AdmittedCommand { command, fits_quota }))
     }
 
-    pub(super) fn begin(
+    pub(super) fn begin_job(
         &mut self,
-        Admitted { command, fits_quota }: Admitted,
-        request: (u64, Begun),
+        AdmittedCommand { command, fits_quota }: AdmittedCommand,
+        request: (u64, CounterBaseline),
         changes: &mut Vec<Change>,
-        budget: &mut Budget,
+        budget: &mut ApplyBudget,
         is_awaited: bool,
-    ) -> Option<Applied> {
+    ) -> Option<ApplyResult> {
         // Keep the previous state only if the entry may pause, which is rare: the clone forces copy-on-write in the
         // trees.
-        let may_pause = budget.whole < usize::MAX && !command.is_within(budget.whole);
-        let mut running = Running { job: Job::new(command, Reads::new(is_awaited)), request, fits_quota };
+        let may_pause = budget.visits_max < usize::MAX && !command.fits_budget(budget.visits_max);
+        let mut running =
+            RunningJob { job: Job::new(command, DeferredReads::new(is_awaited)), request, fits_quota };
         if may_pause {
-            let before = (self.store.keyspace().clone(), self.leases.clone());
-            return self.resume(Box::new(Paused { running, before }), changes, budget);
+            let state_before = (self.store.keyspace().clone(), self.leases.clone());
+            return self.resume_job(Box::new(PausedJob { running, state_before }), changes, budget);
         }
         let (outcome, visits) = running.job.complete(&mut self.store, &mut self.leases);
         budget.spend(visits);
-        Some(self.end_job(running, outcome, changes))
+        Some(self.finish_job(running, outcome, changes))
     }
 
-    pub(super) fn resume(
+    pub(super) fn resume_job(
         &mut self,
-        mut paused: Box<Paused>,
+        mut paused: Box<PausedJob>,
         changes: &mut Vec<Change>,
-        budget: &mut Budget,
-    ) -> Option<Applied> {
-        match paused.running.job.step(&mut self.store, &mut self.leases, &mut budget.left) {
-            Poll::Ready(outcome) => Some(self.end_job(paused.running, outcome, changes)),
+        budget: &mut ApplyBudget,
+    ) -> Option<ApplyResult> {
+        match paused.running.job.step(&mut self.store, &mut self.leases, &mut budget.visits_left) {
+            Poll::Ready(outcome) => Some(self.finish_job(paused.running, outcome, changes)),
             Poll::Pending => {
                 self.paused = Some(paused);
                 None
@@ -143,34 +144,34 @@ impl State {
         }
     }
 
-    fn end_job(
+    fn finish_job(
         &mut self,
-        Running { job, request, fits_quota }: Running,
+        RunningJob { job, request, fits_quota }: RunningJob,
         outcome: Result<Reply, ClientError>,
         changes: &mut Vec<Change>,
-    ) -> Applied {
+    ) -> ApplyResult {
         let reply = match outcome {
             Ok(reply) => reply,
-            Err(error) => return self.end(request, Err(error.into())),
+            Err(error) => return self.finish_request(request, Err(error.into())),
         };
-        let (command, made, reads) = job.finish();
-        let mut event = Event::None;
+        let (command, job_changes, reads) = job.finish();
+        let mut event = ApplyEvent::None;
         match (&command, &reply) {
-            (Command::Delete(delete), _) => self.tally_mut().delete(delete),
-            (Command::Txn(txn), Reply::Txn(response)) => self.tally_mut().txn(txn, response),
+            (Command::Delete(delete), _) => self.tally_mut().count_delete(delete),
+            (Command::Txn(txn), Reply::Txn(response)) => self.tally_mut().count_txn(txn, response),
             (Command::Txn(_), other) => unreachable!("a transaction ended with {other:?}"),
             (Command::Revoke(id), _) => {
-                self.tally_mut().revoked(made.len());
-                event = Event::LeaseRevoked(*id);
+                self.tally_mut().count_lease_revoke(job_changes.len());
+                event = ApplyEvent::LeaseRevoked(*id);
             }
         }
         if changes.is_empty() {
             // Move the vector to avoid copying the changes of a large entry.
-            *changes = made;
+            *changes = job_changes;
         } else {
-            changes.extend(made);
+            changes.extend(job_changes);
         }
-        let executed = self.check_quota(fits_quota, reads.attach_to(reply), event);
-        self.end(request, executed)
+        let result = self.check_quota(fits_quota, reads.attach_to(reply), event);
+        self.finish_request(request, result)
     }
 }

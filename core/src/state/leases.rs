@@ -9,7 +9,10 @@ const TTL_MAX: i64 = 9_000_000_000;
 
 impl State {
     /// Grants a lease. The proposing member has already chosen the lease ID.
-    pub(super) fn grant(&mut self, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, ClientError> {
+    pub(super) fn grant_lease(
+        &mut self,
+        request: LeaseGrantRequest,
+    ) -> Result<LeaseGrantResponse, ClientError> {
         if request.ttl > TTL_MAX {
             return Err(ClientError::LeaseTTLTooLarge);
         }
@@ -24,7 +27,7 @@ impl State {
     }
 
     /// Stores the remaining TTLs and returns the lease IDs. Leases that were revoked since the proposal are ignored.
-    pub(super) fn checkpoint(&mut self, request: &LeaseCheckpointRequest) -> Vec<i64> {
+    pub(super) fn checkpoint_leases(&mut self, request: &LeaseCheckpointRequest) -> Vec<i64> {
         for checkpoint in &request.checkpoints {
             self.leases.checkpoint(checkpoint.id, checkpoint.remaining_ttl);
         }

@@ -11,17 +11,17 @@ use core::fmt::Write as _;
 use detcd_proto::membershippb::Attributes;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Described {
+pub struct MemberContext {
     pub member: Member,
     /// Whether the change promotes a learner. A promotion carries no URLs, and leaves the member's URLs unchanged.
     pub is_promote: bool,
 }
 
-pub fn encode(described: &Described) -> Vec<u8> {
-    let member = &described.member;
+pub fn encode(context: &MemberContext) -> Vec<u8> {
+    let member = &context.member;
     let mut out = String::new();
     write!(out, "{{\"id\":{},\"peerURLs\":", member.id.0).expect("a String grows as needed");
-    if described.is_promote {
+    if context.is_promote {
         out.push_str("null");
     } else {
         json::write_strings(&member.peer_urls, &mut out);
@@ -37,7 +37,7 @@ pub fn encode(described: &Described) -> Vec<u8> {
         out.push_str(",\"clientURLs\":");
         json::write_strings(&member.client_urls, &mut out);
     }
-    if described.is_promote {
+    if context.is_promote {
         out.push_str(",\"isPromote\":true");
     }
     out.push('}');
@@ -46,7 +46,7 @@ pub fn encode(described: &Described) -> Vec<u8> {
 
 /// Returns `None` if the JSON does not describe a member. ID 0 is accepted: no member has it, but clients may send any
 /// ID.
-pub fn decode(json: &[u8]) -> Option<Described> {
+pub fn decode(json: &[u8]) -> Option<MemberContext> {
     let mut id = None;
     let mut member = Member {
         id: MemberId(0),
@@ -61,19 +61,19 @@ pub fn decode(json: &[u8]) -> Option<Described> {
             ("peerURLs" | "clientURLs" | "name", Value::Null) => {}
             ("id", number) => id = Some(MemberId(number.as_u64()?)),
             ("peerURLs", urls) => member.peer_urls = urls.as_strings()?,
-            ("isLearner", yes) => member.is_learner = yes.as_bool()?,
+            ("isLearner", flag) => member.is_learner = flag.as_bool()?,
             ("name", name) => member.name = name.as_str()?.into(),
             ("clientURLs", urls) => member.client_urls = urls.as_strings()?,
-            ("isPromote", yes) => is_promote = yes.as_bool()?,
+            ("isPromote", flag) => is_promote = flag.as_bool()?,
             _ => {}
         }
     }
     member.id = id?;
-    Some(Described { member, is_promote })
+    Some(MemberContext { member, is_promote })
 }
 
 /// Decodes the name and client URLs that a member published to the v2 store.
-pub fn attributes(json: &[u8]) -> Option<Attributes> {
+pub fn decode_attributes(json: &[u8]) -> Option<Attributes> {
     let json = json::parse(json)?;
     json.as_object()?;
     Some(Attributes {

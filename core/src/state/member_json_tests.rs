@@ -1,13 +1,13 @@
 use super::*;
 use alloc::{string::ToString, vec};
 
-fn described(json: &str) -> Described {
+fn member_context(json: &str) -> MemberContext {
     decode(json.as_bytes()).expect("a described member")
 }
 
-fn check(described: Described, json: &str) {
-    assert_eq!(core::str::from_utf8(&encode(&described)).expect("UTF-8"), json);
-    assert_eq!(decode(json.as_bytes()), Some(described));
+fn assert_round_trip(member_context: MemberContext, json: &str) {
+    assert_eq!(core::str::from_utf8(&encode(&member_context)).expect("UTF-8"), json);
+    assert_eq!(decode(json.as_bytes()), Some(member_context));
 }
 
 fn member(id: u64, name: &str) -> Member {
@@ -22,8 +22,8 @@ fn member(id: u64, name: &str) -> Member {
 
 #[test]
 fn a_bootstrap_member_has_its_name() {
-    check(
-        Described { member: member(u64::MAX, "default"), is_promote: false },
+    assert_round_trip(
+        MemberContext { member: member(u64::MAX, "default"), is_promote: false },
         r#"{"id":18446744073709551615,"peerURLs":["http://127.0.0.1:2380"],"name":"default"}"#,
     );
 }
@@ -33,8 +33,8 @@ fn a_learner_with_client_urls_has_both_fields() {
     let mut learner = member(7, "");
     learner.is_learner = true;
     learner.client_urls = vec!["http://a:1".to_string(), "http://b:2".to_string()];
-    check(
-        Described { member: learner, is_promote: false },
+    assert_round_trip(
+        MemberContext { member: learner, is_promote: false },
         r#"{"id":7,"peerURLs":["http://127.0.0.1:2380"],"isLearner":true,"clientURLs":["http://a:1","http://b:2"]}"#,
     );
 }
@@ -43,26 +43,29 @@ fn a_learner_with_client_urls_has_both_fields() {
 fn a_promotion_names_only_the_member() {
     let mut promoted = member(7, "");
     promoted.peer_urls = vec![];
-    check(Described { member: promoted, is_promote: true }, r#"{"id":7,"peerURLs":null,"isPromote":true}"#);
+    assert_round_trip(
+        MemberContext { member: promoted, is_promote: true },
+        r#"{"id":7,"peerURLs":null,"isPromote":true}"#,
+    );
 }
 
 #[test]
 fn names_are_quoted_as_go_quotes_them() {
-    check(
-        Described { member: member(1, "a\"b\\c<d>&\n\u{1}é\u{2028}"), is_promote: false },
+    assert_round_trip(
+        MemberContext { member: member(1, "a\"b\\c<d>&\n\u{1}é\u{2028}"), is_promote: false },
         "{\"id\":1,\"peerURLs\":[\"http://127.0.0.1:2380\"],\
          \"name\":\"a\\\"b\\\\c\\u003cd\\u003e\\u0026\\n\\u0001é\\u2028\"}",
     );
-    let surrogates = described(r#"{"id":1,"peerURLs":[],"name":"\ud83d\ude00\/\ud800"}"#);
+    let surrogates = member_context(r#"{"id":1,"peerURLs":[],"name":"\ud83d\ude00\/\ud800"}"#);
     assert_eq!(surrogates.member.name, "😀/\u{fffd}");
 }
 
 #[test]
 fn unknown_fields_are_ignored() {
-    let found = described(
+    let decoded = member_context(
         r#" { "extra" : {"deep":[1,{"a":null}],"b":-1.5e3} , "id":3,"peerURLs":["u"],"isPromote":false } "#,
     );
-    assert_eq!((found.member.id.0, found.member.peer_urls.len(), found.is_promote), (3, 1, false));
+    assert_eq!((decoded.member.id.0, decoded.member.peer_urls.len(), decoded.is_promote), (3, 1, false));
 }
 
 #[test]

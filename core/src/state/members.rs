@@ -16,7 +16,7 @@ pub struct Members {
     earlier_limits: Vec<LearnerLimit>,
     bugs: SeededBugs,
     /// For [`SeededBug::PromotionNotPersisted`]: the log is being replayed.
-    pub overlooks_promotions: bool,
+    pub ignores_promotions: bool,
 }
 
 impl Members {
@@ -28,17 +28,17 @@ impl Members {
         bugs: SeededBugs,
     ) -> Members {
         let earlier_limits = Vec::new();
-        Members { members, removed, learners_max, earlier_limits, bugs, overlooks_promotions: false }
+        Members { members, removed, learners_max, earlier_limits, bugs, ignores_promotions: false }
     }
 
     /// Restores past learner limits, so that a replayed entry has its original outcome even if `--max-learners` has
     /// changed.
-    pub fn remember_limits(&mut self, limits: Vec<LearnerLimit>) {
+    pub fn restore_learner_limits(&mut self, limits: Vec<LearnerLimit>) {
         self.earlier_limits = limits;
     }
 
     /// The past and current learner limits, by ascending log index.
-    pub fn limits(&self) -> Vec<LearnerLimit> {
+    pub fn learner_limits(&self) -> Vec<LearnerLimit> {
         let current = LearnerLimit { upto: u64::MAX, max: self.learners_max as u64 };
         self.earlier_limits.iter().copied().chain([current]).collect()
     }
@@ -48,19 +48,19 @@ impl Members {
         earlier.map_or(self.learners_max, |limit| usize::try_from(limit.max).unwrap_or(usize::MAX))
     }
 
-    pub fn shared(&self) -> Arc<Vec<Member>> {
+    pub fn to_arc(&self) -> Arc<Vec<Member>> {
         self.members.clone()
     }
 
     pub fn get(&self, id: MemberId) -> Option<&Member> {
-        self.place(id).ok().map(|place| &self.members[place])
+        self.position(id).ok().map(|position| &self.members[position])
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Member> {
         self.members.iter()
     }
 
-    pub fn others(&self, me: MemberId) -> Vec<Member> {
+    pub fn peers_of(&self, me: MemberId) -> Vec<Member> {
         self.members.iter().filter(|member| member.id != me).cloned().collect()
     }
 
@@ -72,13 +72,13 @@ impl Members {
         self.removed.contains(&id)
     }
 
-    pub fn voters(&self) -> usize {
+    pub fn voter_count(&self) -> usize {
         self.members.iter().filter(|member| !member.is_learner).count()
     }
 
     /// Applies the membership change of the entry at `index`. On an error, Raft must be told that nothing changed.
     /// [`ClientError::NotBuilt`] means a malformed change, which no member proposes and which stops etcd's members too.
-    pub fn change(&mut self, index: u64, change: &raftpb::ConfChange) -> Result<(), ClientError> {
+    pub fn apply_conf_change(&mut self, index: u64, change: &raftpb::ConfChange) -> Result<(), ClientError> {
         use raftpb::ConfChangeType::{
             ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode, ConfChangeUpdateNode,
         };
@@ -86,20 +86,24 @@ impl Members {
         if self.removed.contains(&id) {
             return Err(ClientError::MemberNotFound);
         }
-        let described = || {
+        let member_context = || {
             let context = change.context.as_deref().unwrap_or_default();
             member_json::decode(context)
-                .filter(|described| described.member.id == id)
+                .filter(|member_context| member_context.member.id == id)
                 .ok_or(ClientError::NotBuilt("it changes a member and does not describe it"))
         };
         match raftpb::ConfChangeType::try_from(change.r#type) {
             Ok(ConfChangeAddNode) => {
-                let described = described()?;
-                if described.is_promote { self.promote(id) } else { self.add(described.member, false) }
+                let member_context = member_context()?;
+                if member_context.is_promote {
+                    self.promote(id)
+                } else {
+                    self.add(member_context.member, false)
+                }
             }
             Ok(ConfChangeAddLearnerNode) => {
-                let member = described()?.member;
-                self.require_new(&member)?;
+                let member = member_context()?.member;
+                self.check_new_member(&member)?;
                 let learners = self.members.iter().filter(|member| member.is_learner).count();
                 if learners >= self.learners_max_at(index) && !self.bugs.has(SeededBug::LearnerLimitAtPropose)
                 {
@@ -108,8 +112,8 @@ impl Members {
                 self.add(member, true)
             }
             Ok(ConfChangeUpdateNode) => {
-                let urls = described()?.member.peer_urls;
-                self.place(id).map_err(|_| ClientError::MemberNotFound)?;
+                let urls = member_context()?.member.peer_urls;
+                self.position(id).map_err(|_| ClientError::MemberNotFound)?;
                 if self.members.iter().any(|other| other.id != id && shares_url(other, &urls)) {
                     return Err(ClientError::PeerURLExist);
                 }
@@ -120,8 +124,8 @@ impl Members {
                 Ok(())
             }
             Ok(ConfChangeRemoveNode) => {
-                let place = self.place(id).map_err(|_| ClientError::MemberNotFound)?;
-                Arc::make_mut(&mut self.members).remove(place);
+                let position = self.position(id).map_err(|_| ClientError::MemberNotFound)?;
+                Arc::make_mut(&mut self.members).remove(position);
                 Arc::make_mut(&mut self.removed).insert(id);
                 Ok(())
             }
@@ -130,47 +134,47 @@ impl Members {
     }
 
     /// Stores a member's name and client URLs. Returns `None` if `id` is not a member.
-    pub fn publish(&mut self, id: MemberId, attributes: Attributes) -> Option<&Member> {
-        let place = self.place(id).ok()?;
-        let member = &mut Arc::make_mut(&mut self.members)[place];
+    pub fn set_attributes(&mut self, id: MemberId, attributes: Attributes) -> Option<&Member> {
+        let position = self.position(id).ok()?;
+        let member = &mut Arc::make_mut(&mut self.members)[position];
         member.name = attributes.name;
         member.client_urls = attributes.client_urls;
         Some(member)
     }
 
     fn add(&mut self, member: Member, is_learner: bool) -> Result<(), ClientError> {
-        let place = self.require_new(&member)?;
-        Arc::make_mut(&mut self.members).insert(place, Member { is_learner, ..member });
+        let position = self.check_new_member(&member)?;
+        Arc::make_mut(&mut self.members).insert(position, Member { is_learner, ..member });
         Ok(())
     }
 
     /// Checks that the member's ID and peer URLs are unused, and returns its insertion position.
-    fn require_new(&self, member: &Member) -> Result<usize, ClientError> {
-        let Err(place) = self.place(member.id) else { return Err(ClientError::MemberExist) };
+    fn check_new_member(&self, member: &Member) -> Result<usize, ClientError> {
+        let Err(position) = self.position(member.id) else { return Err(ClientError::MemberExist) };
         if self.members.iter().any(|other| shares_url(other, &member.peer_urls)) {
             return Err(ClientError::PeerURLExist);
         }
-        Ok(place)
+        Ok(position)
     }
 
     fn promote(&mut self, id: MemberId) -> Result<(), ClientError> {
-        let is_overlooked = self.bugs.has(SeededBug::PromotionNotPersisted) && self.overlooks_promotions;
+        let is_ignored = self.bugs.has(SeededBug::PromotionNotPersisted) && self.ignores_promotions;
         let member = self.get_mut(id)?;
         if !member.is_learner {
             return Err(ClientError::MemberNotLearner);
         }
-        if !is_overlooked {
+        if !is_ignored {
             member.is_learner = false;
         }
         Ok(())
     }
 
     fn get_mut(&mut self, id: MemberId) -> Result<&mut Member, ClientError> {
-        let place = self.place(id).map_err(|_| ClientError::MemberNotFound)?;
-        Ok(&mut Arc::make_mut(&mut self.members)[place])
+        let position = self.position(id).map_err(|_| ClientError::MemberNotFound)?;
+        Ok(&mut Arc::make_mut(&mut self.members)[position])
     }
 
-    fn place(&self, id: MemberId) -> Result<usize, usize> {
+    fn position(&self, id: MemberId) -> Result<usize, usize> {
         self.members.binary_search_by_key(&id, |member| member.id)
     }
 }
@@ -180,7 +184,7 @@ pub fn shares_url(member: &Member, urls: &[String]) -> bool {
 }
 
 crate::saved::saved!(struct Members {
-    members, removed, learners_max, earlier_limits, bugs, overlooks_promotions
+    members, removed, learners_max, earlier_limits, bugs, ignores_promotions
 });
 
 #[cfg(test)]

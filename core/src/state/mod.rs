@@ -20,26 +20,26 @@ mod users;
 mod v2;
 
 pub use alarms::{AlarmChange, Alarms};
-pub use founding::founding_entries;
-pub(crate) use jobs::Budget;
+pub use founding::bootstrap_entries;
+pub(crate) use jobs::ApplyBudget;
 pub use members::{Members, shares_url};
 pub(crate) use peek::revoked_lease;
-pub use tally::Tally;
-pub use v2::published as v2_published;
+pub use tally::ApplyCounters;
+pub use v2::published_attributes as v2_published;
 
-use jobs::Paused;
-use peek::likely_key;
-use tally::Begun;
-use unknown::Content;
+use jobs::PausedJob;
+use peek::key_to_prefetch;
+use tally::CounterBaseline;
+use unknown::RequestSupport;
 
 use crate::{
     ClientError, Config, MemberId, Outcome, Reply, View,
-    auth::{self, Principal, TokenChange, bcrypt::Origin},
+    auth::{self, Principal, TokenChange, bcrypt::SaltSource},
     command,
-    deferred::Reads,
+    deferred::DeferredReads,
     lease, quota,
-    store::{Change, Store, tree::FETCHED_TOGETHER},
-    version::{SERVER, Version},
+    store::{Change, Store, tree::PREFETCH_BATCH},
+    version::{SERVER_VERSION, Version},
 };
 use alloc::{
     boxed::Box,
@@ -65,46 +65,46 @@ pub struct State {
     pub cluster_version: Option<Arc<String>>,
     pub downgrade: Option<Arc<String>>,
     /// Metrics counters. State updates share them through an `Arc`, because most updates leave them unchanged.
-    pub tally: Arc<Tally>,
+    pub tally: Arc<ApplyCounters>,
     quota_bytes: i64,
     lease_ttl_min: i64,
     /// A partly applied entry that ran out of budget and resumes in the next turn.
-    paused: Option<Box<Paused>>,
+    paused: Option<Box<PausedJob>>,
 }
 
 /// The result of applying one log entry.
 #[derive(Clone, Debug)]
-pub struct Applied {
+pub struct ApplyResult {
     /// The id of the proposal; 0 if there is none.
-    pub request: u64,
+    pub request_id: u64,
     /// The response for the client that proposed the entry. Only the revision is set in its header.
     pub outcome: Outcome,
-    pub event: Event,
+    pub event: ApplyEvent,
 }
 
 /// The effect of an entry on other parts of the member.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Event {
+pub enum ApplyEvent {
     None,
     /// The empty entry that a new leader appends was applied.
-    TermBegun,
+    TermStarted,
     /// A membership change that Raft must apply too. A rejected change has `node_id` 0.
-    Membership(ConfChange),
+    MembershipChanged(ConfChange),
     /// This version cannot apply the entry, for this reason. Skipping it would lose acknowledged data, so the member
     /// must stop.
     Unsupported(String),
-    Published(MemberId),
+    MemberPublished(MemberId),
     ClusterVersion(Arc<String>),
     Alarm(AlarmChange),
     LeaseGranted(i64),
     LeaseRevoked(i64),
     /// A change that the member's auth token store must apply.
-    Tokens(TokenChange),
+    TokensChanged(TokenChange),
     /// The remaining TTLs of these leases were stored.
     LeasesCheckpointed(Vec<i64>),
     /// The entry was applied but exceeded the quota. If it granted a lease, the lease exists despite the error.
     OverQuota {
-        granted: Option<i64>,
+        granted_lease: Option<i64>,
     },
     /// The compaction revision advanced to `bound`. If `physical`, the client waits until the compacted records are
     /// removed.
@@ -117,7 +117,7 @@ pub enum Event {
 impl State {
     pub fn new(config: &Config) -> State {
         State {
-            store: Store::new(config.bugs).with_hashes(config.limits.compaction_hashes),
+            store: Store::new(config.bugs).with_compaction_hashes_max(config.limits.compaction_hashes),
             leases: lease::Table::with_bugs(config.bugs),
             auth: auth::Table::default(),
             members: Members::new(Arc::default(), Arc::default(), config.max_learners, config.bugs),
@@ -136,7 +136,8 @@ impl State {
         let View { keyspace, mut leases, auth, members, removed, alarms, cluster_version, downgrade } = view;
         leases.raise_ttls(config.lease_ttl_secs_min());
         State {
-            store: Store::from_keyspace(keyspace, config.bugs).with_hashes(config.limits.compaction_hashes),
+            store: Store::from_keyspace(keyspace, config.bugs)
+                .with_compaction_hashes_max(config.limits.compaction_hashes),
             leases,
             auth,
             members: Members::new(members, removed, config.max_learners, config.bugs),
@@ -155,93 +156,100 @@ impl State {
         self.lease_ttl_min = ttl_min;
     }
 
-    pub fn tally_mut(&mut self) -> &mut Tally {
+    pub fn tally_mut(&mut self) -> &mut ApplyCounters {
         Arc::make_mut(&mut self.tally)
     }
 
     /// An immutable view of the state after the last fully applied entry.
     pub fn view(&self) -> View {
-        let (keyspace, leases) = self.complete();
+        let (keyspace, leases) = self.fully_applied();
         View {
             keyspace: keyspace.clone(),
             leases: leases.clone(),
             auth: self.auth.clone(),
-            members: self.members.shared(),
+            members: self.members.to_arc(),
             removed: self.members.removed(),
-            alarms: self.alarms.shared(),
+            alarms: self.alarms.to_arc(),
             cluster_version: self.cluster_version.clone(),
             downgrade: self.downgrade.clone(),
         }
     }
 
     /// Applies one committed entry to completion, including its reads, and appends its watch events to `changes`.
-    pub fn apply(&mut self, entry: &Entry, changes: &mut Vec<Change>) -> Applied {
-        let applied = self.apply_within(entry, changes, &mut Budget::new(usize::MAX), &|_| true);
+    pub fn apply(&mut self, entry: &Entry, changes: &mut Vec<Change>) -> ApplyResult {
+        let applied = self.apply_with_budget(entry, changes, &mut ApplyBudget::new(usize::MAX), &|_| true);
         let applied = applied.expect("the budget covers every key");
-        Applied { outcome: applied.outcome.map(Reply::complete), ..applied }
+        ApplyResult { outcome: applied.outcome.map(Reply::complete), ..applied }
     }
 
     /// Applies one committed entry until the budget runs out. After `None`, call this again with the same entry.
     /// `is_awaited` returns whether the proposal with a given ID needs a response.
-    pub(crate) fn apply_within(
+    pub(crate) fn apply_with_budget(
         &mut self,
         entry: &Entry,
         changes: &mut Vec<Change>,
-        budget: &mut Budget,
+        budget: &mut ApplyBudget,
         is_awaited: &dyn Fn(u64) -> bool,
-    ) -> Option<Applied> {
+    ) -> Option<ApplyResult> {
         if let Some(paused) = self.paused.take() {
-            return self.resume(paused, changes, budget);
+            return self.resume_job(paused, changes, budget);
         }
         let data = entry.data.clone().unwrap_or_default();
         self.store.entry_bytes = data.len();
         Some(match EntryType::try_from(entry.r#type) {
             Ok(EntryType::EntryNormal) if data.is_empty() => {
-                Applied { request: 0, outcome: Ok(Reply::Done), event: Event::TermBegun }
+                ApplyResult { request_id: 0, outcome: Ok(Reply::Done), event: ApplyEvent::TermStarted }
             }
             // Pass the request by reference: it has a field for every request type, so moving it is expensive.
             Ok(EntryType::EntryNormal) => match &mut InternalRaftRequest::decode(data.clone()) {
                 Ok(InternalRaftRequest { v2: Some(request), .. }) => self.apply_v2(request),
-                Ok(request) => match unknown::content(&data) {
-                    Content::Known => {
+                Ok(request) => match unknown::classify_request(&data) {
+                    RequestSupport::Supported => {
                         self.apply_request(entry.index, request, changes, budget, is_awaited)?
                     }
-                    Content::None => Applied { request: 0, outcome: Ok(Reply::Done), event: Event::None },
-                    Content::Unknown(why) => Applied::unsupported(0, why),
+                    RequestSupport::NoOp => {
+                        ApplyResult { request_id: 0, outcome: Ok(Reply::Done), event: ApplyEvent::None }
+                    }
+                    RequestSupport::Unsupported(reason) => ApplyResult::unsupported(0, reason),
                 },
                 Err(_) => match Request::decode(data) {
                     Ok(request) => self.apply_v2(&request),
-                    Err(_) => Applied::unsupported(0, "it cannot be read"),
+                    Err(_) => ApplyResult::unsupported(0, "it cannot be read"),
                 },
             },
             Ok(EntryType::EntryConfChange) => match ConfChange::decode(data) {
                 Ok(change) => self.apply_conf_change(entry.index, change),
-                Err(_) => Applied::unsupported(0, "it is a membership change that cannot be read"),
+                Err(_) => ApplyResult::unsupported(0, "it is a membership change that cannot be read"),
             },
             Ok(EntryType::EntryConfChangeV2) => {
-                Applied::unsupported(0, "it changes the members by way of a joint configuration")
+                ApplyResult::unsupported(0, "it changes the members by way of a joint configuration")
             }
-            Err(_) => Applied::unsupported(0, "it is of an unknown type"),
+            Err(_) => ApplyResult::unsupported(0, "it is of an unknown type"),
         })
     }
 
     /// Prefetches the keys of the first few `entries` into the CPU cache. Call it just before applying them.
-    pub(crate) fn fetch_keys(&self, entries: &[Entry]) {
-        let keys = entries.iter().take(FETCHED_TOGETHER).filter_map(|entry| likely_key(entry.data.as_ref()?));
-        self.store.keyspace().fetch_keys(keys);
+    pub(crate) fn prefetch_keys(&self, entries: &[Entry]) {
+        let keys =
+            entries.iter().take(PREFETCH_BATCH).filter_map(|entry| key_to_prefetch(entry.data.as_ref()?));
+        self.store.keyspace().prefetch_keys(keys);
     }
 
-    fn apply_conf_change(&mut self, index: u64, change: ConfChange) -> Applied {
-        let request = change.id;
-        match self.members.change(index, &change) {
+    fn apply_conf_change(&mut self, index: u64, change: ConfChange) -> ApplyResult {
+        let request_id = change.id;
+        match self.members.apply_conf_change(index, &change) {
             Ok(()) => {
-                let outcome = Ok(Reply::Members(self.members.shared()));
-                Applied { request, outcome, event: Event::Membership(change) }
+                let outcome = Ok(Reply::Members(self.members.to_arc()));
+                ApplyResult { request_id, outcome, event: ApplyEvent::MembershipChanged(change) }
             }
-            Err(ClientError::NotBuilt(what)) => Applied::unsupported(request, what),
+            Err(ClientError::NotBuilt(reason)) => ApplyResult::unsupported(request_id, reason),
             Err(error) => {
                 let rejected = ConfChange { node_id: 0, ..change };
-                Applied { request, outcome: Err(error), event: Event::Membership(rejected) }
+                ApplyResult {
+                    request_id,
+                    outcome: Err(error),
+                    event: ApplyEvent::MembershipChanged(rejected),
+                }
             }
         }
     }
@@ -251,98 +259,108 @@ impl State {
         index: u64,
         request: &mut InternalRaftRequest,
         changes: &mut Vec<Change>,
-        budget: &mut Budget,
+        budget: &mut ApplyBudget,
         is_awaited: &dyn Fn(u64) -> bool,
-    ) -> Option<Applied> {
+    ) -> Option<ApplyResult> {
         let id = request.header.as_ref().map_or(request.id, |header| header.id);
-        let begun = self.tally.begin(request);
-        let who = request.header.take().map_or_else(Principal::default, |header| Principal {
+        let baseline = self.tally.begin_request(request);
+        let principal = request.header.take().map_or_else(Principal::default, |header| Principal {
             name: header.username,
             revision: header.auth_revision,
         });
-        let executed = if let Some(put) = &request.put {
+        let result = if let Some(put) = &request.put {
             if put.ignore_value {
-                budget.spend(self.store.keyspace().get(&put.key, 0).map_or(0, command::txn::visits_of_value));
+                budget.spend(self.store.keyspace().get(&put.key, 0).map_or(0, command::txn::value_read_cost));
             }
-            self.put(&who, put, changes, Reads::new(put.prev_kv && is_awaited(id)))
+            self.put(&principal, put, changes, DeferredReads::new(put.prev_kv && is_awaited(id)))
         } else {
-            match self.admit(&who, request) {
+            match self.admit_command(&principal, request) {
                 Ok(Some(admitted)) => {
-                    return self.begin(admitted, (id, begun), changes, budget, is_awaited(id));
+                    return self.begin_job(admitted, (id, baseline), changes, budget, is_awaited(id));
                 }
-                Ok(None) => self.dispatch(Origin { index, request: id }, &who, request),
+                Ok(None) => self.dispatch(SaltSource { index, request: id }, &principal, request),
                 Err(error) => Err(error.into()),
             }
         };
-        Some(self.end((id, begun), executed))
+        Some(self.finish_request((id, baseline), result))
     }
 
-    fn end(&mut self, (request, begun): (u64, Begun), executed: Executed) -> Applied {
-        let (outcome, event) = match executed {
+    fn finish_request(
+        &mut self,
+        (request_id, baseline): (u64, CounterBaseline),
+        result: RequestResult,
+    ) -> ApplyResult {
+        let (outcome, event) = match result {
             Ok((reply, event)) => (Ok(reply), event),
             Err((error, event)) => (Err(error), event),
         };
         // etcd counts a repeated compaction as a success.
-        self.tally_mut().end(&begun, matches!(outcome, Ok(_) | Err(ClientError::Compacted)));
-        Applied { request, outcome, event }
+        self.tally_mut().finish_request(&baseline, matches!(outcome, Ok(_) | Err(ClientError::Compacted)));
+        ApplyResult { request_id, outcome, event }
     }
 
     /// Applies a request that changes no key.
-    fn dispatch(&mut self, origin: Origin, who: &Principal, request: &mut InternalRaftRequest) -> Executed {
+    fn dispatch(
+        &mut self,
+        origin: SaltSource,
+        principal: &Principal,
+        request: &mut InternalRaftRequest,
+    ) -> RequestResult {
         if let Some(compaction) = &request.compaction {
             self.compact(compaction)
         } else if let Some(grant) = request.lease_grant.take() {
             self.reject_if_corrupt()?;
             self.reject_if_no_space()?;
-            let fits = self.fits(quota::GRANT_COST);
-            let response = self.grant(grant)?;
+            let fits = self.fits_quota(quota::LEASE_GRANT_COST);
+            let response = self.grant_lease(grant)?;
             let id = response.id;
-            self.tally_mut().granted(response.ttl);
-            self.check_quota(fits, Reply::LeaseGrant(response), Event::LeaseGranted(id))
+            self.tally_mut().count_lease_grant(response.ttl);
+            self.check_quota(fits, Reply::LeaseGrant(response), ApplyEvent::LeaseGranted(id))
         } else if let Some(checkpoint) = &request.lease_checkpoint {
-            Ok((Reply::Done, Event::LeasesCheckpointed(self.checkpoint(checkpoint))))
+            Ok((Reply::Done, ApplyEvent::LeasesCheckpointed(self.checkpoint_leases(checkpoint))))
         } else if let Some(alarm) = &request.alarm {
             let (mut response, change) =
                 self.alarms.apply(alarm).ok_or(ClientError::NotBuilt("an alarm action of this number"))?;
             response.header = self.header();
-            Ok((Reply::Alarm(response), change.map_or(Event::None, Event::Alarm)))
+            Ok((Reply::Alarm(response), change.map_or(ApplyEvent::None, ApplyEvent::Alarm)))
         } else if let Some(attributes) = request.cluster_member_attr_set.take() {
-            self.publish(*attributes)
+            self.publish_member(*attributes)
         } else if let Some(version) = request.cluster_version_set.take() {
             self.set_cluster_version(version.ver)
         } else if let Some(downgrade) = request.downgrade_info_set.take() {
             self.downgrade = downgrade.enabled.then(|| Arc::new(downgrade.ver));
-            Ok((Reply::Done, Event::None))
+            Ok((Reply::Done, ApplyEvent::None))
         } else if request.range.is_some() {
             // etcd 3.0 sent linearizable reads through the log.
-            Ok((Reply::Done, Event::None))
+            Ok((Reply::Done, ApplyEvent::None))
         } else {
-            self.auth(origin, who, core::mem::take(request))
+            self.apply_auth(origin, principal, core::mem::take(request))
         }
     }
 
     fn put(
         &mut self,
-        who: &Principal,
+        principal: &Principal,
         request: &PutRequest,
         changes: &mut Vec<Change>,
-        reads: Reads,
-    ) -> Executed {
+        reads: DeferredReads,
+    ) -> RequestResult {
         self.reject_if_corrupt()?;
         self.reject_if_no_space()?;
-        self.auth.permit_put(who, &self.leases, request)?;
-        let fits = self.fits(quota::put_cost(request));
-        let (reply, made) = command::put::apply_deferring(&mut self.store, &mut self.leases, request, reads)?;
-        changes.extend(made);
-        self.tally_mut().put(request);
-        self.check_quota(fits, reply, Event::None)
+        self.auth.permit_put(principal, &self.leases, request)?;
+        let fits = self.fits_quota(quota::put_cost(request));
+        let (reply, put_changes) =
+            command::put::apply_deferring_reads(&mut self.store, &mut self.leases, request, reads)?;
+        changes.extend(put_changes);
+        self.tally_mut().count_put(request);
+        self.check_quota(fits, reply, ApplyEvent::None)
     }
 
-    fn compact(&mut self, request: &CompactionRequest) -> Executed {
+    fn compact(&mut self, request: &CompactionRequest) -> RequestResult {
         self.reject_if_corrupt()?;
         let outcome = command::compact::apply(&mut self.store, request);
         let bound = self.store.keyspace().compact_revision();
-        let event = Event::Compacted { bound, physical: request.physical };
+        let event = ApplyEvent::Compacted { bound, physical: request.physical };
         match outcome {
             Ok(response) => {
                 self.tally_mut().ranges += 1;
@@ -355,54 +373,55 @@ impl State {
         }
     }
 
-    fn publish(&mut self, request: ClusterMemberAttrSetRequest) -> Executed {
+    fn publish_member(&mut self, request: ClusterMemberAttrSetRequest) -> RequestResult {
         let id = MemberId(request.member_id);
         let attributes = request.member_attributes.unwrap_or_default();
-        if self.members.publish(id, attributes).is_some() {
-            Ok((Reply::Done, Event::Published(id)))
+        if self.members.set_attributes(id, attributes).is_some() {
+            Ok((Reply::Done, ApplyEvent::MemberPublished(id)))
         } else if self.members.is_removed(id) {
-            Ok((Reply::Done, Event::None))
+            Ok((Reply::Done, ApplyEvent::None))
         } else {
             // The publisher is a member according to its peers, so this state has missed the entry that added it.
             Err(unsupported(format!("it is about member {id}, which is not in the cluster")))
         }
     }
 
-    fn set_cluster_version(&mut self, version: String) -> Executed {
-        let Some(read) = Version::parse(&version) else {
+    fn set_cluster_version(&mut self, version: String) -> RequestResult {
+        let Some(parsed) = Version::parse(&version) else {
             return Err(unsupported(format!("it sets the cluster's version to {version:?}")));
         };
-        if read.without_patch() > SERVER {
-            let why =
-                format!("the cluster's version becomes {version}, and this server is of version {SERVER}");
-            return Err(unsupported(why));
+        if parsed.without_patch() > SERVER_VERSION {
+            let reason = format!(
+                "the cluster's version becomes {version}, and this server is of version {SERVER_VERSION}"
+            );
+            return Err(unsupported(reason));
         }
         let version = Arc::new(version);
         self.cluster_version = Some(version.clone());
-        Ok((Reply::Done, Event::ClusterVersion(version)))
+        Ok((Reply::Done, ApplyEvent::ClusterVersion(version)))
     }
 
     /// Rejects requests while a CORRUPT alarm is active, because members may hold different data.
     fn reject_if_corrupt(&self) -> Result<(), ClientError> {
-        if self.alarms.any(AlarmType::Corrupt) { Err(ClientError::Corrupt) } else { Ok(()) }
+        if self.alarms.has_type(AlarmType::Corrupt) { Err(ClientError::Corrupt) } else { Ok(()) }
     }
 
     /// Rejects writes that take space while a NOSPACE alarm is active.
     fn reject_if_no_space(&self) -> Result<(), ClientError> {
-        if self.alarms.any(AlarmType::Nospace) { Err(ClientError::NoSpace) } else { Ok(()) }
+        if self.alarms.has_type(AlarmType::Nospace) { Err(ClientError::NoSpace) } else { Ok(()) }
     }
 
-    fn fits(&self, cost: i64) -> bool {
-        quota::available(self.store.keyspace().bytes_total(), cost, self.quota_bytes)
+    fn fits_quota(&self, cost: i64) -> bool {
+        quota::request_fits(self.store.keyspace().bytes_total(), cost, self.quota_bytes)
     }
 
     /// Replaces the reply to an already applied write with an error if the write exceeded the quota.
-    fn check_quota(&self, fits: bool, reply: Reply, event: Event) -> Executed {
+    fn check_quota(&self, fits: bool, reply: Reply, event: ApplyEvent) -> RequestResult {
         if fits {
             return Ok((reply, event));
         }
-        let granted = if let Event::LeaseGranted(id) = event { Some(id) } else { None };
-        Err((ClientError::NoSpace, Event::OverQuota { granted }))
+        let granted_lease = if let ApplyEvent::LeaseGranted(id) = event { Some(id) } else { None };
+        Err((ClientError::NoSpace, ApplyEvent::OverQuota { granted_lease }))
     }
 
     fn header(&self) -> Option<ResponseHeader> {
@@ -411,24 +430,24 @@ impl State {
 }
 
 /// The result of executing a request. The error carries an event too, because a failed request can have side effects.
-type Executed = Result<(Reply, Event), Failed>;
-type Failed = (ClientError, Event);
+type RequestResult = Result<(Reply, ApplyEvent), RequestFailure>;
+type RequestFailure = (ClientError, ApplyEvent);
 
-impl From<ClientError> for Failed {
-    fn from(error: ClientError) -> Failed {
-        (error, Event::None)
+impl From<ClientError> for RequestFailure {
+    fn from(error: ClientError) -> RequestFailure {
+        (error, ApplyEvent::None)
     }
 }
 
-fn unsupported(why: impl ToString) -> Failed {
+fn unsupported(reason: impl ToString) -> RequestFailure {
     // No client sees this error: the member stops before it responds.
-    (ClientError::Stopped, Event::Unsupported(why.to_string()))
+    (ClientError::Stopped, ApplyEvent::Unsupported(reason.to_string()))
 }
 
-impl Applied {
-    fn unsupported(request: u64, why: impl ToString) -> Applied {
-        let (error, event) = unsupported(why);
-        Applied { request, outcome: Err(error), event }
+impl ApplyResult {
+    fn unsupported(request_id: u64, reason: impl ToString) -> ApplyResult {
+        let (error, event) = unsupported(reason);
+        ApplyResult { request_id, outcome: Err(error), event }
     }
 }
 

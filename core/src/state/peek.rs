@@ -4,38 +4,40 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 
 /// Protobuf field paths from an `InternalRaftRequest` to the key of a put, and to the key of a transaction's first
 /// compare.
-const WAYS: [&[u32]; 2] = [&[4, 1], &[6, 1, 3]];
+const KEY_FIELD_PATHS: [&[u32]; 2] = [&[4, 1], &[6, 1, 3]];
 
 /// The key that applying `request` will probably look up. Only a prefetch hint, so `request` may be malformed.
-pub fn likely_key(request: &[u8]) -> Option<&[u8]> {
-    WAYS.iter().find_map(|way| way.iter().try_fold(request, |message, number| field(message, *number)))
+pub fn key_to_prefetch(request: &[u8]) -> Option<&[u8]> {
+    KEY_FIELD_PATHS
+        .iter()
+        .find_map(|path| path.iter().try_fold(request, |message, number| find_field(message, *number)))
 }
 
 /// The field number of `lease_revoke` in `InternalRaftRequest`.
-const LEASE_REVOKE: u32 = 9;
+const LEASE_REVOKE_FIELD: u32 = 9;
 
 /// The lease that applying this request can revoke. Unlike [`key_to_prefetch`], this does not rely on field order.
 pub fn revoked_lease(request: &[u8]) -> Option<i64> {
     let mut rest = request;
     loop {
-        let (number, wire) = decode_key(&mut rest).ok()?;
-        if number == LEASE_REVOKE {
+        let (number, wire_type) = decode_key(&mut rest).ok()?;
+        if number == LEASE_REVOKE_FIELD {
             return Some(InternalRaftRequest::decode(request).ok()?.lease_revoke?.id);
         }
-        skip_field(wire, number, &mut rest, DecodeContext::default()).ok()?;
+        skip_field(wire_type, number, &mut rest, DecodeContext::default()).ok()?;
     }
 }
 
 /// Returns the payload of a length-delimited field. Stops at a higher field number, because encoders write fields in
 /// ascending order.
-fn field(mut message: &[u8], number: u32) -> Option<&[u8]> {
+fn find_field(mut message: &[u8], number: u32) -> Option<&[u8]> {
     while !message.is_empty() {
-        let (found, wire) = decode_key(&mut message).ok().filter(|(found, _)| *found <= number)?;
-        if (found, wire) == (number, WireType::LengthDelimited) {
+        let (found, wire_type) = decode_key(&mut message).ok().filter(|(found, _)| *found <= number)?;
+        if (found, wire_type) == (number, WireType::LengthDelimited) {
             let len = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
             return message.get(..len);
         }
-        skip_field(wire, found, &mut message, DecodeContext::default()).ok()?;
+        skip_field(wire_type, found, &mut message, DecodeContext::default()).ok()?;
     }
     None
 }
@@ -46,17 +48,17 @@ mod tests {
     use detcd_proto::etcdserverpb::{Compare, InternalRaftRequest, PutRequest, RequestHeader, TxnRequest};
 
     #[test]
-    fn the_keys_of_puts_and_comparisons_are_found_and_cut_requests_have_none() {
+    fn put_and_compare_keys_are_found_unless_the_request_is_truncated() {
         let header = Some(RequestHeader { id: 7, ..Default::default() });
         let empty = InternalRaftRequest { id: 1, header, ..Default::default() };
-        assert_eq!(likely_key(&empty.encode_to_vec()), None);
+        assert_eq!(key_to_prefetch(&empty.encode_to_vec()), None);
         let put = Some(PutRequest { key: "key".into(), value: "value".into(), ..Default::default() });
         let compare = [Compare { result: 1, target: 2, key: "key".into(), ..Default::default() }].into();
         let txn = Some(TxnRequest { compare, ..Default::default() });
         for request in [InternalRaftRequest { put, ..empty.clone() }, InternalRaftRequest { txn, ..empty }] {
             let data = request.encode_to_vec();
-            assert_eq!(likely_key(&data), Some(&b"key"[..]));
-            assert!((0..10).all(|len| likely_key(&data[..len]).is_none()));
+            assert_eq!(key_to_prefetch(&data), Some(&b"key"[..]));
+            assert!((0..10).all(|len| key_to_prefetch(&data[..len]).is_none()));
         }
     }
 

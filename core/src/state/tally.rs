@@ -6,7 +6,7 @@ use detcd_proto::etcdserverpb::{
 };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct ApplyCounters {
     /// Reads done by write requests: previous key-value lookups, compares, and ranges in transactions.
     pub ranges: u64,
     pub puts: u64,
@@ -21,7 +21,7 @@ pub struct Tally {
     /// Leases that were revoked because they expired; counted by the leader.
     pub leases_expired: u64,
     /// Histogram of granted TTLs. Bucket n has an upper bound of 2^n seconds; the last bucket is unbounded.
-    pub lease_ttls: [u64; LEASE_TTL_BOUNDS + 1],
+    pub lease_ttls: [u64; LEASE_TTL_BUCKETS + 1],
     pub lease_ttl_secs: u64,
     /// `[failed, succeeded]` counts of applied entries, indexed like [`OPERATIONS`].
     pub applied: [[u64; 2]; OPERATIONS.len()],
@@ -32,7 +32,7 @@ pub struct Tally {
 }
 
 /// The number of finite buckets in the lease TTL histogram: 1, 2, 4 … seconds.
-pub const LEASE_TTL_BOUNDS: usize = 24;
+pub const LEASE_TTL_BUCKETS: usize = 24;
 
 macro_rules! operations {
     ($($field:ident $name:literal)*) => {
@@ -79,75 +79,75 @@ operations! {
 
 /// Counter state captured before an entry is applied, to tell how many operations the entry executed.
 #[derive(Clone, Copy, Debug)]
-pub struct Begun {
+pub struct CounterBaseline {
     operation: Option<usize>,
     operations_before: u64,
 }
 
-impl Tally {
-    pub fn begin(&self, request: &InternalRaftRequest) -> Begun {
-        Begun { operation: operation(request), operations_before: self.operations() }
+impl ApplyCounters {
+    pub fn begin_request(&self, request: &InternalRaftRequest) -> CounterBaseline {
+        CounterBaseline { operation: operation(request), operations_before: self.operation_count() }
     }
 
-    pub fn end(&mut self, begun: &Begun, is_ok: bool) {
-        if let Some(counts) = begun.operation.and_then(|operation| self.applied.get_mut(operation)) {
+    pub fn finish_request(&mut self, baseline: &CounterBaseline, is_ok: bool) {
+        if let Some(counts) = baseline.operation.and_then(|operation| self.applied.get_mut(operation)) {
             let [failed, succeeded] = counts;
             *(if is_ok { succeeded } else { failed }) += 1;
         }
-        if self.operations() - begun.operations_before > 1 {
+        if self.operation_count() - baseline.operations_before > 1 {
             self.txns += 1;
         }
     }
 
-    fn operations(&self) -> u64 {
+    fn operation_count(&self) -> u64 {
         self.ranges + self.puts + self.deletes
     }
 
-    pub fn put(&mut self, request: &PutRequest) {
+    pub fn count_put(&mut self, request: &PutRequest) {
         self.puts += 1;
         self.put_bytes += (request.key.len() + request.value.len()) as u64;
         self.ranges += u64::from(request.prev_kv || request.ignore_value || request.ignore_lease);
     }
 
-    pub fn delete(&mut self, request: &DeleteRangeRequest) {
+    pub fn count_delete(&mut self, request: &DeleteRangeRequest) {
         self.deletes += 1;
         self.ranges += u64::from(request.prev_kv);
     }
 
-    pub fn txn(&mut self, request: &TxnRequest, response: &TxnResponse) {
+    pub fn count_txn(&mut self, request: &TxnRequest, response: &TxnResponse) {
         self.ranges += request.compare.len() as u64;
         let branch = if response.succeeded { &request.success } else { &request.failure };
-        for (asked, answered) in branch.iter().zip(&response.responses) {
-            match (&asked.request, &answered.response) {
+        for (op_request, op_response) in branch.iter().zip(&response.responses) {
+            match (&op_request.request, &op_response.response) {
                 (Some(Request::RequestRange(_)), _) => self.ranges += 1,
-                (Some(Request::RequestPut(put)), _) => self.put(put),
-                (Some(Request::RequestDeleteRange(delete)), _) => self.delete(delete),
-                (Some(Request::RequestTxn(asked)), Some(Response::ResponseTxn(answered))) => {
-                    self.txn(asked, answered);
+                (Some(Request::RequestPut(put)), _) => self.count_put(put),
+                (Some(Request::RequestDeleteRange(delete)), _) => self.count_delete(delete),
+                (Some(Request::RequestTxn(op_request)), Some(Response::ResponseTxn(op_response))) => {
+                    self.count_txn(op_request, op_response);
                 }
                 (Some(Request::RequestTxn(_)) | None, _) => {}
             }
         }
     }
 
-    pub fn granted(&mut self, ttl: i64) {
+    pub fn count_lease_grant(&mut self, ttl: i64) {
         self.leases_granted += 1;
         let ttl = ttl.max(0).unsigned_abs();
         self.lease_ttl_secs += ttl;
-        let bucket = (0..LEASE_TTL_BOUNDS).position(|at| ttl <= 1 << at).unwrap_or(LEASE_TTL_BOUNDS);
+        let bucket = (0..LEASE_TTL_BUCKETS).position(|at| ttl <= 1 << at).unwrap_or(LEASE_TTL_BUCKETS);
         if let Some(count) = self.lease_ttls.get_mut(bucket) {
             *count += 1;
         }
     }
 
     /// Counts a lease revocation. `deleted` is the number of keys deleted with the lease.
-    pub fn revoked(&mut self, deleted: usize) {
+    pub fn count_lease_revoke(&mut self, deleted: usize) {
         self.leases_revoked += 1;
         self.deletes += deleted as u64;
     }
 }
 
-crate::saved::saved!(struct Tally {
+crate::saved::saved!(struct ApplyCounters {
     ranges, puts, put_bytes, deletes, txns, leases_granted, leases_revoked, leases_expired, lease_ttls,
     lease_ttl_secs, applied, compacted_records, compactions
 });
@@ -183,23 +183,23 @@ mod tests {
             responses: vec![ResponseOp::default(), ResponseOp::default(), nested],
             ..Default::default()
         };
-        let mut tally = Tally::default();
+        let mut tally = ApplyCounters::default();
         let entry = InternalRaftRequest { txn: Some(request.clone()), ..Default::default() };
-        let begun = tally.begin(&entry);
-        tally.txn(&request, &response);
-        tally.end(&begun, true);
+        let baseline = tally.begin_request(&entry);
+        tally.count_txn(&request, &response);
+        tally.finish_request(&baseline, true);
         // The three ranges are the compare, the put's `prev_kv`, and the explicit range.
         assert_eq!((tally.ranges, tally.puts, tally.put_bytes, tally.deletes, tally.txns), (3, 1, 3, 1, 1));
         assert_eq!(tally.applied.iter().flatten().sum::<u64>(), 1);
     }
 
     #[test]
-    fn leases_fall_into_buckets_by_their_length() {
-        let mut tally = Tally::default();
+    fn leases_are_bucketed_by_ttl() {
+        let mut tally = ApplyCounters::default();
         for ttl in [1, 2, 3, 9_000_000_000] {
-            tally.granted(ttl);
+            tally.count_lease_grant(ttl);
         }
         assert_eq!((tally.lease_ttls[0], tally.lease_ttls[1], tally.lease_ttls[2]), (1, 1, 1));
-        assert_eq!((tally.lease_ttls[LEASE_TTL_BOUNDS], tally.leases_granted), (1, 4));
+        assert_eq!((tally.lease_ttls[LEASE_TTL_BUCKETS], tally.leases_granted), (1, 4));
     }
 }

@@ -4,37 +4,39 @@ use bytes::Buf;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
 /// The `id` and `header` fields of `InternalRaftRequest` are metadata, and do not select a request type.
-const ID: u32 = 1;
-const HEADER: u32 = 100;
+const ID_FIELD: u32 = 1;
+const HEADER_FIELD: u32 = 100;
 /// A no-op field that only etcd's tests write.
-const DOWNGRADE_VERSION_TEST: u32 = 9900;
+const DOWNGRADE_VERSION_TEST_FIELD: u32 = 9900;
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Content {
-    Known,
-    None,
-    Unknown(String),
+pub enum RequestSupport {
+    Supported,
+    NoOp,
+    Unsupported(String),
 }
 
 /// Classifies an encoded `InternalRaftRequest` by its first field that is not metadata.
-pub fn content(mut request: &[u8]) -> Content {
+pub fn classify_request(mut request: &[u8]) -> RequestSupport {
     while request.has_remaining() {
-        let Ok((field, wire)) = decode_key(&mut request) else { break };
+        let Ok((field, wire_type)) = decode_key(&mut request) else { break };
         match field {
-            ID | HEADER => {}
-            2..=11 | 1000 | 1011..=1013 | 1100..=1107 | 1200..=1204 | 1300..=1302 => return Content::Known,
-            DOWNGRADE_VERSION_TEST => return Content::None,
+            ID_FIELD | HEADER_FIELD => {}
+            2..=11 | 1000 | 1011..=1013 | 1100..=1107 | 1200..=1204 | 1300..=1302 => {
+                return RequestSupport::Supported;
+            }
+            DOWNGRADE_VERSION_TEST_FIELD => return RequestSupport::NoOp,
             _ => {
-                return Content::Unknown(format!(
+                return RequestSupport::Unsupported(format!(
                     "it holds request {field}, which this version does not know"
                 ));
             }
         }
-        if skip_field(wire, field, &mut request, DecodeContext::default()).is_err() {
+        if skip_field(wire_type, field, &mut request, DecodeContext::default()).is_err() {
             break;
         }
     }
-    Content::Unknown("it asks for nothing".into())
+    RequestSupport::Unsupported("it asks for nothing".into())
 }
 
 #[cfg(test)]
@@ -47,18 +49,23 @@ mod tests {
     };
 
     #[test]
-    fn a_request_of_a_later_version_is_noticed() {
+    fn a_request_from_a_newer_etcd_is_detected() {
         let header = Some(RequestHeader { id: 7, ..Default::default() });
         let empty = InternalRaftRequest { id: 1, header, ..Default::default() };
         let put = InternalRaftRequest { put: Some(PutRequest::default()), ..empty.clone() };
-        assert_eq!(content(&put.encode_to_vec()), Content::Known);
-        let with = |field: u32| {
+        assert_eq!(classify_request(&put.encode_to_vec()), RequestSupport::Supported);
+        let classify_with_field = |field: u32| {
             let mut data: Vec<u8> = empty.encode_to_vec();
             prost::encoding::bytes::encode(field, &Vec::new(), &mut data);
-            content(&data)
+            classify_request(&data)
         };
-        assert_eq!((with(1302), with(9900)), (Content::Known, Content::None));
-        assert!(matches!(with(1400), Content::Unknown(why) if why.contains("request 1400")));
-        assert!(matches!(content(&empty.encode_to_vec()), Content::Unknown(_)));
+        assert_eq!(
+            (classify_with_field(1302), classify_with_field(9900)),
+            (RequestSupport::Supported, RequestSupport::NoOp)
+        );
+        assert!(
+            matches!(classify_with_field(1400), RequestSupport::Unsupported(reason) if reason.contains("request 1400"))
+        );
+        assert!(matches!(classify_request(&empty.encode_to_vec()), RequestSupport::Unsupported(_)));
     }
 }

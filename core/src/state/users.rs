@@ -1,11 +1,11 @@
 //! Applies changes to users, roles and permissions. The client's identity is in the entry's header, so every member
 //! reaches the same decision. The permission checks are in [`auth`](crate::auth).
-use super::{Event, Executed, State, unsupported};
+use super::{ApplyEvent, RequestResult, State, unsupported};
 use crate::{
     ClientError, Reply, SeededBug,
     auth::{
         Principal, ROOT, TokenChange, base64,
-        bcrypt::{self, Origin},
+        bcrypt::{self, SaltSource},
     },
 };
 use alloc::{format, string::String, vec::Vec};
@@ -24,28 +24,34 @@ use detcd_proto::{
 
 impl State {
     /// Applies an auth request. Any other request fails as unsupported.
-    pub(super) fn auth(&mut self, origin: Origin, who: &Principal, request: InternalRaftRequest) -> Executed {
+    pub(super) fn apply_auth(
+        &mut self,
+        origin: SaltSource,
+        principal: &Principal,
+        request: InternalRaftRequest,
+    ) -> RequestResult {
         let header = self.header();
         let (table, bugs) = (&mut self.auth, self.store.bugs);
         if let Some(request) = request.authenticate {
             return self.authenticate(origin.index, *request);
         }
         if let Some(request) = request.auth_user_get {
-            table.permit_user_get(who, &request.name)?;
+            table.permit_user_get(principal, &request.name)?;
             let roles = table.user(&request.name).ok_or(ClientError::UserNotFound)?.roles().to_vec();
             return without_event(Reply::UserGet(AuthUserGetResponse { header, roles }));
         }
         if let Some(request) = request.auth_role_get {
-            table.permit_role_get(who, &request.role)?;
+            table.permit_role_get(principal, &request.role)?;
             let role = table.role(&request.role).ok_or(ClientError::RoleNotFound)?;
-            let perm = if request.role == ROOT { [all_keys()].into() } else { role.permissions().to_vec() };
+            let perm =
+                if request.role == ROOT { [root_permission()].into() } else { role.permissions().to_vec() };
             return without_event(Reply::RoleGet(AuthRoleGetResponse { header, perm }));
         }
         if request.auth_status.is_some() {
             let (enabled, auth_revision) = (table.is_enabled(), table.revision());
             return without_event(Reply::AuthStatus(AuthStatusResponse { header, enabled, auth_revision }));
         }
-        if !changes_auth(&request) {
+        if !requires_root(&request) {
             return Err(unsupported("it asks for nothing that is known"));
         }
         if bugs.has(SeededBug::DeniedGrantTakesEffect)
@@ -53,12 +59,16 @@ impl State {
         {
             table.grant_role(&request.user, &request.role).ok();
         }
-        table.permit_admin(who)?;
+        table.permit_admin(principal)?;
         if request.auth_enable.is_some() {
             table.enable()?;
             without_event(Reply::AuthEnable(AuthEnableResponse { header }))
         } else if request.auth_disable.is_some() {
-            let event = if table.disable() { Event::Tokens(TokenChange::AllDropped) } else { Event::None };
+            let event = if table.disable() {
+                ApplyEvent::TokensChanged(TokenChange::AllDropped)
+            } else {
+                ApplyEvent::None
+            };
             Ok((Reply::AuthDisable(AuthDisableResponse { header }), event))
         } else if let Some(request) = request.auth_user_add {
             self.add_user(origin, *request)
@@ -84,18 +94,18 @@ impl State {
             let before = bugs.has(SeededBug::DeletedRoleStaysWithUsers).then(|| table.clone());
             table.delete_role(&request.role)?;
             if let Some(before) = before {
-                table.keep_users_of(before);
+                table.revert_users_to(before);
             }
             without_event(Reply::RoleDelete(AuthRoleDeleteResponse { header }))
         } else if let Some(request) = request.auth_role_grant_permission {
             table.grant_permission(&request.name, request.perm)?;
             without_event(Reply::RoleGrantPermission(AuthRoleGrantPermissionResponse { header }))
         } else if let Some(request) = request.auth_role_revoke_permission {
-            let stays = bugs.has(SeededBug::RevokedRangeStays) && !request.range_end.is_empty();
-            let before = stays.then(|| table.clone());
+            let keeps_permission = bugs.has(SeededBug::RevokedRangeStays) && !request.range_end.is_empty();
+            let before = keeps_permission.then(|| table.clone());
             table.revoke_permission(&request.role, &request.key, &request.range_end)?;
             if let Some(before) = before {
-                table.keep_roles_of(before);
+                table.revert_roles_to(before);
             }
             without_event(Reply::RoleRevokePermission(AuthRoleRevokePermissionResponse { header }))
         } else {
@@ -106,7 +116,7 @@ impl State {
 
     /// Issues a token; the proposing member has already checked the password. The token ends with the previous entry's
     /// index, as in etcd since 3.5.3, so that mixed clusters agree on tokens.
-    fn authenticate(&mut self, index: u64, request: InternalAuthenticateRequest) -> Executed {
+    fn authenticate(&mut self, index: u64, request: InternalAuthenticateRequest) -> RequestResult {
         if !self.auth.is_enabled() {
             return Err(ClientError::AuthNotEnabled)?;
         }
@@ -120,21 +130,29 @@ impl State {
             return without_event(Reply::Authenticate(AuthenticateResponse { header, token: String::new() }));
         }
         let token = format!("{}.{}", request.simple_token, index.saturating_sub(1));
-        let event = Event::Tokens(TokenChange::Assigned { token: token.clone(), user: request.name });
+        let event =
+            ApplyEvent::TokensChanged(TokenChange::Assigned { token: token.clone(), user: request.name });
         Ok((Reply::Authenticate(AuthenticateResponse { header, token }), event))
     }
 
-    fn add_user(&mut self, origin: Origin, request: AuthUserAddRequest) -> Executed {
+    fn add_user(&mut self, origin: SaltSource, request: AuthUserAddRequest) -> RequestResult {
         self.auth.require_new_user(&request.name)?;
-        let has_none = request.options.is_some_and(|options| options.no_password);
+        let has_no_password = request.options.is_some_and(|options| options.no_password);
         let AuthUserAddRequest { name, password, hashed_password, .. } = &request;
-        let password =
-            if has_none { Bytes::new() } else { password_hash(name, password, hashed_password, origin)? };
+        let password = if has_no_password {
+            Bytes::new()
+        } else {
+            password_hash(name, password, hashed_password, origin)?
+        };
         self.auth.add_user(&request.name, password, request.options)?;
         without_event(Reply::UserAdd(AuthUserAddResponse { header: self.header() }))
     }
 
-    fn change_password(&mut self, origin: Origin, request: AuthUserChangePasswordRequest) -> Executed {
+    fn change_password(
+        &mut self,
+        origin: SaltSource,
+        request: AuthUserChangePasswordRequest,
+    ) -> RequestResult {
         let user = self.auth.user(&request.name).ok_or(ClientError::UserNotFound)?;
         let password = if user.has_no_password() {
             Bytes::new()
@@ -149,16 +167,16 @@ impl State {
 }
 
 /// The event that invalidates a user's tokens, unless a seeded bug skips it.
-fn drop_tokens(user: String, is_forgotten: bool) -> Event {
-    if is_forgotten { Event::None } else { Event::Tokens(TokenChange::Dropped { user }) }
+fn drop_tokens(user: String, is_skipped: bool) -> ApplyEvent {
+    if is_skipped { ApplyEvent::None } else { ApplyEvent::TokensChanged(TokenChange::Dropped { user }) }
 }
 
-fn without_event(reply: Reply) -> Executed {
-    Ok((reply, Event::None))
+fn without_event(reply: Reply) -> RequestResult {
+    Ok((reply, ApplyEvent::None))
 }
 
 /// Whether this auth request always needs the `root` role: any change, and listing users or roles.
-fn changes_auth(request: &InternalRaftRequest) -> bool {
+fn requires_root(request: &InternalRaftRequest) -> bool {
     request.auth_enable.is_some()
         || request.auth_disable.is_some()
         || request.auth_user_add.is_some()
@@ -180,15 +198,20 @@ fn names<'a>(names: impl Iterator<Item = &'a Bytes>) -> Vec<String> {
 
 /// Returns the password hash to store. Log entries carry it in base64; before etcd 3.5 they carried the plaintext
 /// password.
-fn password_hash(user: &str, clear: &str, hashed: &str, origin: Origin) -> Result<Bytes, ClientError> {
-    if !clear.is_empty() && hashed.is_empty() {
-        return Ok(bcrypt::hash(clear, user, origin).into());
+fn password_hash(
+    user: &str,
+    plaintext: &str,
+    hashed: &str,
+    origin: SaltSource,
+) -> Result<Bytes, ClientError> {
+    if !plaintext.is_empty() && hashed.is_empty() {
+        return Ok(bcrypt::hash(plaintext, user, origin).into());
     }
     Ok(base64::decode(hashed).ok_or(ClientError::NoPasswordUser)?.into())
 }
 
 /// Read-write access to all keys, which the `root` role has regardless of its grants.
-fn all_keys() -> Permission {
+fn root_permission() -> Permission {
     Permission {
         perm_type: permission::Type::Readwrite.into(),
         key: Bytes::new(),

@@ -1,7 +1,7 @@
 //! Reads past changes, by revision or by key, for watchers that are catching up.
 use super::{
     Keyspace, Record,
-    order::{At, ByKey, ByRevision},
+    order::{ByKey, ByRevision, KeyRevision},
     tree::Key as _,
 };
 use crate::{KeyRange, key::End};
@@ -9,8 +9,9 @@ use crate::{KeyRange, key::End};
 impl Keyspace {
     /// Iterates over the stored changes in revision order, starting at `(main, sub)` revision `from`. Callers must
     /// filter with [`Keyspace::is_visible`].
-    pub fn log_from(&self, from: (i64, i64)) -> impl ExactSizeIterator<Item = &Record> {
-        let changes = self.log.range(|change: &ByRevision| change.0.revision() < from, |_: &ByRevision| true);
+    pub fn stored_changes_from(&self, from: (i64, i64)) -> impl ExactSizeIterator<Item = &Record> {
+        let changes =
+            self.change_log.range(|change: &ByRevision| change.0.revision() < from, |_: &ByRevision| true);
         changes.map(|(change, ())| &change.0)
     }
 
@@ -21,26 +22,27 @@ impl Keyspace {
         range: &KeyRange,
         from: i64,
     ) -> (usize, impl Iterator<Item = &'a Record> + use<'a>) {
-        let within = |version: &ByKey| match &range.end {
+        let is_before_end = |version: &ByKey| match &range.end {
             End::Single => version.bytes() <= &range.start[..],
             End::Open => true,
             End::Before(end) => version.bytes() < &end[..],
         };
-        let start = At { key: &range.start, revision: (from, i64::MIN) };
-        let entries = self.history.range(start, within);
+        let start = KeyRevision { key: &range.start, revision: (from, i64::MIN) };
+        let entries = self.history.range(start, is_before_end);
         // A run of folded versions that starts before `from` can contain later revisions too.
-        let begun = self.entry_at(start).filter(|entry| within(entry));
+        let straddling_entry = self.entry_at(start).filter(|entry| is_before_end(entry));
         let records = move |entry: &'a ByKey| {
             let wanted = entry.revisions().filter(move |(main, _)| *main >= from);
             wanted.filter_map(|revision| entry.record().or_else(|| self.change_at(revision)))
         };
-        (entries.len(), begun.into_iter().chain(entries.map(|(entry, _)| entry)).flat_map(records))
+        (entries.len(), straddling_entry.into_iter().chain(entries.map(|(entry, _)| entry)).flat_map(records))
     }
 
     /// Whether [`Keyspace::changes`] includes this record. Compacted records stay stored until they are physically
     /// removed.
     pub fn is_visible(&self, change: &Record) -> bool {
         let revision = change.mod_revision();
-        revision > self.compacted || revision == self.compacted && self.survives(change, self.compacted)
+        revision > self.compact_revision
+            || revision == self.compact_revision && self.survives_compaction(change, self.compact_revision)
     }
 }

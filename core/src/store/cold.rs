@@ -5,8 +5,8 @@
 //! the old blocks. So records move between files without an allocation each, and are never in memory twice.
 use super::{
     Keyspace, Record,
-    head::{HEADS, Heads, HeadsBuilder, Meta, RowFacts, SharedKey},
-    record::LARGE,
+    head::{HEADERS_PER_BLOCK, PackedHeaders, PackedHeadersBuilder, RecordMeta, RowInfo, SharedKey},
+    record::LARGE_VALUE_BYTES,
     shared_keys::SharedKeys,
 };
 use crate::{SeededBug, SeededBugs, crc32c};
@@ -15,226 +15,265 @@ use bytes::Bytes;
 use core::{fmt, mem};
 
 /// Rows of at least this length span enough pages to benefit from kernel readahead.
-const LONG_ROW: usize = 16 << 10;
+const LONG_ROW_BYTES: usize = 16 << 10;
 /// The row offset of a record that is not in the file.
-const ABSENT: u32 = u32::MAX;
+const ABSENT_ROW: u32 = u32::MAX;
 
 /// An mmapped file, whose pages the kernel may evict and read again.
 #[derive(Clone, Debug, Default)]
 pub struct MappedFile {
     /// The mapping for reading single rows, without readahead.
-    pub at_random: Bytes,
+    pub random_access: Bytes,
     /// A mapping of the same file for sequential scans, with kernel readahead.
-    pub in_order: Bytes,
+    pub sequential: Bytes,
 }
 
 impl From<Bytes> for MappedFile {
     fn from(bytes: Bytes) -> MappedFile {
-        MappedFile { at_random: bytes.clone(), in_order: bytes }
+        MappedFile { random_access: bytes.clone(), sequential: bytes }
     }
 }
 
-pub(super) struct Block {
-    pub heads: Heads,
+pub(super) struct ColdBlock {
+    pub headers: PackedHeaders,
     file: Arc<MappedFile>,
     /// The file offset that `row_offsets` are relative to.
-    base: usize,
+    base_offset: usize,
     /// The offset of each record's row, or [`ABSENT_ROW`].
-    places: Box<[u32]>,
+    row_offsets: Box<[u32]>,
     /// The revision of the block's first record that has a row in the file.
-    first: (i64, i64),
+    first_revision: (i64, i64),
     /// Seeded bugs only: skip verifying row checksums.
-    pub is_trusted: bool,
+    pub skips_checksums: bool,
 }
 
-impl Block {
+impl ColdBlock {
     #[inline]
-    pub fn row(&self, nth: u8, len: usize, in_order: bool) -> &[u8] {
-        let file = if in_order || len >= LONG_ROW { &self.file.in_order } else { &self.file.at_random };
-        &file[self.base + self.place(nth) as usize..][..len]
+    pub fn row(&self, index: u8, len: usize, sequential: bool) -> &[u8] {
+        let file = if sequential || len >= LONG_ROW_BYTES {
+            &self.file.sequential
+        } else {
+            &self.file.random_access
+        };
+        &file[self.base_offset + self.row_offset(index) as usize..][..len]
     }
 
     #[inline]
-    pub fn place(&self, nth: u8) -> u32 {
-        self.places[usize::from(nth)]
+    pub fn row_offset(&self, index: u8) -> u32 {
+        self.row_offsets[usize::from(index)]
     }
 
-    pub fn share(&self, value: &[u8]) -> Bytes {
-        let is_random = self.file.at_random.as_ptr_range().contains(&value.as_ptr());
-        if is_random { &self.file.at_random } else { &self.file.in_order }.slice_ref(value)
+    pub fn share_value(&self, value: &[u8]) -> Bytes {
+        let is_random = self.file.random_access.as_ptr_range().contains(&value.as_ptr());
+        if is_random { &self.file.random_access } else { &self.file.sequential }.slice_ref(value)
     }
 
     fn revision_at(&self, start: u16) -> (i64, i64) {
-        self.heads.at(start).revision()
+        self.headers.header_at(start).revision()
     }
 
-    fn record(self: &Arc<Block>, nth: usize) -> Option<Record> {
-        (self.places[nth] != ABSENT).then(|| Record::cold(self.clone(), self.heads.starts()[nth], nth as u8))
+    fn record(self: &Arc<ColdBlock>, index: usize) -> Option<Record> {
+        (self.row_offsets[index] != ABSENT_ROW)
+            .then(|| Record::new_cold(self.clone(), self.headers.header_offsets()[index], index as u8))
     }
 
-    fn find(self: &Arc<Block>, revision: (i64, i64)) -> Option<Record> {
-        if let (true, (main, 0)) = (self.heads.is_dense, revision) {
+    fn find(self: &Arc<ColdBlock>, revision: (i64, i64)) -> Option<Record> {
+        if let (true, (main, 0)) = (self.headers.has_consecutive_revisions, revision) {
             return self.record(
-                usize::try_from(main - self.heads.base).ok().filter(|nth| *nth < self.places.len())?,
+                usize::try_from(main - self.headers.base_revision)
+                    .ok()
+                    .filter(|index| *index < self.row_offsets.len())?,
             );
         }
         self.record(
-            self.heads.starts().binary_search_by_key(&revision, |start| self.revision_at(*start)).ok()?,
+            self.headers
+                .header_offsets()
+                .binary_search_by_key(&revision, |start| self.revision_at(*start))
+                .ok()?,
         )
     }
 }
 
 /// Builds the blocks of cold records for a file while it is written or read. Records must be added in revision order.
 #[derive(Default)]
-pub struct Packer {
+pub struct BlockPacker {
     /// Whether records with small values become cold too.
-    takes_all: bool,
+    packs_small_values: bool,
     bugs: SeededBugs,
     /// Completed blocks. `finish` attaches the mmapped file to them.
-    blocks: Vec<Block>,
-    no_file: Arc<MappedFile>,
+    blocks: Vec<ColdBlock>,
+    placeholder_file: Arc<MappedFile>,
     /// The headers of the block being built. `pending_offsets` has their row offsets.
-    heads: HeadsBuilder,
-    open: Vec<u64>,
-    pub(super) keys: SharedKeys,
+    headers: PackedHeadersBuilder,
+    pending_offsets: Vec<u64>,
+    pub(super) shared_keys: SharedKeys,
     /// The keyspace in which to look up earlier revisions of a key, to share the key's allocation.
     keyspace: Option<Keyspace>,
     /// The old block of the current run of consecutive cold records. `run` has each record's index in that block and
     /// its new file offset.
-    old: Option<Arc<Block>>,
+    old_block: Option<Arc<ColdBlock>>,
     run: Vec<(u8, u64)>,
-    records: usize,
+    record_count: usize,
 }
 
-impl fmt::Debug for Packer {
+impl fmt::Debug for BlockPacker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Packer({} records)", self.records)
+        write!(f, "Packer({} records)", self.record_count)
     }
 }
 
-impl Packer {
+impl BlockPacker {
     /// Unless `packs_small_values` is set, records with small values stay on the heap.
-    pub fn new(takes_all: bool) -> Packer {
-        Packer { takes_all, ..Packer::default() }
+    pub fn new(packs_small_values: bool) -> BlockPacker {
+        BlockPacker { packs_small_values, ..BlockPacker::default() }
     }
 
     /// Lets the records share their keys with earlier revisions in this keyspace.
-    pub fn sharing_keys_with(self, keyspace: Keyspace) -> Packer {
-        Packer { keyspace: Some(keyspace), ..self }
+    pub fn sharing_keys_with(self, keyspace: Keyspace) -> BlockPacker {
+        BlockPacker { keyspace: Some(keyspace), ..self }
     }
 
-    pub fn with_bugs(self, bugs: SeededBugs) -> Packer {
-        Packer { bugs, ..self }
+    pub fn with_bugs(self, bugs: SeededBugs) -> BlockPacker {
+        BlockPacker { bugs, ..self }
     }
 
-    pub(super) fn takes(&self, value_len: usize) -> bool {
-        self.takes_all || value_len >= LARGE
+    pub(super) fn should_pack(&self, value_len: usize) -> bool {
+        self.packs_small_values || value_len >= LARGE_VALUE_BYTES
     }
 
     /// Adds a record whose encoded `row` is at `offset` in the file.
     pub fn add(&mut self, record: &Record, row: &[u8], offset: u64) {
-        if let Some((block, _, nth)) = record.in_block() {
-            if self.old.as_ref().is_none_or(|old| !old.heads.is_clone_of(&block.heads)) {
-                self.end_run();
-                self.old = Some(block.clone());
+        if let Some((block, _, index)) = record.block_position() {
+            if self.old_block.as_ref().is_none_or(|old_block| !old_block.headers.is_clone_of(&block.headers))
+            {
+                self.flush_run();
+                self.old_block = Some(block.clone());
             }
-            self.run.push((nth, offset));
-            self.records += 1;
+            self.run.push((index, offset));
+            self.record_count += 1;
             return;
         }
-        let (key, meta, value_len) = record.parts();
-        if self.takes(value_len) {
-            self.end_run();
-            let shared = self.keyspace.as_ref().and_then(|keyspace| self.keys.of_record(record, keyspace));
-            self.add_parts(meta, (key, shared), value_len, row, offset);
+        let (key, meta, value_len) = record.decode_header();
+        if self.should_pack(value_len) {
+            self.flush_run();
+            let shared_key = self
+                .keyspace
+                .as_ref()
+                .and_then(|keyspace| self.shared_keys.intern_for_record(record, keyspace));
+            self.add_parts(meta, (key, shared_key), value_len, row, offset);
         }
     }
 
     pub(super) fn add_parts(
         &mut self,
-        meta: Meta,
-        (key, shared): (&[u8], Option<SharedKey>),
+        meta: RecordMeta,
+        (key, shared_key): (&[u8], Option<SharedKey>),
         value_len: usize,
         row: &[u8],
         offset: u64,
     ) {
-        self.begin_head(offset);
-        self.heads.push(meta, key, shared, RowFacts { sum: crc32c::of(row), len: row.len(), value_len });
-        self.records += 1;
+        self.begin_header(offset);
+        self.headers.push(
+            meta,
+            key,
+            shared_key,
+            RowInfo { checksum: crc32c::checksum(row), len: row.len(), value_len },
+        );
+        self.record_count += 1;
     }
 
-    fn begin_head(&mut self, offset: u64) {
+    fn begin_header(&mut self, offset: u64) {
         // Row offsets must fit in 32 bits, and in a file written by etcd consecutive rows can be far apart.
-        let is_near = self.open.first().is_none_or(|first| offset.abs_diff(*first) < u64::from(ABSENT / 2));
-        if self.heads.is_full() || !is_near {
-            self.close();
+        let offset_fits = self
+            .pending_offsets
+            .first()
+            .is_none_or(|first| offset.abs_diff(*first) < u64::from(ABSENT_ROW / 2));
+        if self.headers.is_full() || !offset_fits {
+            self.finish_block();
         }
-        self.open.push(offset);
+        self.pending_offsets.push(offset);
     }
 
-    fn close(&mut self) {
-        let Some(base) = self.open.iter().copied().min() else { return };
-        let places = self.open.drain(..).map(|offset| (offset - base) as u32).collect();
-        let heads = self.heads.take();
-        self.push(heads, base, places);
+    fn finish_block(&mut self) {
+        let Some(base_offset) = self.pending_offsets.iter().copied().min() else { return };
+        let row_offsets =
+            self.pending_offsets.drain(..).map(|offset| (offset - base_offset) as u32).collect();
+        let headers = self.headers.finish();
+        self.push_block(headers, base_offset, row_offsets);
     }
 
     /// Flushes the run of records from one old block. Shares that block's headers if most are still needed, and
     /// otherwise copies the needed headers.
-    fn end_run(&mut self) {
-        let Some(old) = self.old.take() else { return };
+    fn flush_run(&mut self) {
+        let Some(old_block) = self.old_block.take() else { return };
         let mut run = mem::take(&mut self.run);
-        let (first, base) = run[0];
-        let is_near = run.last().is_some_and(|(_, last)| last - base < u64::from(ABSENT));
-        let starts = old.heads.starts();
-        let end = |nth: usize| starts.get(nth + 1).map_or(old.heads.bytes.len(), |end| usize::from(*end));
-        let needed: usize =
-            run.iter().map(|(nth, _)| usize::from(*nth)).map(|nth| end(nth) - usize::from(starts[nth])).sum();
-        let is_large = run.len() >= HEADS / 8 || needed >= LONG_ROW;
-        if is_near && is_large && needed * 8 >= old.heads.bytes.len() * 7 {
-            self.close();
-            let mut places = alloc::vec![ABSENT; starts.len()];
-            for (nth, offset) in run.drain(..) {
-                places[usize::from(nth)] = (offset - base) as u32;
+        let (first, base_offset) = run[0];
+        let offset_fits = run.last().is_some_and(|(_, last)| last - base_offset < u64::from(ABSENT_ROW));
+        let starts = old_block.headers.header_offsets();
+        let end = |index: usize| {
+            starts.get(index + 1).map_or(old_block.headers.bytes.len(), |end| usize::from(*end))
+        };
+        let needed_bytes: usize = run
+            .iter()
+            .map(|(index, _)| usize::from(*index))
+            .map(|index| end(index) - usize::from(starts[index]))
+            .sum();
+        let is_large = run.len() >= HEADERS_PER_BLOCK / 8 || needed_bytes >= LONG_ROW_BYTES;
+        if offset_fits && is_large && needed_bytes * 8 >= old_block.headers.bytes.len() * 7 {
+            self.finish_block();
+            let mut row_offsets = alloc::vec![ABSENT_ROW; starts.len()];
+            for (index, offset) in run.drain(..) {
+                row_offsets[usize::from(index)] = (offset - base_offset) as u32;
                 if self.bugs.has(SeededBug::ColdPlacesKept) {
-                    let kept = old.places[usize::from(nth)].saturating_sub(old.places[usize::from(first)]);
-                    places[usize::from(nth)] = kept.min(places[usize::from(nth)]);
+                    let old_offset = old_block.row_offsets[usize::from(index)]
+                        .saturating_sub(old_block.row_offsets[usize::from(first)]);
+                    row_offsets[usize::from(index)] = old_offset.min(row_offsets[usize::from(index)]);
                 }
             }
-            self.push(old.heads.clone(), base, places.into());
+            self.push_block(old_block.headers.clone(), base_offset, row_offsets.into());
         }
-        for (nth, offset) in run.drain(..) {
-            self.begin_head(offset);
-            let start = starts[usize::from(nth)];
-            let head = old.heads.at(start);
-            let (meta, row) = head.decode();
-            self.heads.push(meta, head.key, old.heads.shared_key(start).cloned(), row);
+        for (index, offset) in run.drain(..) {
+            self.begin_header(offset);
+            let start = starts[usize::from(index)];
+            let header = old_block.headers.header_at(start);
+            let (meta, row) = header.decode();
+            self.headers.push(meta, header.key, old_block.headers.shared_key(start).cloned(), row);
         }
         self.run = run;
     }
 
-    fn push(&mut self, heads: Heads, base: u64, places: Box<[u32]>) {
-        let first = places.iter().position(|place| *place != ABSENT).expect("a block has a record");
-        let first = heads.at(heads.starts()[first]).revision();
+    fn push_block(&mut self, headers: PackedHeaders, base_offset: u64, row_offsets: Box<[u32]>) {
+        let first_revision = row_offsets
+            .iter()
+            .position(|row_offset| *row_offset != ABSENT_ROW)
+            .expect("a block has a record");
+        let first_revision = headers.header_at(headers.header_offsets()[first_revision]).revision();
         // Saturating is safe: a file whose offsets overflow `usize` cannot be mmapped.
-        let base = usize::try_from(base).unwrap_or(usize::MAX);
-        let file = self.no_file.clone();
-        self.blocks.push(Block { heads, file, base, places, first, is_trusted: false });
+        let base_offset = usize::try_from(base_offset).unwrap_or(usize::MAX);
+        let file = self.placeholder_file.clone();
+        self.blocks.push(ColdBlock {
+            headers,
+            file,
+            base_offset,
+            row_offsets,
+            first_revision,
+            skips_checksums: false,
+        });
     }
 
     /// Attaches the mmapped `file` that holds the values, and returns the cold records.
     pub fn finish(mut self, file: MappedFile) -> ColdRecords {
-        self.end_run();
-        self.close();
+        self.flush_run();
+        self.finish_block();
         let file = Arc::new(file);
         ColdRecords {
-            firsts: self.blocks.iter().map(|block| block.first).collect(),
+            first_revisions: self.blocks.iter().map(|block| block.first_revision).collect(),
             blocks: self
                 .blocks
                 .into_iter()
-                .map(|block| Arc::new(Block { file: file.clone(), ..block }))
+                .map(|block| Arc::new(ColdBlock { file: file.clone(), ..block }))
                 .collect(),
-            len: self.records,
+            len: self.record_count,
         }
     }
 }
@@ -242,9 +281,9 @@ impl Packer {
 /// The records whose values are in one mmapped file.
 #[derive(Clone, Default)]
 pub struct ColdRecords {
-    blocks: Vec<Arc<Block>>,
+    blocks: Vec<Arc<ColdBlock>>,
     /// The first revision of each block, ascending.
-    firsts: Vec<(i64, i64)>,
+    first_revisions: Vec<(i64, i64)>,
     len: usize,
 }
 
@@ -256,7 +295,7 @@ impl fmt::Debug for ColdRecords {
 
 impl ColdRecords {
     /// A placeholder for `len` records in a replay, which keeps all values on the heap.
-    pub(crate) fn absent(len: usize) -> ColdRecords {
+    pub(crate) fn placeholder(len: usize) -> ColdRecords {
         ColdRecords { len, ..ColdRecords::default() }
     }
 
@@ -269,42 +308,49 @@ impl ColdRecords {
     }
 
     /// The first and last revision in the blocks. The last may belong to a record that is absent from the file.
-    pub(super) fn span(&self) -> Option<[(i64, i64); 2]> {
+    pub(super) fn revision_bounds(&self) -> Option<[(i64, i64); 2]> {
         let last = self.blocks.last()?;
-        Some([*self.firsts.first()?, last.revision_at(*last.heads.starts().last()?)])
+        Some([*self.first_revisions.first()?, last.revision_at(*last.headers.header_offsets().last()?)])
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Record> {
-        self.blocks.iter().flat_map(|block| (0..block.places.len()).filter_map(|nth| block.record(nth)))
+        self.blocks
+            .iter()
+            .flat_map(|block| (0..block.row_offsets.len()).filter_map(|index| block.record(index)))
     }
 
     /// Returns the copy of `record` whose value is in this file, if there is one.
-    pub(super) fn equal_to(&self, record: &Record) -> Option<Record> {
+    pub(super) fn cold_copy_of(&self, record: &Record) -> Option<Record> {
         // Fast path for shared headers: avoid reading the record's header, which would likely miss the CPU cache.
-        if let Some((old, at, nth)) = record.in_block()
-            && let Some(new) = self.block_of(old.first).filter(|new| new.heads.is_clone_of(&old.heads))
-            && new.places[usize::from(nth)] != ABSENT
+        if let Some((old_block, header_offset, index)) = record.block_position()
+            && let Some(new) = self
+                .block_of(old_block.first_revision)
+                .filter(|new| new.headers.is_clone_of(&old_block.headers))
+            && new.row_offsets[usize::from(index)] != ABSENT_ROW
         {
-            return Some(Record::cold(new.clone(), at, nth));
+            return Some(Record::new_cold(new.clone(), header_offset, index));
         }
         let revision = record.revision();
         self.block_of(revision)?.find(revision)
     }
 
-    fn block_of(&self, revision: (i64, i64)) -> Option<&Arc<Block>> {
-        self.blocks.get(self.firsts.partition_point(|first| *first <= revision).checked_sub(1)?)
+    fn block_of(&self, revision: (i64, i64)) -> Option<&Arc<ColdBlock>> {
+        self.blocks.get(self.first_revisions.partition_point(|first| *first <= revision).checked_sub(1)?)
     }
 
     /// Seeded bugs only: disables row checksums. The rows of records that fail `is_retained` are wrongly assigned to
     /// the following records.
-    pub(super) fn trust(&mut self, is_left: impl Fn((i64, i64)) -> bool) {
+    pub(super) fn disable_checksums(&mut self, is_retained: impl Fn((i64, i64)) -> bool) {
         for block in self.blocks.iter_mut().filter_map(Arc::get_mut) {
-            block.is_trusted = true;
-            let stored = (0..block.places.len()).filter(|nth| block.places[*nth] != ABSENT);
-            let left = stored.clone().filter(|nth| is_left(block.revision_at(block.heads.starts()[*nth])));
-            let moves: Vec<(usize, u32)> = left.zip(stored.map(|nth| block.places[nth])).collect();
-            for (nth, place) in moves {
-                block.places[nth] = place;
+            block.skips_checksums = true;
+            let stored = (0..block.row_offsets.len()).filter(|index| block.row_offsets[*index] != ABSENT_ROW);
+            let retained = stored
+                .clone()
+                .filter(|index| is_retained(block.revision_at(block.headers.header_offsets()[*index])));
+            let moves: Vec<(usize, u32)> =
+                retained.zip(stored.map(|index| block.row_offsets[index])).collect();
+            for (index, row_offset) in moves {
+                block.row_offsets[index] = row_offset;
             }
         }
     }

@@ -6,7 +6,7 @@ use alloc::{collections::VecDeque, vec::Vec};
 #[derive(Clone, Debug)]
 pub(super) struct Compactions {
     /// The compactions that still have records to remove, oldest first.
-    pub pending: VecDeque<Job>,
+    pub pending: VecDeque<CompactionJob>,
     /// The hashes of finished compactions, sorted by their revision.
     pub hashes: Vec<KeyspaceHash>,
     /// Maximum number of remembered hashes.
@@ -22,30 +22,40 @@ impl Default for Compactions {
 
 /// A compaction with records still to remove.
 #[derive(Clone, Debug)]
-pub(super) struct Job {
+pub(super) struct CompactionJob {
     pub bound: i64,
     /// The revision of the previous compaction, or -1 if there is none.
-    pub previous: i64,
+    pub previous_bound: i64,
     /// The scan's cursor: every change before this revision has been visited.
-    pub next: (i64, i64),
+    pub next_revision: (i64, i64),
     /// The running hash of the records visited so far.
-    pub sum: Sum,
+    pub checksum: BucketChecksum,
     /// Whether every removed record was hashed first. Otherwise the hash is discarded.
-    pub is_whole: bool,
+    pub has_valid_hash: bool,
 }
 
-impl Job {
-    pub fn new(bound: i64, previous: i64) -> Job {
-        Job { bound, previous, next: (i64::MIN, i64::MIN), sum: Sum::of_bucket(), is_whole: true }
+impl CompactionJob {
+    pub fn new(bound: i64, previous_bound: i64) -> CompactionJob {
+        CompactionJob {
+            bound,
+            previous_bound,
+            next_revision: (i64::MIN, i64::MIN),
+            checksum: BucketChecksum::new(),
+            has_valid_hash: true,
+        }
     }
 
     /// Resumes a compaction that a restart interrupted. Its progress is unknown, so it yields no hash.
-    pub fn resumed(bound: i64, previous: i64) -> Job {
-        Job { is_whole: false, ..Job::new(bound, previous) }
+    pub fn resumed(bound: i64, previous_bound: i64) -> CompactionJob {
+        CompactionJob { has_valid_hash: false, ..CompactionJob::new(bound, previous_bound) }
     }
 
     pub fn hash(&self) -> KeyspaceHash {
-        KeyspaceHash { hash: self.sum.0, compact_revision: self.previous, hash_revision: self.bound }
+        KeyspaceHash {
+            hash: self.checksum.0,
+            compact_revision: self.previous_bound,
+            hash_revision: self.bound,
+        }
     }
 }
 
@@ -60,24 +70,24 @@ pub struct KeyspaceHash {
 
 /// A running CRC-32C over rows of etcd's `key` bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sum(pub u32);
+pub(super) struct BucketChecksum(pub u32);
 
-impl Sum {
+impl BucketChecksum {
     /// The initial checksum: etcd hashes the bucket's name before its rows.
-    pub fn of_bucket() -> Sum {
-        Sum(crc32c::of(b"key"))
+    pub fn new() -> BucketChecksum {
+        BucketChecksum(crc32c::checksum(b"key"))
     }
 
     /// Adds a record to the checksum. For a cold record it combines the stored row checksum, because reading the value
     /// could block on the disk.
-    pub fn feed(&mut self, record: &Record, scratch: &mut Vec<u8>) {
+    pub fn add_record(&mut self, record: &Record, scratch: &mut Vec<u8>) {
         scratch.clear();
-        record.stored_key(scratch);
-        if let Some(row) = record.row_facts() {
-            self.0 = crc32c::joined(crc32c::chain(self.0, scratch), row.sum, row.len as u32);
+        record.write_backend_key(scratch);
+        if let Some(row) = record.row_info() {
+            self.0 = crc32c::combine(crc32c::chain(self.0, scratch), row.checksum, row.len as u32);
             return;
         }
-        record.stored_value(scratch);
+        record.write_backend_value(scratch);
         self.0 = crc32c::chain(self.0, scratch);
     }
 }

@@ -2,10 +2,10 @@
 use super::{
     Record,
     compactions::Compactions,
-    footprint::{Footprint, MINUS, PLUS},
-    order::{At, ByKey, ByRevision},
-    run::{FOLDED_FROM, Run},
-    tree::{Counted, Head, Iter, Key as _, Probe, Tree},
+    footprint::{ADD, Footprint, SUBTRACT},
+    order::{ByKey, ByRevision, KeyRevision},
+    run::{FOLD_ENTRIES_MIN, VersionRun},
+    tree::{AbbreviatedKey, Counted, Iter, Key as _, Probe, Tree},
 };
 use crate::{ClientError, SeededBug, SeededBugs, key::End, key::KeyRange};
 use alloc::{sync::Arc, vec::Vec};
@@ -18,11 +18,11 @@ use core::fmt;
 #[derive(Clone)]
 pub struct Keyspace {
     /// Every version of every key, ordered by key, then revision. The tree keeps a count of the live versions.
-    pub(super) history: Tree<ByKey, Version>,
+    pub(super) history: Tree<ByKey, VersionState>,
     /// Every stored record, ordered by revision.
-    pub(super) log: Tree<ByRevision, ()>,
+    pub(super) change_log: Tree<ByRevision, ()>,
     pub(super) revision: i64,
-    pub(super) compacted: i64,
+    pub(super) compact_revision: i64,
     pub(super) bytes: u64,
     pub(super) footprint: Footprint,
     pub(super) live_bytes: u64,
@@ -32,15 +32,15 @@ pub struct Keyspace {
 
 /// Whether a version is its key's current value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Version {
+pub(super) enum VersionState {
     Live,
     /// A superseded version, or a tombstone.
-    Past,
+    NotLive,
 }
 
-impl Counted for Version {
-    fn counts(&self) -> bool {
-        *self == Version::Live
+impl Counted for VersionState {
+    fn is_counted(&self) -> bool {
+        *self == VersionState::Live
     }
 }
 
@@ -48,9 +48,9 @@ impl Default for Keyspace {
     fn default() -> Self {
         Keyspace {
             history: Tree::new(),
-            log: Tree::new(),
+            change_log: Tree::new(),
             revision: 1,
-            compacted: -1,
+            compact_revision: -1,
             bytes: 0,
             footprint: Footprint::default(),
             live_bytes: 0,
@@ -64,15 +64,15 @@ impl fmt::Debug for Keyspace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Keyspace")
             .field("revision", &self.revision)
-            .field("compacted", &self.compacted)
+            .field("compacted", &self.compact_revision)
             .field("keys", &self.len())
-            .field("records", &self.log.len())
+            .field("records", &self.change_log.len())
             .finish()
     }
 }
 
 /// The number of one key's history entries to scan linearly before skipping the rest with a tree search.
-const RUN_MAX: usize = 16;
+const LINEAR_SCAN_MAX: usize = 16;
 
 impl Keyspace {
     /// The revision of the newest change; 1 before the first.
@@ -82,17 +82,17 @@ impl Keyspace {
 
     /// The revision of the last compaction, or -1 if there was none.
     pub fn compact_revision(&self) -> i64 {
-        self.compacted
+        self.compact_revision
     }
 
     /// The number of live keys.
     pub fn len(&self) -> usize {
-        self.history.counted()
+        self.history.counted_len()
     }
 
     /// The number of stored records, including old versions and tombstones.
-    pub fn records(&self) -> usize {
-        self.log.len()
+    pub fn record_count(&self) -> usize {
+        self.change_log.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -111,10 +111,10 @@ impl Keyspace {
     }
 
     /// [`ClientError::FutureRev`] or [`ClientError::Compacted`] unless clients may read at this revision.
-    pub fn readable(&self, at: i64) -> Result<(), ClientError> {
+    pub fn check_readable(&self, at: i64) -> Result<(), ClientError> {
         if at > self.revision {
             Err(ClientError::FutureRev)
-        } else if at > 0 && at < self.compacted {
+        } else if at > 0 && at < self.compact_revision {
             Err(ClientError::Compacted)
         } else {
             Ok(())
@@ -128,20 +128,20 @@ impl Keyspace {
 
     /// Prefetches the tree paths of the first [`PREFETCH_BATCH`](super::tree::PREFETCH_BATCH) `keys` into the CPU
     /// cache. Call it just before reading or writing them.
-    pub fn fetch_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        self.history.fetch_paths(keys);
+    pub fn prefetch_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        self.history.prefetch_paths(keys);
     }
 
     /// The key-value pairs in `range` at revision `at`, sorted by key.
-    pub fn range(&self, range: &KeyRange, at: i64) -> Pairs<'_> {
-        Pairs(if range.is_single() {
-            Inner::One(self.get(&range.start, at))
+    pub fn range(&self, range: &KeyRange, at: i64) -> RangeIter<'_> {
+        RangeIter(if range.is_single() {
+            RangeScan::SingleKey(self.get(&range.start, at))
         } else if self.is_newest(at) {
-            Inner::Newest(self.history.range_counted(before(range), within(range)))
+            RangeScan::Newest(self.history.range_counted(range_start(range), range_end(range)))
         } else {
-            Inner::Past(Past {
+            RangeScan::PastRevision(PastRevision {
                 keyspace: self,
-                versions: self.history.range(before(range), within(range)),
+                versions: self.history.range(range_start(range), range_end(range)),
                 peeked: None,
                 at,
             })
@@ -149,30 +149,30 @@ impl Keyspace {
     }
 
     /// The current key-value pairs in `range`, in descending key order.
-    pub fn range_backwards(&self, range: &KeyRange) -> Pairs<'_> {
-        Pairs(Inner::Backwards(self.history.range_counted(before(range), within(range))))
+    pub fn range_backwards(&self, range: &KeyRange) -> RangeIter<'_> {
+        RangeIter(RangeScan::Backwards(self.history.range_counted(range_start(range), range_end(range))))
     }
 
     /// The number of history entries in `range`, which bounds the cost of any scan over it. O(log n).
-    pub fn span(&self, range: &KeyRange) -> usize {
-        self.history.range(before(range), within(range)).len()
+    pub fn history_entry_count(&self, range: &KeyRange) -> usize {
+        self.history.range(range_start(range), range_end(range)).len()
     }
 
     /// The number of keys that [`Keyspace::range`] yields. Needs no scan of the range if few or no changes followed
     /// `at`.
     pub fn count(&self, range: &KeyRange, at: i64) -> usize {
-        let mut counting = Counting::new(self, range, at);
-        while counting.step().is_some() {}
-        counting.count()
+        let mut counter = RangeCounter::new(self, range, at);
+        while counter.step().is_some() {}
+        counter.count()
     }
 
     /// The number of stored changes after revision `at`. O(log n).
-    pub fn changes_after(&self, at: i64) -> usize {
-        self.log_after(at).len()
+    pub fn change_count_after(&self, at: i64) -> usize {
+        self.change_log_after(at).len()
     }
 
-    fn log_after(&self, at: i64) -> Iter<'_, ByRevision, ()> {
-        self.log.range(|change: &ByRevision| change.0.mod_revision() <= at, |_: &ByRevision| true)
+    fn change_log_after(&self, at: i64) -> Iter<'_, ByRevision, ()> {
+        self.change_log.range(|change: &ByRevision| change.0.mod_revision() <= at, |_: &ByRevision| true)
     }
 
     /// Samples key-value pairs evenly from `range` at revision `at`, each weighted by the number of pairs that it
@@ -182,60 +182,62 @@ impl Keyspace {
         &self,
         range: &KeyRange,
         at: i64,
-        among: usize,
+        limit: usize,
         samples: usize,
     ) -> impl Iterator<Item = (&Record, usize)> {
         let is_newest = self.is_newest(at);
         let mut versions = match is_newest {
-            true => self.history.range_counted(before(range), within(range)),
-            false => self.history.range(before(range), within(range)),
+            true => self.history.range_counted(range_start(range), range_end(range)),
+            false => self.history.range(range_start(range), range_end(range)),
         };
-        let len = versions.len().min(among);
+        let len = versions.len().min(limit);
         // For a single key, the only sample is the version that a read returns.
         let single = range.is_single().then(|| self.get(&range.start, at)).flatten();
         let stride = len.div_ceil(samples.max(1)).max(1);
         let strides = if range.is_single() { 0 } else { len.div_ceil(stride) };
-        let mut passed = 0;
-        let spaced = (0..strides).filter_map(move |nth| {
+        let mut consumed = 0;
+        let strided_samples = (0..strides).filter_map(move |nth| {
             // Vary the offset within each stride: a fixed offset could hit an invisible version of every key.
             let weight = stride.min(len - nth * stride);
-            let place = nth * stride + scattered(nth) % weight;
-            let (entry, _) = versions.nth(place - passed)?;
-            passed = place + 1;
+            let position = nth * stride + fibonacci_hash(nth) % weight;
+            let (entry, _) = versions.nth(position - consumed)?;
+            consumed = position + 1;
             let is_in_entry =
                 |record: &&Record| entry.revisions().any(|revision| revision == record.revision());
             let visible =
                 if is_newest { entry.record() } else { self.get(entry.bytes(), at).filter(is_in_entry) };
             Some((visible?, weight))
         });
-        single.map(|record| (record, 1)).into_iter().chain(spaced)
+        single.map(|record| (record, 1)).into_iter().chain(strided_samples)
     }
 
     /// Every change since revision `from`, in order. `from` is clamped to [`Keyspace::compact_revision`], so callers
     /// must check for compaction first.
     pub fn changes(&self, from: i64) -> impl Iterator<Item = &Record> {
-        let from = from.max(self.compacted);
-        let changes =
-            self.log.range(|change: &ByRevision| change.0.mod_revision() < from, |_: &ByRevision| true);
+        let from = from.max(self.compact_revision);
+        let changes = self
+            .change_log
+            .range(|change: &ByRevision| change.0.mod_revision() < from, |_: &ByRevision| true);
         // If the compaction revision changed a key twice, hide the first change: it may or may not be removed yet.
         let visible = |record: &&Record| {
-            record.mod_revision() != self.compacted || self.survives(record, self.compacted)
+            record.mod_revision() != self.compact_revision
+                || self.survives_compaction(record, self.compact_revision)
         };
         changes.map(|(change, ())| &change.0).filter(visible)
     }
 
     /// The number of changes at the revision of the last compaction.
-    pub fn changes_at_bound(&self) -> usize {
+    pub fn change_count_at_compact_revision(&self) -> usize {
         let upto = |main| move |change: &ByRevision| change.0.mod_revision() <= main;
-        self.log.range(upto(self.compacted - 1), upto(self.compacted)).len()
+        self.change_log.range(upto(self.compact_revision - 1), upto(self.compact_revision)).len()
     }
 
     /// The key's value before this change's revision, unless it had none or that revision is compacted. As in etcd, a
     /// put that creates its key has no previous value, even if the same revision deleted the key first.
     pub fn prev(&self, record: &Record) -> Option<&Record> {
         let before = record.mod_revision() - 1;
-        let begins = !record.is_tombstone() && record.create_revision() == record.mod_revision();
-        if begins || before < self.compacted {
+        let creates_key = !record.is_tombstone() && record.create_revision() == record.mod_revision();
+        if creates_key || before < self.compact_revision {
             return None;
         }
         self.version_at(record.key(), before).filter(|record| !record.is_tombstone())
@@ -247,13 +249,13 @@ impl Keyspace {
     }
 
     fn version_upto(&self, key: &[u8], revision: (i64, i64)) -> Option<&Record> {
-        self.record_upto(self.entry_at(At { key, revision })?, revision)
+        self.record_upto(self.entry_at(KeyRevision { key, revision })?, revision)
     }
 
     /// Whether a compaction at revision `bound` keeps this record: it is newer than `bound`, or its key's newest
     /// version at `bound`. Tombstones older than `bound` are never kept.
-    pub(super) fn survives(&self, record: &Record, bound: i64) -> bool {
-        let at = At { key: record.key(), revision: (bound, i64::MAX) };
+    pub(super) fn survives_compaction(&self, record: &Record, bound: i64) -> bool {
+        let at = KeyRevision { key: record.key(), revision: (bound, i64::MAX) };
         record.mod_revision() > bound
             || (!record.is_tombstone() || record.mod_revision() == bound)
                 && self.entry_at(at).and_then(|entry| entry.revision_upto(at.revision))
@@ -262,77 +264,81 @@ impl Keyspace {
 
     /// Appends a change, which must be newer than all stored changes.
     pub(super) fn add(&mut self, record: Record) {
-        let version = if record.is_tombstone() { Version::Past } else { Version::Live };
+        let version = if record.is_tombstone() { VersionState::NotLive } else { VersionState::Live };
         let shape = record.shape();
-        self.history.insert_after(ByKey::One(record.clone()), version, |before, version| {
-            if let (ByKey::One(before), Version::Live) = (before, *version)
+        self.history.insert_and_edit_previous(ByKey::Single(record.clone()), version, |before, version| {
+            if let (ByKey::Single(before), VersionState::Live) = (before, *version)
                 && before.key() == record.key()
             {
-                *version = Version::Past;
+                *version = VersionState::NotLive;
                 let superseded = before.shape();
                 self.live_bytes -= superseded.stored_len();
-                self.footprint.count_live(MINUS, &superseded);
+                self.footprint.count_live(SUBTRACT, &superseded);
             }
         });
         let len = shape.stored_len();
-        if version == Version::Live {
+        if version == VersionState::Live {
             self.live_bytes += len;
-            self.footprint.count_live(PLUS, &shape);
+            self.footprint.count_live(ADD, &shape);
         }
         self.bytes += len;
-        self.footprint.count(PLUS, &shape);
-        self.log.insert(ByRevision(record), ());
+        self.footprint.count_record(ADD, &shape);
+        self.change_log.insert(ByRevision(record), ());
     }
 
     /// Rebuilds the history tree and the size counters from the change log. Sorting all changes is much faster than
     /// inserting them one by one.
-    pub(super) fn complete_from_log(&mut self) {
-        let records = || self.log.iter().map(|(change, ())| &change.0);
+    pub(super) fn rebuild_history(&mut self) {
+        let records = || self.change_log.iter().map(|(change, ())| &change.0);
         let first = records().next().map_or(&[][..], Record::key);
-        let (mut skip, mut bytes, mut footprint) = (first.len(), 0, Footprint::default());
+        let (mut prefix_len, mut bytes, mut footprint) = (first.len(), 0, Footprint::default());
         for record in records() {
-            if !record.key().starts_with(&first[..skip]) {
-                skip = record.key().iter().zip(first).take_while(|(a, b)| a == b).count();
+            if !record.key().starts_with(&first[..prefix_len]) {
+                prefix_len = record.key().iter().zip(first).take_while(|(a, b)| a == b).count();
             }
             // Count every record as live here, where memory access is sequential. Old versions are subtracted below.
             let shape = record.shape();
             bytes += shape.stored_len();
-            footprint.count(PLUS, &shape);
-            footprint.count_live(PLUS, &shape);
+            footprint.count_record(ADD, &shape);
+            footprint.count_live(ADD, &shape);
         }
         // Sort by 8-byte abbreviated keys first, so that most comparisons need not read the full key.
         let mut versions: Vec<(u64, &Record)> =
-            records().map(|record| (u64::of(record.key(), skip), record)).collect();
-        versions.sort_unstable_by_key(|(head, _)| *head);
-        for alike in versions.chunk_by_mut(|(a, _), (b, _)| a == b) {
-            alike.sort_unstable_by_key(|(_, record)| (record.key(), record.revision()));
+            records().map(|record| (u64::abbreviate(record.key(), prefix_len), record)).collect();
+        versions.sort_unstable_by_key(|(abbreviated, _)| *abbreviated);
+        for ties in versions.chunk_by_mut(|(a, _), (b, _)| a == b) {
+            ties.sort_unstable_by_key(|(_, record)| (record.key(), record.revision()));
         }
         let (mut rest, mut live_bytes) = (&versions[..], bytes);
-        self.history = Tree::of_ascending(core::iter::from_fn(|| {
-            let ((head, record), later) = rest.split_first()?;
-            let is_alike =
-                |(next_head, next): &&(u64, &Record)| next_head == head && next.key() == record.key();
-            let mut superseded =
-                rest.iter().zip(later).take_while(|(_, next)| is_alike(next)).map(|((_, record), _)| *record);
-            let (entry, len) = match superseded.clone().nth(FOLDED_FROM - 1).map(Run::new) {
+        self.history = Tree::from_sorted(core::iter::from_fn(|| {
+            let ((abbreviated, record), later) = rest.split_first()?;
+            let is_same_key = |(next_abbreviated, next): &&(u64, &Record)| {
+                next_abbreviated == abbreviated && next.key() == record.key()
+            };
+            let mut superseded = rest
+                .iter()
+                .zip(later)
+                .take_while(|(_, next)| is_same_key(next))
+                .map(|((_, record), _)| *record);
+            let (entry, len) = match superseded.clone().nth(FOLD_ENTRIES_MIN - 1).map(VersionRun::new) {
                 Some(mut run) => {
                     let len = superseded.take_while(|record| run.push(record.revision())).count();
-                    footprint.runs += run.heap_bytes();
+                    footprint.run_bytes += run.heap_bytes();
                     (ByKey::Run(Arc::new(run)), len)
                 }
                 None if superseded.next().is_some() || record.is_tombstone() => {
-                    (ByKey::One(Record::clone(record)), 1)
+                    (ByKey::Single(Record::clone(record)), 1)
                 }
                 None => {
                     rest = later;
-                    return Some((ByKey::One(Record::clone(record)), Version::Live));
+                    return Some((ByKey::Single(Record::clone(record)), VersionState::Live));
                 }
             };
             for shape in rest.split_off(..len)?.iter().map(|(_, record)| record.shape()) {
                 live_bytes -= shape.stored_len();
-                footprint.count_live(MINUS, &shape);
+                footprint.count_live(SUBTRACT, &shape);
             }
-            Some((entry, Version::Past))
+            Some((entry, VersionState::NotLive))
         }));
         (self.bytes, self.footprint, self.live_bytes) = (bytes, footprint, live_bytes);
     }
@@ -344,31 +350,31 @@ impl Keyspace {
 }
 
 /// A deterministic pseudo-random hash of `number` (Fibonacci hashing with an xor-shift).
-fn scattered(number: usize) -> usize {
+fn fibonacci_hash(number: usize) -> usize {
     let mixed = (number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     ((mixed ^ mixed >> 29).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33) as usize
 }
 
 /// The tree position just before the first key in `range`.
-fn before(range: &KeyRange) -> impl Probe<ByKey> {
-    At { key: &range.start, revision: (i64::MIN, i64::MIN) }
+fn range_start(range: &KeyRange) -> impl Probe<ByKey> {
+    KeyRevision { key: &range.start, revision: (i64::MIN, i64::MIN) }
 }
 
 /// The tree position just after the last key in `range`.
-fn within(range: &KeyRange) -> impl Probe<ByKey> {
+fn range_end(range: &KeyRange) -> impl Probe<ByKey> {
     match &range.end {
-        End::Single => Upto(Some(At { key: &range.start, revision: (i64::MAX, i64::MAX) })),
-        End::Before(end) => Upto(Some(At { key: end, revision: (i64::MIN, i64::MIN) })),
-        End::Open => Upto(None),
+        End::Single => UpperBound(Some(KeyRevision { key: &range.start, revision: (i64::MAX, i64::MAX) })),
+        End::Before(end) => UpperBound(Some(KeyRevision { key: end, revision: (i64::MIN, i64::MIN) })),
+        End::Open => UpperBound(None),
     }
 }
 
 /// The upper bound of a range scan. `None` is the end of the tree.
-struct Upto<'a>(Option<At<'a>>);
+struct UpperBound<'a>(Option<KeyRevision<'a>>);
 
-impl Probe<ByKey> for Upto<'_> {
-    fn is_behind(&self, version: &ByKey) -> bool {
-        self.0.is_none_or(|at| at.is_behind(version))
+impl Probe<ByKey> for UpperBound<'_> {
+    fn is_after(&self, version: &ByKey) -> bool {
+        self.0.is_none_or(|at| at.is_after(version))
     }
     fn bytes(&self) -> Option<&[u8]> {
         self.0.as_ref().and_then(Probe::bytes)
@@ -376,25 +382,25 @@ impl Probe<ByKey> for Upto<'_> {
 }
 
 /// Iterates over the key-value pairs of a range at one revision, in key order.
-pub struct Pairs<'a>(Inner<'a>);
+pub struct RangeIter<'a>(RangeScan<'a>);
 
-enum Inner<'a> {
-    One(Option<&'a Record>),
-    Newest(Iter<'a, ByKey, Version>),
-    Backwards(Iter<'a, ByKey, Version>),
-    Past(Past<'a>),
+enum RangeScan<'a> {
+    SingleKey(Option<&'a Record>),
+    Newest(Iter<'a, ByKey, VersionState>),
+    Backwards(Iter<'a, ByKey, VersionState>),
+    PastRevision(PastRevision<'a>),
 }
 
-impl<'a> Pairs<'a> {
+impl<'a> RangeIter<'a> {
     /// Advances by one key in O(log n). Returns the key's record, if it was live at the revision, and the number of
     /// records visited. In contrast, `next` may skip any number of keys that were not live.
     #[inline]
     pub fn next_key(&mut self) -> Option<(Option<&'a Record>, usize)> {
         let pair = match &mut self.0 {
-            Inner::One(record) => record.take()?,
-            Inner::Newest(versions) => versions.next()?.0.record()?,
-            Inner::Backwards(versions) => versions.next_back()?.0.record()?,
-            Inner::Past(past) => return past.next_key(),
+            RangeScan::SingleKey(record) => record.take()?,
+            RangeScan::Newest(versions) => versions.next()?.0.record()?,
+            RangeScan::Backwards(versions) => versions.next_back()?.0.record()?,
+            RangeScan::PastRevision(past) => return past.next_key(),
         };
         Some((Some(pair), 1))
     }
@@ -402,14 +408,14 @@ impl<'a> Pairs<'a> {
     /// An upper bound of the number of keys left.
     pub fn keys_max(&self) -> usize {
         match &self.0 {
-            Inner::One(record) => usize::from(record.is_some()),
-            Inner::Newest(versions) | Inner::Backwards(versions) => versions.len(),
-            Inner::Past(past) => past.versions_left(),
+            RangeScan::SingleKey(record) => usize::from(record.is_some()),
+            RangeScan::Newest(versions) | RangeScan::Backwards(versions) => versions.len(),
+            RangeScan::PastRevision(past) => past.versions_left(),
         }
     }
 }
 
-impl<'a> Iterator for Pairs<'a> {
+impl<'a> Iterator for RangeIter<'a> {
     type Item = &'a Record;
 
     fn next(&mut self) -> Option<&'a Record> {
@@ -422,16 +428,16 @@ impl<'a> Iterator for Pairs<'a> {
 }
 
 /// Computes [`Keyspace::count`] incrementally.
-pub struct Counting<'a> {
+pub struct RangeCounter<'a> {
     count: usize,
-    rest: Uncounted<'a>,
+    remaining_work: RemainingWork<'a>,
 }
 
-enum Uncounted<'a> {
+enum RemainingWork<'a> {
     Nothing,
-    Pairs(Pairs<'a>),
+    RangeIter(RangeIter<'a>),
     /// Starts from the current key count and undoes the changes after revision `at`.
-    Changes {
+    UndoChanges {
         keyspace: &'a Keyspace,
         range: &'a KeyRange,
         at: i64,
@@ -439,35 +445,39 @@ enum Uncounted<'a> {
     },
 }
 
-impl<'a> Counting<'a> {
-    pub fn new(keyspace: &'a Keyspace, range: &'a KeyRange, at: i64) -> Counting<'a> {
+impl<'a> RangeCounter<'a> {
+    pub fn new(keyspace: &'a Keyspace, range: &'a KeyRange, at: i64) -> RangeCounter<'a> {
         if range.is_single() {
-            return Counting {
+            return RangeCounter {
                 count: keyspace.get(&range.start, at).iter().count(),
-                rest: Uncounted::Nothing,
+                remaining_work: RemainingWork::Nothing,
             };
         }
-        let count = keyspace.history.count_range(before(range), within(range));
+        let count = keyspace.history.count_range(range_start(range), range_end(range));
         if keyspace.is_newest(at) {
-            return Counting { count, rest: Uncounted::Nothing };
+            return RangeCounter { count, remaining_work: RemainingWork::Nothing };
         }
-        let later = keyspace.log_after(at + i64::from(keyspace.bugs.has(SeededBug::PastCountOffByOne)));
-        if later.len() >= keyspace.span(range) {
-            return Counting { count: 0, rest: Uncounted::Pairs(keyspace.range(range, at)) };
+        let later =
+            keyspace.change_log_after(at + i64::from(keyspace.bugs.has(SeededBug::PastCountOffByOne)));
+        if later.len() >= keyspace.history_entry_count(range) {
+            return RangeCounter {
+                count: 0,
+                remaining_work: RemainingWork::RangeIter(keyspace.range(range, at)),
+            };
         }
-        Counting { count, rest: Uncounted::Changes { keyspace, range, at, later } }
+        RangeCounter { count, remaining_work: RemainingWork::UndoChanges { keyspace, range, at, later } }
     }
 
     /// Does O(log n) work and returns the number of records visited, or `None` when the count is complete.
     pub fn step(&mut self) -> Option<usize> {
-        match &mut self.rest {
-            Uncounted::Nothing => None,
-            Uncounted::Pairs(pairs) => {
+        match &mut self.remaining_work {
+            RemainingWork::Nothing => None,
+            RemainingWork::RangeIter(pairs) => {
                 let (pair, visits) = pairs.next_key()?;
                 self.count += usize::from(pair.is_some());
                 Some(visits)
             }
-            Uncounted::Changes { keyspace, range, at, later } => {
+            RemainingWork::UndoChanges { keyspace, range, at, later } => {
                 let (ByRevision(change), ()) = later.next()?;
                 // Undo each key once, at its first change after `at`. An update of a key created after `at` cannot be
                 // that change, so it needs no search.
@@ -490,20 +500,20 @@ impl<'a> Counting<'a> {
     }
 }
 
-struct Past<'a> {
+struct PastRevision<'a> {
     keyspace: &'a Keyspace,
-    versions: Iter<'a, ByKey, Version>,
+    versions: Iter<'a, ByKey, VersionState>,
     /// The first version of the next key, if it was read already.
     peeked: Option<&'a ByKey>,
     at: i64,
 }
 
-impl<'a> Past<'a> {
+impl<'a> PastRevision<'a> {
     fn next_key(&mut self) -> Option<(Option<&'a Record>, usize)> {
         let left = self.versions_left();
         let first = self.peeked.take().or_else(|| self.next_version())?;
         let found = self.newest_of_key(first).filter(|record| !record.is_tombstone());
-        Some((found, (left - self.versions_left()).min(RUN_MAX + 2)))
+        Some((found, (left - self.versions_left()).min(LINEAR_SCAN_MAX + 2)))
     }
 
     fn versions_left(&self) -> usize {
@@ -519,10 +529,10 @@ impl<'a> Past<'a> {
         let key = first.bytes();
         let mut found = None;
         let mut version = Some(first);
-        for _ in 0..RUN_MAX {
+        for _ in 0..LINEAR_SCAN_MAX {
             match version {
                 Some(entry) if entry.bytes() == key => {
-                    if entry.place().revision.0 <= self.at {
+                    if entry.key_revision().revision.0 <= self.at {
                         found = Some(entry);
                     }
                 }
@@ -533,7 +543,7 @@ impl<'a> Past<'a> {
             }
             version = self.next_version();
         }
-        self.versions.skip_to(At { key, revision: (i64::MAX, i64::MAX) });
+        self.versions.skip_to(KeyRevision { key, revision: (i64::MAX, i64::MAX) });
         self.peeked = version.filter(|entry| entry.bytes() != key);
         if self.peeked.is_some() {
             // The key's versions ended exactly at the scan limit, so `skip_to` skipped nothing.

@@ -27,16 +27,16 @@ mod stored_pair;
 pub mod tree;
 mod write;
 
-pub use cold::{ColdRecords, MappedFile, Packer};
+pub use cold::{BlockPacker, ColdRecords, MappedFile};
 pub use compactions::KeyspaceHash;
 pub use encode::{EncodedKv, field_len};
-pub use footprint::Heap;
-pub use hash::Hashing;
-pub use keyspace::{Counting, Keyspace, Pairs};
-pub use record::{CHANGED_VALUE, Record};
-pub use relocate::{Holder, Relocating};
-pub use restore::{REVISION_MAX, Restoring, parse_revision, revision_key};
-pub use write::{Store, Write, Written};
+pub use footprint::HeapUsage;
+pub use hash::KeyspaceHasher;
+pub use keyspace::{Keyspace, RangeCounter, RangeIter};
+pub use record::{CORRUPT_VALUE_MESSAGE, Record};
+pub use relocate::{RelocationOptions, RelocationTarget};
+pub use restore::{KeyspaceLoader, REVISION_MAX, parse_revision, revision_key};
+pub use write::{Store, WriteStats, WriteTxn};
 
 /// One change of one key, as reported in a watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]

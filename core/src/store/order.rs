@@ -2,7 +2,7 @@
 use super::{
     Record,
     head::SharedKey,
-    run::Run,
+    run::VersionRun,
     tree::{Key, Probe},
 };
 use crate::prefetch::prefetch;
@@ -12,97 +12,100 @@ use core::cmp::Ordering;
 /// An entry of the history, ordered by key, then by its first revision.
 #[derive(Clone, Debug)]
 pub(super) enum ByKey {
-    One(Record),
+    Single(Record),
     /// Superseded versions of one key. Only their revisions are stored here; the records are in the change log.
-    Run(Arc<Run>),
+    Run(Arc<VersionRun>),
 }
 
 const _: () = assert!(size_of::<ByKey>() == size_of::<Record>());
 
 impl Key for ByKey {
-    type Head = u64;
+    type AbbreviatedKey = u64;
     #[inline]
     fn bytes(&self) -> &[u8] {
         match self {
-            ByKey::One(record) => record.key(),
+            ByKey::Single(record) => record.key(),
             ByKey::Run(run) => &run.key.slice,
         }
     }
-    fn fetch(&self) {
+    fn prefetch_refcount(&self) {
         match self {
-            ByKey::One(record) => record.fetch(),
+            ByKey::Single(record) => record.prefetch_refcount(),
             ByKey::Run(run) => prefetch(Arc::strong_count(run)),
         }
     }
-    fn fetch_bytes(&self) {
-        self.record().inspect(|record| record.prefetch_head());
+    fn prefetch_bytes(&self) {
+        self.record().inspect(|record| record.prefetch_header());
     }
-    fn touch(&self) {
+    fn prefetch_slot(&self) {
         prefetch(self.record().is_some());
     }
 }
 
 /// The tree position just after `(key, revision)`, whether or not that version exists.
 #[derive(Clone, Copy)]
-pub(super) struct At<'a> {
+pub(super) struct KeyRevision<'a> {
     pub key: &'a [u8],
     pub revision: (i64, i64),
 }
 
 impl ByKey {
-    pub fn cmp_to(&self, at: At<'_>) -> Ordering {
+    pub fn cmp_to(&self, at: KeyRevision<'_>) -> Ordering {
         match self {
-            ByKey::One(record) => {
-                let head = record.head();
-                head.key.cmp(at.key).then_with(|| head.revision().cmp(&at.revision))
+            ByKey::Single(record) => {
+                let header = record.header();
+                header.key.cmp(at.key).then_with(|| header.revision().cmp(&at.revision))
             }
-            ByKey::Run(run) => (&run.key.slice, run.first()).cmp(&(at.key, at.revision)),
+            ByKey::Run(run) => (&run.key.slice, run.first_revision()).cmp(&(at.key, at.revision)),
         }
     }
 
-    pub fn place(&self) -> At<'_> {
+    pub fn key_revision(&self) -> KeyRevision<'_> {
         match self {
-            ByKey::One(record) => {
-                let head = record.head();
-                At { key: head.key, revision: head.revision() }
+            ByKey::Single(record) => {
+                let header = record.header();
+                KeyRevision { key: header.key, revision: header.revision() }
             }
-            ByKey::Run(run) => At { key: &run.key.slice, revision: run.first() },
+            ByKey::Run(run) => KeyRevision { key: &run.key.slice, revision: run.first_revision() },
         }
     }
 
     /// The entry's record, or `None` for a run of folded versions. A live version is never folded.
     #[inline]
     pub fn record(&self) -> Option<&Record> {
-        if let ByKey::One(record) = self { Some(record) } else { None }
+        if let ByKey::Single(record) = self { Some(record) } else { None }
     }
 
-    pub fn run(&self) -> Option<&Run> {
+    pub fn as_run(&self) -> Option<&VersionRun> {
         if let ByKey::Run(run) = self { Some(run) } else { None }
     }
 
     /// The revisions in this entry, ascending.
     pub fn revisions(&self) -> impl Iterator<Item = (i64, i64)> {
-        self.record().map(Record::revision).into_iter().chain(self.run().into_iter().flat_map(Run::revisions))
+        self.record()
+            .map(Record::revision)
+            .into_iter()
+            .chain(self.as_run().into_iter().flat_map(VersionRun::revisions))
     }
 
     /// The entry's newest revision at or before `upto`. `upto` must not precede the entry's first revision.
     pub fn revision_upto(&self, upto: (i64, i64)) -> Option<(i64, i64)> {
         match self {
-            ByKey::One(record) => Some(record.revision()),
+            ByKey::Single(record) => Some(record.revision()),
             ByKey::Run(run) => run.revisions().take_while(|revision| *revision <= upto).last(),
         }
     }
 
     pub fn shared_key(&self) -> Option<&SharedKey> {
         match self {
-            ByKey::One(record) => record.shared_key(),
+            ByKey::Single(record) => record.shared_key(),
             ByKey::Run(run) => Some(&run.key),
         }
     }
 }
 
-impl Probe<ByKey> for At<'_> {
-    fn is_behind(&self, version: &ByKey) -> bool {
+impl Probe<ByKey> for KeyRevision<'_> {
+    fn is_after(&self, version: &ByKey) -> bool {
         version.cmp_to(*self).is_le()
     }
     fn bytes(&self) -> Option<&[u8]> {
@@ -112,7 +115,7 @@ impl Probe<ByKey> for At<'_> {
 
 impl Ord for ByKey {
     fn cmp(&self, other: &ByKey) -> Ordering {
-        self.cmp_to(other.place())
+        self.cmp_to(other.key_revision())
     }
 }
 impl PartialOrd for ByKey {
@@ -132,7 +135,7 @@ impl Eq for ByKey {}
 pub(super) struct ByRevision(pub Record);
 
 impl Key for ByRevision {
-    type Head = ();
+    type AbbreviatedKey = ();
 }
 
 impl Ord for ByRevision {

@@ -1,14 +1,14 @@
 //! Rebuilds the keyspace from the rows of etcd's backend.
 use super::{
-    Heap, Keyspace, MappedFile, Packer, Record,
-    compactions::{Compactions, Job},
+    BlockPacker, HeapUsage, Keyspace, MappedFile, Record,
+    compactions::{CompactionJob, Compactions},
     encode::field_len,
-    footprint::{Footprint, PLUS, Shape},
-    head::Meta,
+    footprint::{ADD, Footprint, RecordShape},
+    head::RecordMeta,
     order::ByRevision,
-    run::FOLDED_FROM,
-    shared_keys::{SHARED_FROM, SeenKeys},
-    stored_pair::StoredPair,
+    run::FOLD_ENTRIES_MIN,
+    shared_keys::{SHARED_KEY_LEN_MIN, SeenKeys},
+    stored_pair::StoredKeyValue,
     tree::Tree,
 };
 use crate::{SeededBug, SeededBugs};
@@ -18,23 +18,23 @@ use bytes::Bytes;
 /// The highest revision accepted from a file. No cluster comes near it, and it leaves headroom against overflow.
 pub const REVISION_MAX: i64 = 1 << 62;
 
-const MAIN: usize = 8;
-const KEY_BYTES: usize = 17;
+const REVISION_PART_BYTES: usize = 8;
+const REVISION_KEY_BYTES: usize = 17;
 
 /// Builds a keyspace from backend rows. Push the rows in key order, then call `finish` with the compaction revisions.
 #[derive(Debug, Default)]
-pub struct Restoring {
+pub struct KeyspaceLoader {
     keyspace: Keyspace,
-    newest: Option<(i64, i64)>,
+    last_revision: Option<(i64, i64)>,
     scratch: Vec<u8>,
-    hot: Vec<Record>,
+    hot_records: Vec<Record>,
     /// The mmapped backend file, and the packer for the records whose values stay in it.
-    cold: Option<(MappedFile, Packer)>,
+    cold_storage: Option<(MappedFile, BlockPacker)>,
     /// For [`SeededBug::LoneTombstoneNotRestored`]: the keys whose last row is not a tombstone.
-    live: BTreeSet<Vec<u8>>,
+    live_keys: BTreeSet<Vec<u8>>,
     bugs: SeededBugs,
-    seen: SeenKeys,
-    count: Count,
+    seen_keys: SeenKeys,
+    totals: LoadTotals,
     /// The memory that loading may take, in bytes.
     memory_max: Option<u64>,
     /// Whether the memory limit was exceeded. Further rows are validated and counted, but not stored.
@@ -43,7 +43,7 @@ pub struct Restoring {
 
 /// Totals of the rows loaded so far, for the memory estimate. A key's first row approximates its live version.
 #[derive(Debug, Default)]
-struct Count {
+struct LoadTotals {
     footprint: Footprint,
     records: usize,
     keys: usize,
@@ -52,9 +52,9 @@ struct Count {
 
 /// Parses the key of a row: main and sub-revision, and whether the row is a tombstone.
 pub fn parse_revision(key: &[u8]) -> Option<((i64, i64), bool)> {
-    let (main, rest) = key.split_first_chunk::<MAIN>()?;
-    let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk::<MAIN>()?;
-    let is_tombstone = match mark {
+    let (main, rest) = key.split_first_chunk::<REVISION_PART_BYTES>()?;
+    let (sub, suffix) = rest.strip_prefix(b"_")?.split_first_chunk::<REVISION_PART_BYTES>()?;
+    let is_tombstone = match suffix {
         b"" => false,
         b"t" => true,
         _ => return None,
@@ -64,16 +64,16 @@ pub fn parse_revision(key: &[u8]) -> Option<((i64, i64), bool)> {
 
 /// The backend key of revision `main` with sub-revision 0.
 pub fn revision_key(main: i64) -> Vec<u8> {
-    let mut key = Vec::with_capacity(KEY_BYTES);
+    let mut key = Vec::with_capacity(REVISION_KEY_BYTES);
     key.extend_from_slice(&main.to_be_bytes());
     key.push(b'_');
     key.extend_from_slice(&0i64.to_be_bytes());
     key
 }
 
-impl Restoring {
-    pub fn new(file_len: u64, bugs: SeededBugs) -> Restoring {
-        Restoring { bugs, seen: SeenKeys::for_file(file_len), ..Restoring::default() }
+impl KeyspaceLoader {
+    pub fn new(file_len: u64, bugs: SeededBugs) -> KeyspaceLoader {
+        KeyspaceLoader { bugs, seen_keys: SeenKeys::for_file(file_len), ..KeyspaceLoader::default() }
     }
 
     /// Drops all records once loading would take more than `bytes`; see [`KeyspaceLoader::usage_over_limit`].
@@ -83,30 +83,33 @@ impl Restoring {
 
     /// The estimated heap usage if it exceeded the memory limit. The loaded keyspace then has a revision but no
     /// records.
-    pub fn excess(&self) -> Option<Heap> {
-        self.is_counting_only.then(|| self.heap())
+    pub fn usage_over_limit(&self) -> Option<HeapUsage> {
+        self.is_counting_only.then(|| self.heap_usage())
     }
 
     /// Counts a lease, and returns whether the state still fits the memory limit.
     pub fn admit_lease(&mut self) -> bool {
-        self.count.leases += 1;
-        self.fits()
+        self.totals.leases += 1;
+        self.enforce_memory_limit()
     }
 
-    fn heap(&self) -> Heap {
-        let Count { footprint, records, keys, leases } = self.count;
+    fn heap_usage(&self) -> HeapUsage {
+        let LoadTotals { footprint, records, keys, leases } = self.totals;
         // Estimate the history entries: a few per key, plus folded runs at a sixth of the size of the entries that they
         // replace.
-        footprint.heap(records, records.min(FOLDED_FROM * keys + records / 6), keys).with_leases(leases)
+        footprint
+            .heap_usage(records, records.min(FOLD_ENTRIES_MIN * keys + records / 6), keys)
+            .with_leases(leases)
     }
 
-    fn fits(&mut self) -> bool {
+    fn enforce_memory_limit(&mut self) -> bool {
         if let Some(max) = self.memory_max.filter(|_| !self.is_counting_only) {
-            let (heap, sorted) = (self.heap(), self.count.records * size_of::<(u64, &Record)>());
-            if heap.index + heap.values + sorted as u64 > max {
-                (self.is_counting_only, self.hot) = (true, Vec::new());
-                if let Some((_, packer)) = &mut self.cold {
-                    *packer = Packer::new(packer.takes(0));
+            let (heap, sort_buffer_bytes) =
+                (self.heap_usage(), self.totals.records * size_of::<(u64, &Record)>());
+            if heap.index_bytes + heap.value_bytes + sort_buffer_bytes as u64 > max {
+                (self.is_counting_only, self.hot_records) = (true, Vec::new());
+                if let Some((_, packer)) = &mut self.cold_storage {
+                    *packer = BlockPacker::new(packer.should_pack(0));
                 }
             }
         }
@@ -115,8 +118,8 @@ impl Restoring {
 
     /// Leaves large values in the mmapped `image` instead of copying them, and small values too if
     /// `packs_small_values`.
-    pub fn map(&mut self, image: MappedFile, all: bool) {
-        self.cold = Some((image, Packer::new(all)));
+    pub fn use_mapped_file(&mut self, image: MappedFile, packs_small_values: bool) {
+        self.cold_storage = Some((image, BlockPacker::new(packs_small_values)));
     }
 
     /// Adds the next row in key order. Fails with the reason if etcd could not have written the row.
@@ -125,28 +128,28 @@ impl Restoring {
     }
 
     /// Like [`KeyspaceLoader::push`]. `offset` is the file offset of `value`, if known.
-    pub fn push_at(&mut self, key: &[u8], value: &[u8], place: Option<u64>) -> Result<(), &'static str> {
+    pub fn push_at(&mut self, key: &[u8], value: &[u8], offset: Option<u64>) -> Result<(), &'static str> {
         let (revision, is_tombstone) = parse_revision(key).ok_or("a key that is no revision")?;
         let (main, sub) = revision;
         if !(1..=REVISION_MAX).contains(&main) || !(0..=i64::from(u32::MAX)).contains(&sub) {
             return Err("a revision out of all bounds");
         }
-        if self.newest.is_some_and(|newest| newest >= revision) {
+        if self.last_revision.is_some_and(|last_revision| last_revision >= revision) {
             return Err("revisions out of order");
         }
-        let pair = StoredPair::decode(value)?;
+        let pair = StoredKeyValue::decode(value)?;
         let has_key = !pair.key.is_empty();
-        let is_sound = if is_tombstone {
+        let is_valid = if is_tombstone {
             has_key
         } else {
             // A restore with a revision bump leaves an empty row.
             value.is_empty()
                 || has_key && pair.version > 0 && pair.create_revision > 0 && pair.mod_revision == main
         };
-        if !is_sound {
+        if !is_valid {
             return Err("a pair that does not fit its revision");
         }
-        let meta = Meta {
+        let meta = RecordMeta {
             main,
             sub,
             create_revision: pair.create_revision,
@@ -157,47 +160,53 @@ impl Restoring {
         if is_tombstone && value.len() != field_len(pair.key.len()) {
             return Err("a pair in another encoding than etcd's");
         }
-        self.newest = Some(revision);
+        self.last_revision = Some(revision);
         if !(self.bugs.has(SeededBug::RevisionFallsAfterCompactCrash) && is_tombstone) {
             self.keyspace.revision = main;
         }
         if self.bugs.has(SeededBug::LoneTombstoneNotRestored) {
             if !is_tombstone {
-                self.live.insert(pair.key.to_vec());
-            } else if !self.live.remove(pair.key) {
+                self.live_keys.insert(pair.key.to_vec());
+            } else if !self.live_keys.remove(pair.key) {
                 return Ok(());
             }
         }
         let (key_len, value_len) = (pair.key.len(), pair.value.len());
-        let place = place.filter(|place| {
-            let end = place + value.len() as u64;
-            self.cold
-                .as_ref()
-                .is_some_and(|(image, packer)| packer.takes(value_len) && end <= image.at_random.len() as u64)
+        let offset = offset.filter(|offset| {
+            let end = offset + value.len() as u64;
+            self.cold_storage.as_ref().is_some_and(|(image, packer)| {
+                packer.should_pack(value_len) && end <= image.random_access.len() as u64
+            })
         });
-        let may_share = place.is_some() && key_len >= SHARED_FROM && !is_tombstone;
-        let earlier = if may_share || self.memory_max.is_some() { self.seen.insert(pair.key) } else { 0 };
-        let has_shared_key = may_share && earlier > 0;
+        let may_share = offset.is_some() && key_len >= SHARED_KEY_LEN_MIN && !is_tombstone;
+        let times_seen =
+            if may_share || self.memory_max.is_some() { self.seen_keys.insert(pair.key) } else { 0 };
+        let has_shared_key = may_share && times_seen > 0;
         if self.memory_max.is_some() {
-            let shape = Shape { key_len, meta, value_len, is_cold: place.is_some(), has_shared_key };
-            self.count.records += 1;
-            self.count.footprint.count(PLUS, &shape);
-            if earlier == 0 {
-                self.count.keys += 1;
-                self.count.footprint.count_live(PLUS, &shape);
-            } else if earlier == 1 && may_share {
-                self.count.footprint.add_shared_key(key_len);
+            let shape = RecordShape { key_len, meta, value_len, is_cold: offset.is_some(), has_shared_key };
+            self.totals.records += 1;
+            self.totals.footprint.count_record(ADD, &shape);
+            if times_seen == 0 {
+                self.totals.keys += 1;
+                self.totals.footprint.count_live(ADD, &shape);
+            } else if times_seen == 1 && may_share {
+                self.totals.footprint.add_shared_key(key_len);
             }
-            if !self.fits() {
+            if !self.enforce_memory_limit() {
                 return Ok(());
             }
         }
-        match (&mut self.cold, place) {
-            (Some((_, packer)), Some(place)) => {
-                let shared = if has_shared_key { packer.keys.intern(pair.key) } else { None };
-                packer.add_parts(meta, (pair.key, shared), value_len, value, place);
+        match (&mut self.cold_storage, offset) {
+            (Some((_, packer)), Some(offset)) => {
+                let shared = if has_shared_key { packer.shared_keys.intern(pair.key) } else { None };
+                packer.add_parts(meta, (pair.key, shared), value_len, value, offset);
             }
-            _ => self.hot.push(Record::copied(meta, pair.key, pair.value, &mut self.scratch)),
+            _ => self.hot_records.push(Record::with_copied_value(
+                meta,
+                pair.key,
+                pair.value,
+                &mut self.scratch,
+            )),
         }
         Ok(())
     }
@@ -211,24 +220,24 @@ impl Restoring {
                 return Err("a compaction out of all bounds");
             }
         }
-        let mut cold = self.cold.map(|(image, packer)| packer.finish(image)).unwrap_or_default();
+        let mut cold = self.cold_storage.map(|(image, packer)| packer.finish(image)).unwrap_or_default();
         if self.bugs.has(SeededBug::LoadedValuesUnverified) {
-            cold.trust(|_| true);
+            cold.disable_checksums(|_| true);
         }
-        let (mut hot, mut cold) = (self.hot.into_iter().peekable(), cold.iter().peekable());
-        keyspace.log = Tree::of_ascending(core::iter::from_fn(move || {
+        let (mut hot, mut cold) = (self.hot_records.into_iter().peekable(), cold.iter().peekable());
+        keyspace.change_log = Tree::from_sorted(core::iter::from_fn(move || {
             let is_next =
                 |record: &Record| cold.peek().is_none_or(|cold| record.revision() < cold.revision());
             Some((ByRevision(hot.next_if(is_next).or_else(|| cold.next())?), ()))
         }));
-        keyspace.complete_from_log();
+        keyspace.rebuild_history();
         let finished = finished.unwrap_or(-1);
-        keyspace.compacted = scheduled.unwrap_or(-1).max(finished);
+        keyspace.compact_revision = scheduled.unwrap_or(-1).max(finished);
         if !self.bugs.has(SeededBug::RevisionFallsAfterCompactCrash) {
-            keyspace.revision = keyspace.revision.max(keyspace.compacted);
+            keyspace.revision = keyspace.revision.max(keyspace.compact_revision);
         }
-        if keyspace.compacted > finished {
-            let job = Job::resumed(keyspace.compacted, finished);
+        if keyspace.compact_revision > finished {
+            let job = CompactionJob::resumed(keyspace.compact_revision, finished);
             keyspace.compactions =
                 Arc::new(Compactions { pending: [job].into_iter().collect(), ..Compactions::default() });
         }
@@ -239,25 +248,32 @@ impl Restoring {
 impl Keyspace {
     /// The records that survive the last compaction, with their change log positions, starting at position `from`. The
     /// set of records does not depend on how far physical removal has progressed.
-    pub fn surviving(&self, from: usize) -> impl Iterator<Item = (usize, &Record)> {
-        let is_clean = self.compactions.pending.is_empty();
-        let mut log = self.log.iter();
+    pub fn surviving_records(&self, from: usize) -> impl Iterator<Item = (usize, &Record)> {
+        let is_fully_compacted = self.compactions.pending.is_empty();
+        let mut log = self.change_log.iter();
         if from > 0 {
             log.nth(from - 1);
         }
-        let placed = log.enumerate().map(move |(at, (ByRevision(record), ()))| (from + at, record));
-        placed.filter(move |(_, record)| is_clean || self.survives(record, self.compacted))
+        let positioned = log.enumerate().map(move |(at, (ByRevision(record), ()))| (from + at, record));
+        positioned.filter(move |(_, record)| {
+            is_fully_compacted || self.survives_compaction(record, self.compact_revision)
+        })
     }
 
     /// Returns a copy with the revision bumped by `by` and all earlier revisions compacted. `None` if `by` is not
     /// positive or the revision would exceed [`REVISION_MAX`].
-    pub fn skipped(&self, by: i64) -> Option<Keyspace> {
+    pub fn with_bumped_revision(&self, by: i64) -> Option<Keyspace> {
         let main = self.revision.checked_add(by).filter(|main| by > 0 && *main <= REVISION_MAX)?;
         let mut keyspace = self.clone();
-        keyspace.add(Record::new(Meta { main, ..Meta::default() }, &[], &Bytes::new(), &mut Vec::new()));
+        keyspace.add(Record::new(
+            RecordMeta { main, ..RecordMeta::default() },
+            &[],
+            &Bytes::new(),
+            &mut Vec::new(),
+        ));
         keyspace.revision = main;
-        let previous = core::mem::replace(&mut keyspace.compacted, main);
-        Arc::make_mut(&mut keyspace.compactions).pending.push_back(Job::resumed(main, previous));
+        let previous = core::mem::replace(&mut keyspace.compact_revision, main);
+        Arc::make_mut(&mut keyspace.compactions).pending.push_back(CompactionJob::resumed(main, previous));
         Some(keyspace)
     }
 

@@ -1,18 +1,18 @@
 //! Serialization of the keyspace, its history and its pending compactions. See [`crate::saved`].
 use super::{
     Keyspace, KeyspaceHash, Record, Store,
-    compactions::{Compactions, Job, Sum},
-    head::Meta,
+    compactions::{BucketChecksum, CompactionJob, Compactions},
+    head::RecordMeta,
     order::ByRevision,
     tree::Tree,
 };
-use crate::saved::{Damaged, Reader, Saved, Writer, saved};
+use crate::saved::{Reader, Saved, SavedStateError, Writer, saved};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-saved!(struct Store { keyspace, to_checkpoint, entry_bytes, bugs; scratch, written } since 3 { to_spill });
+saved!(struct Store { keyspace, checkpoint_relocation, entry_bytes, bugs; scratch, write_stats } since 3 { spill_relocation });
 saved!(struct Compactions { pending, hashes, hashes_max });
-saved!(struct Job { bound, previous, next, sum, is_whole });
+saved!(struct CompactionJob { bound, previous_bound, next_revision, checksum, has_valid_hash });
 
 impl Saved for Record {
     fn save(&self, to: &mut Writer<'_>) {
@@ -23,15 +23,15 @@ impl Saved for Record {
         }
         // Skip verifying large values: computing a state checksum must not read them from disk.
         let is_large = self.has_large_value();
-        to.value(if is_large { self.unverified_value() } else { self.value() }, is_large);
+        to.write_value(if is_large { self.unverified_value() } else { self.value() }, is_large);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        let key = from.bytes()?;
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        let key = from.read_bytes()?;
         let [main, sub, create_revision, version, lease] = <[i64; 5]>::load(from)?;
         if u32::try_from(key.len()).is_err() || u32::try_from(sub).is_err() {
-            return Err(Damaged);
+            return Err(SavedStateError);
         }
-        let meta = Meta { main, sub, create_revision, version, lease };
+        let meta = RecordMeta { main, sub, create_revision, version, lease };
         Ok(Record::new(meta, key, &Bytes::load(from)?, &mut Vec::new()))
     }
 }
@@ -41,36 +41,36 @@ impl Saved for Keyspace {
     fn save(&self, to: &mut Writer<'_>) {
         let Keyspace {
             history,
-            log,
+            change_log,
             revision,
-            compacted,
+            compact_revision,
             bytes,
             footprint: _,
             live_bytes: _,
             compactions,
             bugs,
         } = self;
-        to.length_of("history", history.len());
-        to.field("log", log);
+        to.record_field_len("history", history.len());
+        to.write_field("change_log", change_log);
         revision.save(to);
-        compacted.save(to);
+        compact_revision.save(to);
         bytes.save(to);
-        to.field("compactions", compactions);
+        to.write_field("compactions", compactions);
         bugs.save(to);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         let mut keyspace = Keyspace {
             history: Tree::new(),
-            log: Saved::load(from)?,
+            change_log: Saved::load(from)?,
             revision: Saved::load(from)?,
-            compacted: Saved::load(from)?,
+            compact_revision: Saved::load(from)?,
             bytes: Saved::load(from)?,
             footprint: Default::default(),
             live_bytes: 0,
             compactions: Saved::load(from)?,
             bugs: Saved::load(from)?,
         };
-        keyspace.complete_from_log();
+        keyspace.rebuild_history();
         Ok(keyspace)
     }
 }
@@ -83,12 +83,12 @@ fn save_hash(hash: u32, to: &mut Writer<'_>) {
     hash.save(to);
 }
 
-impl Saved for Sum {
+impl Saved for BucketChecksum {
     fn save(&self, to: &mut Writer<'_>) {
         save_hash(self.0, to);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
-        Saved::load(from).map(Sum)
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        Saved::load(from).map(BucketChecksum)
     }
 }
 
@@ -98,7 +98,7 @@ impl Saved for KeyspaceHash {
         self.compact_revision.save(to);
         self.hash_revision.save(to);
     }
-    fn load(from: &mut Reader<'_>) -> Result<Self, Damaged> {
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         Ok(KeyspaceHash {
             hash: Saved::load(from)?,
             compact_revision: Saved::load(from)?,

@@ -2,12 +2,12 @@
 //!
 //! A key's first revision stores it inline: most keys have only one revision, and a search then saves a pointer
 //! dereference.
-use super::{Keyspace, Record, head::SharedKey, order::At};
+use super::{Keyspace, Record, head::SharedKey, order::KeyRevision};
 use crate::{crc32c, meter};
 use alloc::{collections::BTreeMap, vec, vec::Vec};
 
 /// The minimum length of a shared key. A shorter key takes hardly more memory than a pointer to it.
-pub(super) const SHARED_FROM: usize = 20;
+pub(super) const SHARED_KEY_LEN_MIN: usize = 20;
 
 /// The keys interned for one file, by checksum. On a checksum collision, the second key stays inline.
 #[derive(Default)]
@@ -16,29 +16,31 @@ pub(super) struct SharedKeys(BTreeMap<u32, SharedKey>);
 impl SharedKeys {
     /// Interns a key that has an earlier revision. Returns `None` if the key is too short or its checksum collides.
     pub fn intern(&mut self, key: &[u8]) -> Option<SharedKey> {
-        if key.len() < SHARED_FROM {
+        if key.len() < SHARED_KEY_LEN_MIN {
             return None;
         }
         let shared =
-            self.0.entry(crc32c::of(key)).or_insert_with(|| SharedKey::from_header_and_slice((), key));
+            self.0.entry(crc32c::checksum(key)).or_insert_with(|| SharedKey::from_header_and_slice((), key));
         (shared.slice == *key).then(|| shared.clone())
     }
 
     /// Returns the shared key for a hot record of `keyspace`, or `None` if the key should stay inline.
-    pub fn of_record(&mut self, record: &Record, keyspace: &Keyspace) -> Option<SharedKey> {
+    pub fn intern_for_record(&mut self, record: &Record, keyspace: &Keyspace) -> Option<SharedKey> {
         let key = record.key();
         // Version 1 has a predecessor only if the key was deleted before, so skip the lookup in a bulk load.
-        if key.len() < SHARED_FROM || record.version() == 1 && keyspace.records() < 2 * keyspace.len() {
+        if key.len() < SHARED_KEY_LEN_MIN
+            || record.version() == 1 && keyspace.record_count() < 2 * keyspace.len()
+        {
             return None;
         }
-        let sum = crc32c::of(key);
-        if let Some(known) = self.0.get(&sum) {
-            return (known.slice == *key).then(|| known.clone());
+        let checksum = crc32c::checksum(key);
+        if let Some(interned) = self.0.get(&checksum) {
+            return (interned.slice == *key).then(|| interned.clone());
         }
         let (main, sub) = record.revision();
-        let earlier = meter::exempt(|| keyspace.entry_at(At { key, revision: (main, sub - 1) }))?;
+        let earlier = meter::unmetered(|| keyspace.entry_at(KeyRevision { key, revision: (main, sub - 1) }))?;
         match earlier.shared_key() {
-            Some(shared) => Some(self.0.entry(sum).or_insert(shared.clone()).clone()),
+            Some(shared) => Some(self.0.entry(checksum).or_insert(shared.clone()).clone()),
             None if record.is_tombstone() => None,
             None => self.intern(key),
         }
@@ -58,15 +60,15 @@ impl SeenKeys {
 
     /// Returns how often the key was probably inserted before, up to 2.
     pub fn insert(&mut self, key: &[u8]) -> usize {
-        let sum = crc32c::of(key);
-        [sum, !sum].into_iter().take_while(|sum| self.set(*sum)).count()
+        let checksum = crc32c::checksum(key);
+        [checksum, !checksum].into_iter().take_while(|checksum| self.test_and_set(*checksum)).count()
     }
 
-    fn set(&mut self, sum: u32) -> bool {
+    fn test_and_set(&mut self, checksum: u32) -> bool {
         // Mix the bits, because a CRC is linear and keys are often consecutive.
-        let hash = u64::from(sum).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let place = ((hash >> 32) * self.0.len() as u64) >> 32;
-        let Some(word) = self.0.get_mut(place as usize) else { return false };
+        let hash = u64::from(checksum).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let word_index = ((hash >> 32) * self.0.len() as u64) >> 32;
+        let Some(word) = self.0.get_mut(word_index as usize) else { return false };
         let bits = 1 << (hash >> 20 & 63) | 1 << (hash >> 26 & 63);
         core::mem::replace(word, *word | bits) & bits == bits
     }

@@ -4,7 +4,7 @@ use detcd_proto::{Message, mvccpb::KeyValue};
 
 /// A `KeyValue` that borrows from a backend row. Absent fields are empty or 0.
 #[derive(Debug, PartialEq, Eq)]
-pub struct StoredPair<'a> {
+pub struct StoredKeyValue<'a> {
     pub key: &'a [u8],
     pub create_revision: i64,
     pub mod_revision: i64,
@@ -13,51 +13,58 @@ pub struct StoredPair<'a> {
     pub lease: i64,
 }
 
-impl<'a> StoredPair<'a> {
+impl<'a> StoredKeyValue<'a> {
     /// Accepts only etcd's canonical encoding. Any other encoding would make this member's keyspace hash differ from
     /// its peers'.
-    pub fn decode(row: &'a [u8]) -> Result<StoredPair<'a>, &'static str> {
-        StoredPair::canonical(row).ok_or_else(|| match KeyValue::decode(row) {
+    pub fn decode(row: &'a [u8]) -> Result<StoredKeyValue<'a>, &'static str> {
+        StoredKeyValue::decode_canonical(row).ok_or_else(|| match KeyValue::decode(row) {
             Ok(_) => "a pair in another encoding than etcd's",
             Err(_) => "a pair that cannot be read",
         })
     }
 
-    fn canonical(row: &'a [u8]) -> Option<StoredPair<'a>> {
+    fn decode_canonical(row: &'a [u8]) -> Option<StoredKeyValue<'a>> {
         let mut rest = row;
-        let key = bytes(&mut rest, 1)?;
-        let create_revision = number(&mut rest, 2)?;
-        let mod_revision = number(&mut rest, 3)?;
-        let version = number(&mut rest, 4)?;
-        let value = bytes(&mut rest, 5)?;
-        let lease = number(&mut rest, 6)?;
-        rest.is_empty().then_some(StoredPair { key, create_revision, mod_revision, version, value, lease })
+        let key = take_bytes_field(&mut rest, 1)?;
+        let create_revision = take_varint_field(&mut rest, 2)?;
+        let mod_revision = take_varint_field(&mut rest, 3)?;
+        let version = take_varint_field(&mut rest, 4)?;
+        let value = take_bytes_field(&mut rest, 5)?;
+        let lease = take_varint_field(&mut rest, 6)?;
+        rest.is_empty().then_some(StoredKeyValue {
+            key,
+            create_revision,
+            mod_revision,
+            version,
+            value,
+            lease,
+        })
     }
 }
 
 /// Consumes bytes field `tag`, or returns an empty slice if it is absent. Returns `None` if the field is truncated or
 /// explicitly empty, which is not canonical.
-fn bytes<'a>(rest: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
+fn take_bytes_field<'a>(rest: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
     let Some(field) = rest.strip_prefix(&[tag << 3 | 2]) else { return Some(&[]) };
     *rest = field;
-    let len = usize::try_from(varint(rest)?).ok()?;
-    let (bytes, behind) = rest.split_at_checked(len)?;
-    *rest = behind;
+    let len = usize::try_from(take_canonical_varint(rest)?).ok()?;
+    let (bytes, after) = rest.split_at_checked(len)?;
+    *rest = after;
     (len > 0).then_some(bytes)
 }
 
-fn number(rest: &mut &[u8], tag: u8) -> Option<i64> {
+fn take_varint_field(rest: &mut &[u8], tag: u8) -> Option<i64> {
     let Some(field) = rest.strip_prefix(&[tag << 3]) else { return Some(0) };
     *rest = field;
-    varint(rest).filter(|number| *number != 0).map(|number| number as i64)
+    take_canonical_varint(rest).filter(|number| *number != 0).map(|number| number as i64)
 }
 
 /// Consumes a varint. Returns `None` unless it is minimally encoded.
-fn varint(rest: &mut &[u8]) -> Option<u64> {
+fn take_canonical_varint(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..64).step_by(7) {
-        let (byte, behind) = rest.split_first()?;
-        *rest = behind;
+        let (byte, after) = rest.split_first()?;
+        *rest = after;
         let bits = u64::from(byte & 0x7f);
         if bits << shift >> shift != bits {
             return None;
@@ -75,8 +82,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn decoded(row: &[u8]) -> Option<KeyValue> {
-        let pair = StoredPair::decode(row).ok()?;
+    fn decode_to_kv(row: &[u8]) -> Option<KeyValue> {
+        let pair = StoredKeyValue::decode(row).ok()?;
         Some(KeyValue {
             key: pair.key.to_vec().into(),
             create_revision: pair.create_revision,
@@ -93,7 +100,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_row_is_accepted_if_it_is_what_the_pair_encodes_to(
+        fn only_canonically_encoded_rows_are_accepted(
             (key, value) in (prop::collection::vec(any::<u8>(), 0..4), prop::collection::vec(any::<u8>(), 0..200)),
             numbers in [numbers(), numbers(), numbers(), numbers()],
             (at, byte) in (any::<prop::sample::Index>(), any::<u8>()),
@@ -102,12 +109,12 @@ mod tests {
             let (key, value) = (key.into(), value.into());
             let pair = KeyValue { key, create_revision, mod_revision, version, value, lease };
             let mut row = pair.encode_to_vec();
-            prop_assert_eq!(decoded(&row), Some(pair));
+            prop_assert_eq!(decode_to_kv(&row), Some(pair));
             if !row.is_empty() {
                 let at = at.index(row.len());
                 *row.get_mut(at).expect("an index of the row") = byte;
-                let known = KeyValue::decode(&row[..]).ok().filter(|pair| pair.encode_to_vec() == row);
-                prop_assert_eq!(decoded(&row), known);
+                let expected = KeyValue::decode(&row[..]).ok().filter(|pair| pair.encode_to_vec() == row);
+                prop_assert_eq!(decode_to_kv(&row), expected);
             }
         }
     }

@@ -1,12 +1,15 @@
 //! The only writer of the keyspace.
-use super::{Change, Keyspace, MappedFile, Packer, Record, head::Meta, record::LARGE, relocate::Relocation};
+use super::{
+    BlockPacker, Change, Keyspace, MappedFile, Record, head::RecordMeta, record::LARGE_VALUE_BYTES,
+    relocate::Relocation,
+};
 use crate::{KeyRange, SeededBugs};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 
 /// Deleting at least this many keys packs the tombstones into a block, which then takes less memory than separate
 /// allocations.
-const PACKED_FROM: usize = 8;
+const PACKED_TOMBSTONES_MIN: usize = 8;
 
 /// The mutable owner of the keyspace.
 #[derive(Clone, Debug, Default)]
@@ -14,18 +17,18 @@ pub struct Store {
     pub(super) keyspace: Keyspace,
     pub(super) scratch: Vec<u8>,
     /// The relocations in progress, which move values to the newest checkpoint and to the newest spill file.
-    pub(super) to_checkpoint: Option<Relocation>,
-    pub(super) to_spill: Option<Relocation>,
+    pub(super) checkpoint_relocation: Option<Relocation>,
+    pub(super) spill_relocation: Option<Relocation>,
     /// The size of the log entry being applied, whose buffer the written values share. 0 if each value has a separate
     /// buffer.
     pub(crate) entry_bytes: usize,
     pub(crate) bugs: SeededBugs,
-    pub(super) written: Written,
+    pub(super) write_stats: WriteStats,
 }
 
 /// Counters of the records and bytes written to the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Written {
+pub struct WriteStats {
     /// New records, tombstones included.
     pub records: usize,
     /// New records that are not tombstones.
@@ -33,7 +36,7 @@ pub struct Written {
     /// The sum of [`Record::stored_len`].
     pub bytes: u64,
     /// The total [`Record::visit_cost`] of the new records.
-    pub visits: usize,
+    pub visit_cost: usize,
 }
 
 impl Store {
@@ -46,7 +49,7 @@ impl Store {
     }
 
     /// Sets how many compaction hashes to keep.
-    pub fn with_hashes(mut self, max: usize) -> Store {
+    pub fn with_compaction_hashes_max(mut self, max: usize) -> Store {
         Arc::make_mut(&mut self.keyspace.compactions).hashes_max = max;
         self
     }
@@ -56,31 +59,31 @@ impl Store {
     }
 
     /// Begins a write transaction. All its changes share one revision.
-    pub fn begin(&mut self) -> Write<'_> {
+    pub fn begin(&mut self) -> WriteTxn<'_> {
         self.resume(Vec::new())
     }
 
     /// Continues the revision for which [`WriteTxn::finish`] returned `changes`. No other write may happen in between.
-    pub fn resume(&mut self, changes: Vec<Change>) -> Write<'_> {
-        let main = self.keyspace.revision + i64::from(changes.is_empty());
-        Write { store: self, main, changes }
+    pub fn resume(&mut self, changes: Vec<Change>) -> WriteTxn<'_> {
+        let main_revision = self.keyspace.revision + i64::from(changes.is_empty());
+        WriteTxn { store: self, main_revision, changes }
     }
 
     /// Returns and resets the write counters.
-    pub fn take_written(&mut self) -> Written {
-        core::mem::take(&mut self.written)
+    pub fn take_write_stats(&mut self) -> WriteStats {
+        core::mem::take(&mut self.write_stats)
     }
 }
 
 /// A write transaction that builds one revision. Each change takes effect immediately and cannot be rolled back, so
 /// validate before writing.
-pub struct Write<'a> {
+pub struct WriteTxn<'a> {
     store: &'a mut Store,
-    main: i64,
+    main_revision: i64,
     changes: Vec<Change>,
 }
 
-impl Write<'_> {
+impl WriteTxn<'_> {
     pub fn keyspace(&self) -> &Keyspace {
         &self.store.keyspace
     }
@@ -92,7 +95,7 @@ impl Write<'_> {
 
     /// The revision assigned to this transaction's changes.
     pub fn next_revision(&self) -> i64 {
-        self.main
+        self.main_revision
     }
 
     /// Puts a key, and returns its previous record, if any.
@@ -103,27 +106,28 @@ impl Write<'_> {
     /// Like [`WriteTxn::put`], but shares a large value instead of copying it.
     pub fn put_shared(&mut self, key: &[u8], value: &Bytes, lease: i64) -> Option<Record> {
         let prev = self.keyspace().get(key, 0).cloned();
-        let (create_revision, version) =
-            prev.as_ref().map_or((self.main, 1), |prev| (prev.create_revision(), prev.version() + 1));
-        let meta = Meta { create_revision, version, lease, ..self.next_place() };
-        self.record(meta, key, value, prev.clone());
+        let (create_revision, version) = prev
+            .as_ref()
+            .map_or((self.main_revision, 1), |prev| (prev.create_revision(), prev.version() + 1));
+        let meta = RecordMeta { create_revision, version, lease, ..self.next_record_meta() };
+        self.write_record(meta, key, value, prev.clone());
         prev
     }
 
     /// Deletes a key, and returns its last record if it existed.
     pub fn delete(&mut self, key: &[u8]) -> Option<Record> {
         let prev = self.keyspace().get(key, 0).cloned()?;
-        self.record(self.next_place(), key, &Bytes::new(), Some(prev.clone()));
+        self.write_record(self.next_record_meta(), key, &Bytes::new(), Some(prev.clone()));
         Some(prev)
     }
 
     /// Deletes the keys in `range` in key order, and returns their last records.
     pub fn delete_range(&mut self, range: &KeyRange) -> Vec<Record> {
-        self.delete_first(range, usize::MAX)
+        self.delete_range_limited(range, usize::MAX)
     }
 
     /// Like [`WriteTxn::delete_range`], but deletes at most `max` keys.
-    pub fn delete_first(&mut self, range: &KeyRange, max: usize) -> Vec<Record> {
+    pub fn delete_range_limited(&mut self, range: &KeyRange, max: usize) -> Vec<Record> {
         let pairs = self.store.keyspace.range(range, 0);
         if self.changes.is_empty() {
             self.changes.reserve_exact(pairs.keys_max());
@@ -140,16 +144,22 @@ impl Write<'_> {
 
     /// Deletes the keys of `pairs`, which must be distinct live records.
     pub fn delete_pairs(&mut self, pairs: &[Record]) {
-        if pairs.len() < PACKED_FROM {
+        if pairs.len() < PACKED_TOMBSTONES_MIN {
             for pair in pairs {
-                self.record(self.next_place(), pair.key(), &Bytes::new(), Some(pair.clone()));
+                self.write_record(self.next_record_meta(), pair.key(), &Bytes::new(), Some(pair.clone()));
             }
             return;
         }
         // Tombstones have no values, so they can be packed as cold records without a backing file.
-        let (mut packer, first) = (Packer::new(true), self.next_place());
+        let (mut packer, first) = (BlockPacker::new(true), self.next_record_meta());
         for (pair, sub) in pairs.iter().zip(first.sub..) {
-            packer.add_parts(Meta { sub, ..first }, (pair.key(), pair.shared_key().cloned()), 0, &[], 0);
+            packer.add_parts(
+                RecordMeta { sub, ..first },
+                (pair.key(), pair.shared_key().cloned()),
+                0,
+                &[],
+                0,
+            );
         }
         for (tombstone, pair) in packer.finish(MappedFile::default()).iter().zip(pairs) {
             self.add(tombstone, 0, Some(pair.clone()));
@@ -161,33 +171,33 @@ impl Write<'_> {
         self.changes
     }
 
-    fn next_place(&self) -> Meta {
-        Meta { main: self.main, sub: self.changes.len() as i64, ..Meta::default() }
+    fn next_record_meta(&self) -> RecordMeta {
+        RecordMeta { main: self.main_revision, sub: self.changes.len() as i64, ..RecordMeta::default() }
     }
 
     /// Creates and stores a record. `replaced` is the key's current live record.
-    fn record(&mut self, meta: Meta, key: &[u8], value: &Bytes, replaced: Option<Record>) {
+    fn write_record(&mut self, meta: RecordMeta, key: &[u8], value: &Bytes, replaced: Option<Record>) {
         let Store { scratch, entry_bytes, .. } = &mut *self.store;
         // Copy a value that is less than half of its log entry, so that it does not pin the whole buffer.
-        let is_small_part = value.len() >= LARGE && value.len() < *entry_bytes / 2;
-        let own = is_small_part.then(|| Bytes::copy_from_slice(value));
-        let value = own.as_ref().unwrap_or(value);
+        let is_small_part = value.len() >= LARGE_VALUE_BYTES && value.len() < *entry_bytes / 2;
+        let copy = is_small_part.then(|| Bytes::copy_from_slice(value));
+        let value = copy.as_ref().unwrap_or(value);
         let record = Record::new(meta, key, value, scratch);
         self.add(record, value.len(), replaced);
     }
 
     fn add(&mut self, record: Record, value_len: usize, replaced: Option<Record>) {
-        let Store { keyspace, written, .. } = &mut *self.store;
-        keyspace.revision = self.main;
+        let Store { keyspace, write_stats, .. } = &mut *self.store;
+        keyspace.revision = self.main_revision;
         let bytes_before = keyspace.bytes;
         keyspace.add(record.clone());
-        written.records += 1;
-        written.puts += usize::from(!record.is_tombstone());
-        written.bytes += keyspace.bytes - bytes_before;
-        written.visits += Record::visits_for(value_len);
+        write_stats.records += 1;
+        write_stats.puts += usize::from(!record.is_tombstone());
+        write_stats.bytes += keyspace.bytes - bytes_before;
+        write_stats.visit_cost += Record::visit_cost_for(value_len);
         // An event's `prev_kv` is the value before this revision, never a value written earlier in the same revision.
         let prev = match replaced {
-            Some(replaced) if replaced.mod_revision() < self.main => Some(replaced),
+            Some(replaced) if replaced.mod_revision() < self.main_revision => Some(replaced),
             _ if self.changes.is_empty() => None,
             _ => keyspace.prev(&record).cloned(),
         };

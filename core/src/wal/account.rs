@@ -1,11 +1,11 @@
 //! Salvage: classifies every entry of a damaged WAL as kept, superseded or lost.
 use super::{
-    Damage, LearnerLimit, SegmentName, Start,
-    damage::Why,
-    frame::{BLOCK, Header, SECTOR},
-    merge::{Merged, Superseded, merge},
-    origin::{Origin, classify},
-    runs::{Content, Position, Run, scan},
+    CheckpointPosition, Damage, LearnerLimit, SegmentName,
+    damage::DamageReason,
+    frame::{BLOCK_BYTES, FrameHeader, SECTOR_BYTES},
+    merge::{MergedLog, SupersededEntries, merge},
+    origin::{RunOrigin, classify_runs},
+    runs::{RecordContent, RecordRun, SegmentPosition, scan},
     tear,
 };
 use crate::{SeededBug, SeededBugs};
@@ -16,50 +16,50 @@ use detcd_proto::{etcdserverpb::Metadata, raftpb::Entry};
 
 /// The checkpoint that salvage starts from, as found in the files beside the WAL. The default means no checkpoint.
 #[derive(Clone, Debug, Default)]
-pub struct Base {
+pub struct SalvageBase {
     /// The last entry in the checkpoint, and the members and voters at that entry.
-    pub start: Start,
+    pub start: CheckpointPosition,
     pub members: Vec<u64>,
     pub voters: Vec<u64>,
     /// The highest index in the name of a snapshot file, readable or not.
-    pub named_index: u64,
+    pub snapshot_name_index: u64,
 }
 
 /// The result of analyzing a damaged WAL. Every index after `checkpoint_index`, up to the last known index, is in
 /// either `kept_entries` or `lost_ranges`.
 #[derive(Clone, Debug)]
-pub struct Account {
+pub struct SalvageAnalysis {
     pub owner: Option<Metadata>,
     /// The last index in the checkpoint.
-    pub start: u64,
+    pub checkpoint_index: u64,
     /// The highest index that is known to be committed.
     pub commit: u64,
-    pub kept: Vec<Entry>,
-    pub lost: Vec<RangeInclusive<u64>>,
-    pub superseded: Vec<Superseded>,
-    pub strays: Vec<Stray>,
+    pub kept_entries: Vec<Entry>,
+    pub lost_ranges: Vec<RangeInclusive<u64>>,
+    pub superseded: Vec<SupersededEntries>,
+    pub unused_runs: Vec<UnusedRun>,
     /// The locations of corrected single-bit errors. These records are fully recovered.
-    pub mended: Vec<Damage>,
+    pub corrected_bit_flips: Vec<Damage>,
     /// The locations of unreadable records, in file order.
     pub damages: Vec<Damage>,
-    pub end: End,
+    pub end: WalEnd,
     pub learner_limits: Vec<LearnerLimit>,
 }
 
 /// How the WAL ends, which tells whether entries after the last known index may be lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum WalEnd {
     /// The WAL ends cleanly or in a torn write, so no acknowledged entry followed.
-    Whole,
+    Intact,
     Damaged(Damage),
     /// No WAL segment exists.
-    NoLog,
+    NoWal,
 }
 
 /// A run of intact WAL records that salvage did not use.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stray {
-    pub kind: StrayKind,
+pub struct UnusedRun {
+    pub kind: UnusedReason,
     pub segment: SegmentName,
     pub offset: u64,
     /// The lowest and highest entry index in these records.
@@ -67,7 +67,7 @@ pub struct Stray {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StrayKind {
+pub enum UnusedReason {
     /// The records add nothing to the checkpoint and the kept entries.
     Stale,
     Foreign,
@@ -77,86 +77,99 @@ pub enum StrayKind {
     Unverified,
 }
 
-impl Account {
+impl SalvageAnalysis {
     /// Whether salvage may lose acknowledged entries.
     pub fn has_loss(&self) -> bool {
-        let is_unverified = |stray: &Stray| stray.kind == StrayKind::Unverified;
-        !self.lost.is_empty() || self.end != End::Whole || self.strays.iter().any(is_unverified)
+        let is_unverified = |unused_run: &UnusedRun| unused_run.kind == UnusedReason::Unverified;
+        !self.lost_ranges.is_empty()
+            || self.end != WalEnd::Intact
+            || self.unused_runs.iter().any(is_unverified)
     }
 }
 
 /// Works out which entries of a WAL can be salvaged. `segments` must be in ascending order. `apply_unverified` treats
 /// [`UnusedReason::Unverified`] records as this member's.
-pub fn account(
+pub fn salvage_analysis(
     segments: &[(SegmentName, Bytes)],
-    base: &Base,
+    base: &SalvageBase,
     apply_unverified: bool,
     bugs: SeededBugs,
-) -> Account {
+) -> SalvageAnalysis {
     let (runs, damages) = scan(segments);
-    let (origins, owner) = classify(&runs, &base.members, bugs);
-    let mut runs: Vec<(&Run, Origin)> = runs.iter().zip(origins).collect();
-    runs.sort_by_key(|(run, _)| run.last().at);
-    let mut wal = Wal { segments, base, owner, runs, damages, bugs };
-    let account = wal.account();
+    let (origins, owner) = classify_runs(&runs, &base.members, bugs);
+    let mut runs: Vec<(&RecordRun, RunOrigin)> = runs.iter().zip(origins).collect();
+    runs.sort_by_key(|(run, _)| run.last().position);
+    let mut wal = ScannedWal { segments, base, owner, runs, damages, bugs };
+    let salvage_analysis = wal.analyze();
     if !apply_unverified {
-        return account;
+        return salvage_analysis;
     }
-    for (run, origin) in wal.runs.iter_mut().filter(|(_, origin)| *origin == Origin::Unverified) {
-        if judge(run, &account.kept, base.start.index, account.commit) == StrayKind::Unverified {
-            *origin = Origin::Ours;
+    for (run, origin) in wal.runs.iter_mut().filter(|(_, origin)| *origin == RunOrigin::Unverified) {
+        if classify_unverified(run, &salvage_analysis.kept_entries, base.start.index, salvage_analysis.commit)
+            == UnusedReason::Unverified
+        {
+            *origin = RunOrigin::Ours;
         }
     }
-    wal.account()
+    wal.analyze()
 }
 
-struct Wal<'a> {
+struct ScannedWal<'a> {
     segments: &'a [(SegmentName, Bytes)],
-    base: &'a Base,
+    base: &'a SalvageBase,
     owner: Option<Metadata>,
     /// The runs of intact records, sorted by the position of their last record.
-    runs: Vec<(&'a Run, Origin)>,
+    runs: Vec<(&'a RecordRun, RunOrigin)>,
     damages: Vec<Damage>,
     bugs: SeededBugs,
 }
 
-impl<'a> Wal<'a> {
-    fn account(&self) -> Account {
-        let (newest, is_whole) = self.newest();
+impl<'a> ScannedWal<'a> {
+    fn analyze(&self) -> SalvageAnalysis {
+        let (newest, is_end_intact) = self.newest_run();
         // Like normal recovery, salvage drops the remains of a last write that a power failure has torn.
-        let is_torn = |run: &Run, origin| {
-            let is_after =
-                |newest: &Run| run.first().at > newest.last().at && !is_leftover(run, origin, newest);
-            is_whole && newest.is_some_and(is_after)
+        let is_torn = |run: &RecordRun, origin| {
+            let is_after = |newest: &RecordRun| {
+                run.first().position > newest.last().position && !is_leftover(run, origin, newest)
+            };
+            is_end_intact && newest.is_some_and(is_after)
         };
         let (used, unused): (Vec<_>, Vec<_>) =
-            self.runs.iter().partition(|(run, origin)| *origin == Origin::Ours && !is_torn(run, *origin));
-        let used: Vec<&Run> = used.into_iter().map(|(run, _)| run).collect();
-        let Merged { kept, superseded, commit, last_index } =
+            self.runs.iter().partition(|(run, origin)| *origin == RunOrigin::Ours && !is_torn(run, *origin));
+        let used: Vec<&RecordRun> = used.into_iter().map(|(run, _)| run).collect();
+        let MergedLog { kept_entries, superseded, commit, last_index } =
             merge(&used, newest, self.base, self.owner.map(|owner| owner.node_id), self.bugs);
 
-        let (mut strays, mut damages) = (Vec::new(), self.damages.clone());
+        let (mut unused_runs, mut damages) = (Vec::new(), self.damages.clone());
         for (run, origin) in unused {
             let kind = match origin {
-                Origin::Copy => StrayKind::Stale,
+                RunOrigin::Duplicate => UnusedReason::Stale,
                 // Before the first commit the member list may be incomplete, so a run that looks foreign may be this
                 // member's.
-                Origin::Foreign if commit == 0 && run.head.is_none() => StrayKind::Unverified,
-                Origin::Foreign => StrayKind::Foreign,
-                Origin::Ours | Origin::Unverified if is_torn(run, origin) => StrayKind::Torn,
-                Origin::Ours | Origin::Unverified => judge(run, &kept, self.base.start.index, commit),
+                RunOrigin::Foreign if commit == 0 && run.header.is_none() => UnusedReason::Unverified,
+                RunOrigin::Foreign => UnusedReason::Foreign,
+                RunOrigin::Ours | RunOrigin::Unverified if is_torn(run, origin) => UnusedReason::Torn,
+                RunOrigin::Ours | RunOrigin::Unverified => {
+                    classify_unverified(run, &kept_entries, self.base.start.index, commit)
+                }
             };
-            if kind == StrayKind::Unverified {
+            if kind == UnusedReason::Unverified {
                 damages.extend(run.damages.iter().cloned());
             }
             let indices = || run.entries().map(|entry| entry.index);
-            let Position { segment, offset } = run.first().at;
+            let SegmentPosition { segment, offset } = run.first().position;
             let indices = indices().min().zip(indices().max()).map(|(first, last)| first..=last);
-            strays.push(Stray { kind, segment: self.segments[segment].0, offset: offset as u64, indices });
+            unused_runs.push(UnusedRun {
+                kind,
+                segment: self.segments[segment].0,
+                offset: offset as u64,
+                indices,
+            });
         }
         damages.extend(used.iter().flat_map(|run| run.damages.iter().cloned()));
-        if let Some(end) =
-            newest.filter(|_| is_whole).map(|newest| self.damage(newest.last().end(), Why::Frame))
+        if let Some(end) = newest
+            .filter(|_| is_end_intact)
+            .map(|newest| self.damage_at(newest.last().end(), DamageReason::UnreadableFrame))
         {
             damages.retain(|damage| (damage.segment, damage.offset) != (end.segment, end.offset));
         }
@@ -164,44 +177,48 @@ impl<'a> Wal<'a> {
 
         // A segment's name proves that the index before its first existed, unless a later entry or a snapshot has
         // replaced it.
-        let last_entry =
-            newest.and_then(|run| run.records.iter().rfind(|it| matches!(it.content, Content::Entry(_))));
-        let later =
-            last_entry.map_or(newest.map_or(0, |run| run.first().at.segment), |record| record.at.segment + 1);
-        let named = self.segments[later..].iter().filter_map(|(name, _)| {
+        let last_entry = newest
+            .and_then(|run| run.records.iter().rfind(|it| matches!(it.content, RecordContent::Entry(_))));
+        let later = last_entry.map_or(newest.map_or(0, |run| run.first().position.segment), |record| {
+            record.position.segment + 1
+        });
+        let index_from_name = self.segments[later..].iter().filter_map(|(name, _)| {
             let index = name.first_index.checked_sub(1)?;
             let is_replaced = superseded.iter().any(|superseded| superseded.indices.contains(&index))
                 && self.damages.iter().all(|damage| damage.segment != *name);
             (!is_replaced).then_some(index)
         });
-        let last_index = named.fold(last_index.max(self.base.named_index), u64::max);
+        let last_index = index_from_name.fold(last_index.max(self.base.snapshot_name_index), u64::max);
 
         let mut learner_limits: Vec<LearnerLimit> = Vec::new();
         for record in used.iter().flat_map(|run| &run.records) {
-            if let Content::State(_, limit) = record.content {
+            if let RecordContent::HardState(_, limit) = record.content {
                 learner_limits.extend(limit);
             }
         }
         learner_limits.sort_by_key(|limit| limit.upto);
-        Account {
+        SalvageAnalysis {
             owner: self.owner,
-            start: self.base.start.index,
+            checkpoint_index: self.base.start.index,
             commit,
-            lost: holes(self.base.start.index, &kept, last_index),
-            end: self.end(newest, is_whole, &damages, &strays),
-            kept,
+            lost_ranges: missing_ranges(self.base.start.index, &kept_entries, last_index),
+            end: self.classify_end(newest, is_end_intact, &damages, &unused_runs),
+            kept_entries,
             superseded,
-            strays,
-            mended: used.iter().flat_map(|run| run.mended.iter().cloned()).collect(),
+            unused_runs,
+            corrected_bit_flips: used
+                .iter()
+                .flat_map(|run| run.corrected_bit_flips.iter().cloned())
+                .collect(),
             damages,
             learner_limits,
         }
     }
 
     /// Returns the run of records that the member wrote last, and whether it is the WAL's true end, clean or torn.
-    fn newest(&self) -> (Option<&'a Run>, bool) {
-        let mut newest: Option<&Run> = None;
-        for &(run, _) in self.runs.iter().filter(|(_, origin)| *origin == Origin::Ours) {
+    fn newest_run(&self) -> (Option<&'a RecordRun>, bool) {
+        let mut newest: Option<&RecordRun> = None;
+        for &(run, _) in self.runs.iter().filter(|(_, origin)| *origin == RunOrigin::Ours) {
             if newest.is_none_or(|newest| !is_older(run, newest)) {
                 if self.ends_wal(run) {
                     return (Some(run), true);
@@ -213,121 +230,144 @@ impl<'a> Wal<'a> {
     }
 
     /// Whether `run` is the WAL's true end: only a torn write and stale or foreign disk blocks follow it.
-    fn ends_wal(&self, run: &Run) -> bool {
-        let (last, Position { segment, offset: at }) = (run.last(), run.last().end());
+    fn ends_wal(&self, run: &RecordRun) -> bool {
+        let (last, SegmentPosition { segment, offset: end_offset }) = (run.last(), run.last().end());
         let [(name, bytes)] = &self.segments[segment..] else { return false };
         // A run that looks older than a preceding run may be a misdirected write that overwrote the WAL's true end.
-        let term = |run: &Run| {
-            let (entry, state) = (run.entries().next_back(), run.states().next_back());
+        let term = |run: &RecordRun| {
+            let (entry, state) = (run.entries().next_back(), run.hard_states().next_back());
             entry.map(|entry| entry.term).max(state.map(|state| state.term))
         };
         let mut earlier = self
             .runs
             .iter()
-            .filter(|(other, origin)| other.last().at < last.at && *origin != Origin::Foreign);
+            .filter(|(other, origin)| other.last().position < last.position && *origin != RunOrigin::Foreign);
         if earlier.any(|(other, _)| is_older(run, other) || term(run) < term(other)) {
             return false;
         }
-        let boundary = run.records.iter().rfind(|it| it.at.segment == segment && it.stamp.may_end_write());
-        let indices = run.entries().map(|entry| entry.index).chain(run.marks().map(|mark| mark.index));
-        let end = tear::End {
-            at,
-            write_start: boundary.map_or(0, |record| record.end().offset),
+        let boundary =
+            run.records.iter().rfind(|it| it.position.segment == segment && it.stamp.may_end_write());
+        let indices =
+            run.entries().map(|entry| entry.index).chain(run.checkpoint_marks().map(|mark| mark.index));
+        let end = tear::IntactPrefix {
+            end_offset,
+            write_start_min: boundary.map_or(0, |record| record.end().offset),
             stamp: last.stamp,
             crc: last.crc,
             last_index: indices.max().map_or(u64::MAX, |index| index.max(name.first_index.saturating_sub(1))),
         };
         // A disk block directly after the run may have overwritten its continuation. So ignore leftover blocks only
         // after the zeros or the torn frame that end the run.
-        let from = Header::read(bytes, at).map_or((at + 1).next_multiple_of(SECTOR), |torn| torn.next());
-        let later = self.runs.iter().filter(|(other, _)| other.last().at > last.at);
+        let from = FrameHeader::read(bytes, end_offset)
+            .map_or((end_offset + 1).next_multiple_of(SECTOR_BYTES), |torn| torn.next_offset());
+        let later = self.runs.iter().filter(|(other, _)| other.last().position > last.position);
         let (leftovers, others): (Vec<_>, Vec<_>) =
             later.partition(|(other, origin)| is_leftover(other, *origin, run));
         // The torn frame comes from a misdirected write if this member's later records lie inside its body, or an
         // earlier run ends with the same CRC.
-        let is_in_body =
-            |(other, origin): &(&Run, Origin)| *origin == Origin::Ours && span(other, segment).start < from;
-        let ends_alike =
-            |(other, _): &(&Run, Origin)| other.last().at < last.at && other.last().crc == last.crc;
-        if !run.is_followed_by_zeros && (others.iter().any(is_in_body) || self.runs.iter().any(ends_alike)) {
+        let is_in_body = |(other, origin): &(&RecordRun, RunOrigin)| {
+            *origin == RunOrigin::Ours && byte_range(other, segment).start < from
+        };
+        let has_same_last_crc = |(other, _): &(&RecordRun, RunOrigin)| {
+            other.last().position < last.position && other.last().crc == last.crc
+        };
+        if !run.is_followed_by_zeros
+            && (others.iter().any(is_in_body) || self.runs.iter().any(has_same_last_crc))
+        {
             return false;
         }
         let blocks = leftovers.iter().map(|(leftover, _)| {
-            let Range { start, end } = span(leftover, segment);
-            let others = || others.iter().map(|(other, _): &(&Run, Origin)| span(other, segment));
+            let Range { start, end } = byte_range(leftover, segment);
+            let others =
+                || others.iter().map(|(other, _): &(&RecordRun, RunOrigin)| byte_range(other, segment));
             let before = others().map(|other| other.end).filter(|other| *other <= start);
             let after = others().map(|other| other.start).filter(|other| *other >= end);
-            before.fold(from.max(start / BLOCK * BLOCK), usize::max)
-                ..after.fold(end.next_multiple_of(BLOCK), usize::min)
+            before.fold(from.max(start / BLOCK_BYTES * BLOCK_BYTES), usize::max)
+                ..after.fold(end.next_multiple_of(BLOCK_BYTES), usize::min)
         });
-        tear::is_interrupted(bytes, &end, &blocks.collect::<Vec<_>>(), SeededBugs::NONE)
+        tear::is_torn_write(bytes, &end, &blocks.collect::<Vec<_>>(), SeededBugs::NONE)
     }
 
-    fn end(&self, newest: Option<&Run>, is_whole: bool, damages: &[Damage], strays: &[Stray]) -> End {
+    fn classify_end(
+        &self,
+        newest: Option<&RecordRun>,
+        is_end_intact: bool,
+        damages: &[Damage],
+        unused_runs: &[UnusedRun],
+    ) -> WalEnd {
         let Some(newest) = newest else {
-            let first = Position { segment: 0, offset: 0 };
+            let first = SegmentPosition { segment: 0, offset: 0 };
             return if self.segments.is_empty() {
-                End::NoLog
+                WalEnd::NoWal
             } else {
-                End::Damaged(self.damage(first, Why::Frame))
+                WalEnd::Damaged(self.damage_at(first, DamageReason::UnreadableFrame))
             };
         };
-        let end = self.damage(newest.last().end(), Why::Frame);
+        let end = self.damage_at(newest.last().end(), DamageReason::UnreadableFrame);
         let is_before = |damage: &&Damage| (damage.segment, damage.offset) < (end.segment, end.offset);
-        if !is_whole {
-            return End::Damaged(damages.iter().find(|damage| !is_before(damage)).cloned().unwrap_or(end));
+        if !is_end_intact {
+            return WalEnd::Damaged(damages.iter().find(|damage| !is_before(damage)).cloned().unwrap_or(end));
         }
-        let indices = newest.entries().map(|entry| entry.index).chain(newest.marks().map(|mark| mark.index));
-        let named = self.segments[newest.last().at.segment].0.first_index.saturating_sub(1);
+        let indices =
+            newest.entries().map(|entry| entry.index).chain(newest.checkpoint_marks().map(|mark| mark.index));
+        let index_from_name = self.segments[newest.last().position.segment].0.first_index.saturating_sub(1);
         // A single disk block after a damaged region may be a misdirected write that overwrote the WAL's true end.
-        let is_one_block = newest.bytes() <= BLOCK;
+        let is_one_block = newest.total_bytes() <= BLOCK_BYTES;
         // Hard states alone do not tell how many entries a damaged region before them held.
-        let is_counted = newest.entries().next().is_some() || newest.head.is_some();
+        let is_last_index_known = newest.entries().next().is_some() || newest.header.is_some();
         // Entries below the index in their segment's name may be a misdirected write that overwrote the WAL's true end.
-        let is_in_place = newest.entries().next_back().is_none_or(|last| last.index > named);
+        let matches_segment_name =
+            newest.entries().next_back().is_none_or(|last| last.index > index_from_name);
         // This member's unused records within or after the newest run count as a torn write or a stale block only if
         // nothing else is damaged. Otherwise they may be remains of the true end, partly overwritten by a misdirected
         // write.
-        let first = self.damage(newest.first().at, Why::Frame);
-        let is_near = |stray: &Stray| {
-            stray.kind != StrayKind::Foreign && (stray.segment, stray.offset) > (first.segment, first.offset)
+        let first = self.damage_at(newest.first().position, DamageReason::UnreadableFrame);
+        let is_in_or_after_newest = |unused_run: &UnusedRun| {
+            unused_run.kind != UnusedReason::Foreign
+                && (unused_run.segment, unused_run.offset) > (first.segment, first.offset)
         };
-        if let Some(damage) = damages.last().filter(|_| strays.iter().any(is_near)) {
-            return End::Damaged(damage.clone());
+        if let Some(damage) = damages.last().filter(|_| unused_runs.iter().any(is_in_or_after_newest)) {
+            return WalEnd::Damaged(damage.clone());
         }
         match damages.iter().rfind(is_before) {
-            Some(hole) if is_one_block || !is_counted || !is_in_place => End::Damaged(hole.clone()),
-            // The WAL must have been longer: the member wrote either the checkpoint's entries or its snapshot record.
-            _ if indices.fold(named, u64::max) < self.base.start.index => {
-                End::Damaged(Damage { why: Why::SnapshotMissing, ..end })
+            Some(hole) if is_one_block || !is_last_index_known || !matches_segment_name => {
+                WalEnd::Damaged(hole.clone())
             }
-            _ => End::Whole,
+            // The WAL must have been longer: the member wrote either the checkpoint's entries or its snapshot record.
+            _ if indices.fold(index_from_name, u64::max) < self.base.start.index => {
+                WalEnd::Damaged(Damage { reason: DamageReason::SnapshotMissing, ..end })
+            }
+            _ => WalEnd::Intact,
         }
     }
 
-    fn damage(&self, Position { segment, offset }: Position, why: Why) -> Damage {
-        Damage { segment: self.segments[segment].0, offset: offset as u64, why }
+    fn damage_at(
+        &self,
+        SegmentPosition { segment, offset }: SegmentPosition,
+        reason: DamageReason,
+    ) -> Damage {
+        Damage { segment: self.segments[segment].0, offset: offset as u64, reason }
     }
 }
 
 /// The byte range that a run occupies in its last segment.
-fn span(run: &Run, segment: usize) -> Range<usize> {
-    let first = run.first().at;
+fn byte_range(run: &RecordRun, segment: usize) -> Range<usize> {
+    let first = run.first().position;
     (if first.segment == segment { first.offset } else { 0 })..run.last().end().offset
 }
 
 /// Whether `run` is foreign or stale data, and so cannot be a continuation of `newest`.
-fn is_leftover(run: &Run, origin: Origin, newest: &Run) -> bool {
+fn is_leftover(run: &RecordRun, origin: RunOrigin, newest: &RecordRun) -> bool {
     match origin {
-        Origin::Foreign => true,
-        Origin::Copy => !is_older(newest, run),
-        Origin::Ours | Origin::Unverified => is_older(run, newest),
+        RunOrigin::Foreign => true,
+        RunOrigin::Duplicate => !is_older(newest, run),
+        RunOrigin::Ours | RunOrigin::Unverified => is_older(run, newest),
     }
 }
 
 /// Whether terms and indices show that `run` was written before `other`, regardless of their file positions.
-fn is_older(run: &Run, other: &Run) -> bool {
-    let last_state = |run: &Run| run.states().next_back().map(|state| (state.term, state.commit));
+fn is_older(run: &RecordRun, other: &RecordRun) -> bool {
+    let last_state = |run: &RecordRun| run.hard_states().next_back().map(|state| (state.term, state.commit));
     let (state, other_state) = (last_state(run), last_state(other));
     if state.is_some() && other_state.is_some() && state != other_state {
         return state < other_state;
@@ -342,31 +382,34 @@ fn is_older(run: &Run, other: &Run) -> bool {
 }
 
 /// Classifies a run of unproven origin by comparing it with the `kept` entries, which are proven to be this member's.
-fn judge(run: &Run, kept: &[Entry], start: u64, commit: u64) -> StrayKind {
-    let held =
+fn classify_unverified(run: &RecordRun, kept: &[Entry], start: u64, commit: u64) -> UnusedReason {
+    let kept_entry =
         |entry: &Entry| kept.binary_search_by_key(&entry.index, |kept| kept.index).ok().map(|at| &kept[at]);
     let last_index = kept.last().map_or(0, |entry| entry.index).max(commit);
     // A leader creates one entry per index, so a different entry with the same index and term is from another cluster.
-    if run.entries().any(|entry| held(entry).is_some_and(|held| held.term == entry.term && held != entry)) {
-        StrayKind::Foreign
-    } else if run.states().all(|state| state.commit <= last_index)
+    if run.entries().any(|entry| {
+        kept_entry(entry).is_some_and(|kept_entry| kept_entry.term == entry.term && kept_entry != entry)
+    }) {
+        UnusedReason::Foreign
+    } else if run.hard_states().all(|state| state.commit <= last_index)
         && run.entries().all(|entry| {
             entry.index <= start
-                || held(entry).is_some_and(|held| held.term >= entry.term || held.index <= commit)
+                || kept_entry(entry)
+                    .is_some_and(|kept_entry| kept_entry.term >= entry.term || kept_entry.index <= commit)
         })
     {
-        StrayKind::Stale
+        UnusedReason::Stale
     } else {
-        StrayKind::Unverified
+        UnusedReason::Unverified
     }
 }
 
 /// The index ranges in `start + 1..=last` that are missing from `kept`.
-fn holes(start: u64, kept: &[Entry], last: u64) -> Vec<RangeInclusive<u64>> {
-    let (mut holes, mut next) = (Vec::new(), start + 1);
+fn missing_ranges(start: u64, kept: &[Entry], last: u64) -> Vec<RangeInclusive<u64>> {
+    let (mut missing_ranges, mut next) = (Vec::new(), start + 1);
     for index in kept.iter().map(|entry| entry.index).chain([last.saturating_add(1)]) {
-        holes.extend((next < index).then(|| next..=index - 1));
+        missing_ranges.extend((next < index).then(|| next..=index - 1));
         next = index.saturating_add(1);
     }
-    holes
+    missing_ranges
 }

@@ -9,27 +9,27 @@ pub struct Damage {
     pub segment: SegmentName,
     /// The offset of the first bad frame in the segment, in bytes.
     pub offset: u64,
-    pub why: Why,
+    pub reason: DamageReason,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Why {
-    Crc,
+pub enum DamageReason {
+    CrcMismatch,
     /// An unreadable frame that is followed by valid records, or lies in a region that was fsynced.
-    Frame,
+    UnreadableFrame,
     UnknownRecord(i64),
-    Decode(String),
+    UndecodableRecord(String),
     MetadataConflict,
     MetadataMissing,
     SnapshotMissing,
     SnapshotMismatch,
     /// The state at `index` came from a restored or installed snapshot, and cannot be rebuilt from WAL entries.
-    ImageOnly {
+    StateOnlyInSnapshot {
         index: u64,
     },
-    Gap {
-        have: u64,
-        found: u64,
+    IndexGap {
+        last_index: u64,
+        found_index: u64,
     },
     /// The segments' sequence numbers have a gap.
     SegmentMissing {
@@ -39,22 +39,22 @@ pub enum Why {
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.why {
-            Why::Crc => f.write_str("wal: crc mismatch"),
-            Why::Frame => f.write_str("wal: unreadable record"),
-            Why::UnknownRecord(kind) => write!(f, "unexpected block type {kind}"),
-            Why::Decode(error) => write!(f, "wal: undecodable record: {error}"),
-            Why::MetadataConflict => f.write_str("wal: conflicting metadata found"),
-            Why::MetadataMissing => f.write_str("wal: metadata not found"),
-            Why::SnapshotMissing => f.write_str("wal: snapshot not found"),
-            Why::SnapshotMismatch => f.write_str("wal: snapshot mismatch"),
-            Why::ImageOnly { index } => {
+        match &self.reason {
+            DamageReason::CrcMismatch => f.write_str("wal: crc mismatch"),
+            DamageReason::UnreadableFrame => f.write_str("wal: unreadable record"),
+            DamageReason::UnknownRecord(kind) => write!(f, "unexpected block type {kind}"),
+            DamageReason::UndecodableRecord(error) => write!(f, "wal: undecodable record: {error}"),
+            DamageReason::MetadataConflict => f.write_str("wal: conflicting metadata found"),
+            DamageReason::MetadataMissing => f.write_str("wal: metadata not found"),
+            DamageReason::SnapshotMissing => f.write_str("wal: snapshot not found"),
+            DamageReason::SnapshotMismatch => f.write_str("wal: snapshot mismatch"),
+            DamageReason::StateOnlyInSnapshot { index } => {
                 write!(f, "wal: only a snapshot holds the state at entry {index}")
             }
-            Why::Gap { have, found } => {
-                write!(f, "wal: slice bounds out of range, entry {found} follows entry {have}")
+            DamageReason::IndexGap { last_index, found_index } => {
+                write!(f, "wal: slice bounds out of range, entry {found_index} follows entry {last_index}")
             }
-            Why::SegmentMissing { expected_seq } => {
+            DamageReason::SegmentMissing { expected_seq } => {
                 write!(f, "wal: file not found, segment {expected_seq:016x} is missing")
             }
         }?;

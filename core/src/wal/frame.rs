@@ -7,86 +7,93 @@ use core::ops::Range;
 use detcd_proto::{Message, raftpb, walpb};
 
 /// The size of the length word that precedes each record, in bytes.
-pub const WORD: usize = 8;
+pub const WORD_BYTES: usize = 8;
 /// The fields before a record's data take at most this many bytes.
-pub const FIELDS: usize = 14;
+pub const RECORD_PREFIX_BYTES_MAX: usize = 14;
 /// Disks write whole sectors, and file systems allocate whole blocks.
-pub const SECTOR: usize = 512;
-pub const BLOCK: usize = 4096;
+pub const SECTOR_BYTES: usize = 512;
+pub const BLOCK_BYTES: usize = 4096;
 /// The maximum record size. A greater length indicates corruption and must not be allocated.
 const RECORD_BYTES_MAX: usize = 512 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum RecordType {
     Metadata = 1,
     Entry = 2,
-    State = 3,
+    HardState = 3,
     Crc = 4,
     Snapshot = 5,
 }
 
-impl Kind {
-    pub fn of(number: i64) -> Option<Kind> {
-        [Kind::Metadata, Kind::Entry, Kind::State, Kind::Crc, Kind::Snapshot]
-            .into_iter()
-            .find(|kind| *kind as i64 == number)
+impl RecordType {
+    pub fn from_number(number: i64) -> Option<RecordType> {
+        [
+            RecordType::Metadata,
+            RecordType::Entry,
+            RecordType::HardState,
+            RecordType::Crc,
+            RecordType::Snapshot,
+        ]
+        .into_iter()
+        .find(|kind| *kind as i64 == number)
     }
 }
 
 /// Identifies the WAL write that a frame belongs to, so that `tear` can distinguish a torn write from corruption of
 /// fsynced data. Stored in bits of the length word that etcd ignores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stamp {
+pub struct WriteStamp {
     /// The write's sequence number, cycling through 1 to 7. It is 0 in WALs from etcd and from releases without stamps.
-    pub write: u8,
+    pub write_seq: u8,
     /// The frame is the last one of its write.
     pub is_last: bool,
 }
 
-impl Stamp {
-    const WRITES: u8 = 7;
+impl WriteStamp {
+    const WRITE_SEQ_MAX: u8 = 7;
 
     /// The write sequence number of the next frame. After an unstamped frame, it is 1.
-    pub fn next_write(self) -> u8 {
+    pub fn next_write_seq(self) -> u8 {
         match self {
-            Stamp { write: 0, .. } => 1,
-            Stamp { write, is_last: false } => write,
-            Stamp { write, is_last: true } => write % Stamp::WRITES + 1,
+            WriteStamp { write_seq: 0, .. } => 1,
+            WriteStamp { write_seq, is_last: false } => write_seq,
+            WriteStamp { write_seq, is_last: true } => write_seq % WriteStamp::WRITE_SEQ_MAX + 1,
         }
     }
 
     /// Whether this frame can be the end of a write: it is marked as last, or is unstamped.
     pub(super) fn may_end_write(self) -> bool {
-        self.is_last || self.write == 0
+        self.is_last || self.write_seq == 0
     }
 
-    fn bits(self) -> u64 {
-        (u64::from(self.write) << 60) | (u64::from(self.is_last) << 59)
+    fn to_bits(self) -> u64 {
+        (u64::from(self.write_seq) << 60) | (u64::from(self.is_last) << 59)
     }
 
-    fn of(word: u64) -> Stamp {
-        Stamp { write: (word >> 60 & 7) as u8, is_last: word >> 59 & 1 == 1 }
+    fn from_length_word(word: u64) -> WriteStamp {
+        WriteStamp { write_seq: (word >> 60 & 7) as u8, is_last: word >> 59 & 1 == 1 }
     }
 }
 
 /// Encodes an unstamped length word: the record's length, with the padding size in the top byte.
-fn word_of(length: usize) -> u64 {
-    let padding = length.wrapping_neg() % WORD;
-    let mark = if padding == 0 { 0 } else { 0x80 | padding as u64 };
-    length as u64 | (mark << 56)
+fn encode_length_word(length: usize) -> u64 {
+    let padding = length.wrapping_neg() % WORD_BYTES;
+    let padding_byte = if padding == 0 { 0 } else { 0x80 | padding as u64 };
+    length as u64 | (padding_byte << 56)
 }
 
 /// Decodes a length word into the record's length and the frame's stamp. Returns `None` if the word is invalid.
-pub fn read_word(word: u64) -> Option<(usize, Stamp)> {
-    let stamp = Stamp::of(word);
+pub fn decode_length_word(word: u64) -> Option<(usize, WriteStamp)> {
+    let stamp = WriteStamp::from_length_word(word);
     let length = usize::try_from(word & ((1 << 56) - 1)).ok()?;
-    (length <= RECORD_BYTES_MAX && word == word_of(length) | stamp.bits()).then_some((length, stamp))
+    (length <= RECORD_BYTES_MAX && word == encode_length_word(length) | stamp.to_bits())
+        .then_some((length, stamp))
 }
 
 /// Appends one frame: the length word, the record, and zeros up to a multiple of eight bytes.
-pub fn encode(kind: Kind, crc: u32, data: Option<&[u8]>, write: u8, out: &mut alloc::vec::Vec<u8>) {
+pub fn encode(kind: RecordType, crc: u32, data: Option<&[u8]>, write_seq: u8, out: &mut alloc::vec::Vec<u8>) {
     let start = out.len();
-    out.extend_from_slice(&[0; WORD]);
+    out.extend_from_slice(&[0; WORD_BYTES]);
     let mut field = |tag: u8, value: u64| {
         out.push(tag);
         varint::append(value, out);
@@ -97,29 +104,30 @@ pub fn encode(kind: Kind, crc: u32, data: Option<&[u8]>, write: u8, out: &mut al
         field(0x1a, data.len() as u64);
         out.extend_from_slice(data);
     }
-    let length = out.len() - start - WORD;
-    out.resize(start + WORD + length.next_multiple_of(WORD), 0);
-    let word = word_of(length) | Stamp { write, is_last: false }.bits();
-    out.get_mut(start..start + WORD).expect("reserved above").copy_from_slice(&word.to_le_bytes());
+    let length = out.len() - start - WORD_BYTES;
+    out.resize(start + WORD_BYTES + length.next_multiple_of(WORD_BYTES), 0);
+    let word = encode_length_word(length) | WriteStamp { write_seq, is_last: false }.to_bits();
+    out.get_mut(start..start + WORD_BYTES).expect("reserved above").copy_from_slice(&word.to_le_bytes());
 }
 
 /// Finalizes the stamped frames of one write: marks the last frame, and stores each frame's distance from the start of
 /// the write in its padding, if it fits (see [`FrameHeader::write_start`]).
-pub fn seal(write: &mut [u8]) {
-    let (words, _) = write.as_chunks_mut::<WORD>();
+pub fn seal_write(write: &mut [u8]) {
+    let (words, _) = write.as_chunks_mut::<WORD_BYTES>();
     let (mut at, mut last) = (0, 0);
     while let Some(word) = words.get(at).map(|word| u64::from_le_bytes(*word)) {
-        let (body_words, padding_bits) = body_of(word);
-        let place = at as u64 + 1;
-        if place >> padding_bits == 0
+        let (body_words, padding_bits) = body_size(word);
+        let word_number = at as u64 + 1;
+        if word_number >> padding_bits == 0
             && let Some(end) = words.get_mut(at + body_words)
         {
-            *end = (u64::from_le_bytes(*end) | place << (64 - padding_bits)).to_le_bytes();
+            *end = (u64::from_le_bytes(*end) | word_number << (64 - padding_bits)).to_le_bytes();
         }
         (last, at) = (at, at + 1 + body_words);
     }
     if let Some(word) = words.get_mut(last) {
-        *word = (u64::from_le_bytes(*word) | Stamp { write: 0, is_last: true }.bits()).to_le_bytes();
+        *word =
+            (u64::from_le_bytes(*word) | WriteStamp { write_seq: 0, is_last: true }.to_bits()).to_le_bytes();
     }
 }
 
@@ -127,83 +135,92 @@ pub fn seal(write: &mut [u8]) {
 pub fn checksum_without_padding(mut write: &[u8]) -> u32 {
     let mut crc = 0;
     while let Some(word) = word_at(write, 0) {
-        let (body_words, padding_bits) = body_of(word);
-        let Some((frame, rest)) = write.split_at_checked((1 + body_words) * WORD) else { break };
+        let (body_words, padding_bits) = body_size(word);
+        let Some((frame, rest)) = write.split_at_checked((1 + body_words) * WORD_BYTES) else { break };
         let (record, padding) = frame.split_at(frame.len() - padding_bits as usize / 8);
-        crc = chain(chain(crc, record), [0; WORD].split_at(padding.len()).0);
+        crc = chain(chain(crc, record), [0; WORD_BYTES].split_at(padding.len()).0);
         write = rest;
     }
     chain(crc, write)
 }
 
 /// Decodes a length word into the size of the frame's body in 8-byte words, and of its padding in bits.
-fn body_of(word: u64) -> (usize, u64) {
-    ((word as u32 as usize).div_ceil(WORD), (word >> 56 & 7) * 8)
+fn body_size(word: u64) -> (usize, u64) {
+    ((word as u32 as usize).div_ceil(WORD_BYTES), (word >> 56 & 7) * 8)
 }
 
 pub fn word_at(segment: &[u8], at: usize) -> Option<u64> {
-    segment.get(at..)?.first_chunk::<WORD>().map(|word| u64::from_le_bytes(*word))
+    segment.get(at..)?.first_chunk::<WORD_BYTES>().map(|word| u64::from_le_bytes(*word))
 }
 
 /// The start of a frame whose length word agrees with its record's fields, which random bytes practically never do. The
 /// rest of the frame may be corrupt or truncated.
 #[derive(Clone, Debug)]
-pub struct Header {
-    pub at: usize,
-    pub kind: Kind,
+pub struct FrameHeader {
+    pub offset: usize,
+    pub kind: RecordType,
     pub crc: u32,
-    pub stamp: Stamp,
+    pub stamp: WriteStamp,
     pub data: Range<usize>,
 }
 
-impl Header {
-    pub fn read(segment: &[u8], at: usize) -> Option<Header> {
-        let (length, stamp) = read_word(word_at(segment, at).filter(|word| *word != 0)?)?;
-        let body = at + WORD;
-        let Fields { kind, crc, data, .. } = Fields::announced(segment.get(body..)?)?;
-        let header = Header { at, kind: Kind::of(kind)?, crc, stamp, data: body + data.start..body + length };
+impl FrameHeader {
+    pub fn read(segment: &[u8], offset: usize) -> Option<FrameHeader> {
+        let (length, stamp) = decode_length_word(word_at(segment, offset).filter(|word| *word != 0)?)?;
+        let body = offset + WORD_BYTES;
+        let RecordFields { kind, crc, data, .. } = RecordFields::read_prefix(segment.get(body..)?)?;
+        let header = FrameHeader {
+            offset,
+            kind: RecordType::from_number(kind)?,
+            crc,
+            stamp,
+            data: body + data.start..body + length,
+        };
         (data.end == length).then_some(header)
     }
 
     /// The offset of the next frame.
-    pub fn next(&self) -> usize {
-        self.data.end.next_multiple_of(WORD)
+    pub fn next_offset(&self) -> usize {
+        self.data.end.next_multiple_of(WORD_BYTES)
     }
 
     /// The offset at which this frame's write began, if recorded: the padding holds 1 + the distance in words. A
     /// negative result means that the frame is misplaced.
     pub fn write_start(&self, segment: &[u8]) -> Option<i64> {
-        let padding = segment.get(self.data.end..self.next())?;
-        let place = padding.iter().rev().fold(0, |place, byte| place << 8 | i64::from(*byte));
-        (place > 0).then(|| self.at as i64 - (place - 1) * WORD as i64)
+        let padding = segment.get(self.data.end..self.next_offset())?;
+        let word_number =
+            padding.iter().rev().fold(0, |word_number, byte| word_number << 8 | i64::from(*byte));
+        (word_number > 0).then(|| self.offset as i64 - (word_number - 1) * WORD_BYTES as i64)
     }
 
     /// Whether the frame's data continues the CRC chain from `previous_crc`.
-    pub fn follows(&self, segment: &[u8], before: u32) -> bool {
-        segment.get(self.data.clone()).is_some_and(|data| chain(before, data) == self.crc)
+    pub fn continues_crc_chain(&self, segment: &[u8], previous_crc: u32) -> bool {
+        segment.get(self.data.clone()).is_some_and(|data| chain(previous_crc, data) == self.crc)
     }
 
     /// The Raft index of an entry record, read without verifying its CRC.
     pub fn entry_index(&self, segment: &[u8]) -> Option<u64> {
-        let mut data = segment.get(self.data.start..).filter(|_| self.kind == Kind::Entry)?;
-        number(&mut data, 0x08).and_then(|_| number(&mut data, 0x10)).and_then(|_| number(&mut data, 0x18))
+        let mut data = segment.get(self.data.start..).filter(|_| self.kind == RecordType::Entry)?;
+        take_varint_field(&mut data, 0x08)
+            .and_then(|_| take_varint_field(&mut data, 0x10))
+            .and_then(|_| take_varint_field(&mut data, 0x18))
     }
 }
 
 #[derive(Debug, PartialEq)]
 pub enum Frame {
     /// A record, and the offset of the next frame.
-    Record { record: walpb::Record, next: usize, stamp: Stamp },
+    Record { record: walpb::Record, next: usize, stamp: WriteStamp },
     /// The end of the file, or a length word of zero.
     End,
     /// The frame is longer than the file, or its record cannot be decoded.
-    Broken,
+    Unreadable,
 }
 
 pub fn decode(segment: &[u8], at: usize) -> Frame {
     decode_body(segment, at, |body| {
         let bytes = segment.get(body).unwrap_or_default();
-        match usual(bytes) {
+        match decode_record_fast(bytes) {
             Some((kind, crc, data)) => {
                 let data = bytes.get(data).map(Bytes::copy_from_slice);
                 Some(walpb::Record { r#type: kind, crc, data })
@@ -215,7 +232,7 @@ pub fn decode(segment: &[u8], at: usize) -> Frame {
 
 /// Like [`decode`], but the record's data shares the buffer of `segment` instead of being copied.
 pub fn decode_shared(segment: &Bytes, at: usize) -> Frame {
-    decode_body(segment, at, |body| match usual(segment.get(body.clone()).unwrap_or_default()) {
+    decode_body(segment, at, |body| match decode_record_fast(segment.get(body.clone()).unwrap_or_default()) {
         Some((kind, crc, data)) => {
             let data = segment.slice(body.start + data.start..body.start + data.end);
             Some(walpb::Record { r#type: kind, crc, data: Some(data) })
@@ -226,14 +243,14 @@ pub fn decode_shared(segment: &Bytes, at: usize) -> Frame {
 
 /// Fast path that returns a record's type, CRC and data range, if it has exactly these fields in order. [`encode`] and
 /// etcd write all but CRC records that way. Startup reads every WAL record, and this is cheaper than prost.
-fn usual(record: &[u8]) -> Option<(i64, u32, Range<usize>)> {
-    let fields = Fields::read(record)?;
+fn decode_record_fast(record: &[u8]) -> Option<(i64, u32, Range<usize>)> {
+    let fields = RecordFields::read(record)?;
     (fields.has_data && fields.data.end == record.len()).then_some((fields.kind, fields.crc, fields.data))
 }
 
 /// The fields of a record in the order in which [`encode`] and etcd write them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fields {
+pub struct RecordFields {
     pub kind: i64,
     pub crc: u32,
     /// The byte range of the data, which ends where the record ends. Empty if the record has no data.
@@ -241,56 +258,56 @@ pub struct Fields {
     pub has_data: bool,
 }
 
-impl Fields {
+impl RecordFields {
     /// Parses the record at the start of `bytes`. Its length comes from its fields, so no length word is needed.
-    pub fn read(bytes: &[u8]) -> Option<Fields> {
-        Fields::announced(bytes).filter(|fields| fields.data.end <= bytes.len())
+    pub fn read(bytes: &[u8]) -> Option<RecordFields> {
+        RecordFields::read_prefix(bytes).filter(|fields| fields.data.end <= bytes.len())
     }
 
     /// Like [`RecordFields::read`], but the data may extend beyond `bytes`.
     #[inline]
-    fn announced(bytes: &[u8]) -> Option<Fields> {
+    fn read_prefix(bytes: &[u8]) -> Option<RecordFields> {
         let mut rest = bytes;
-        let kind = i64::try_from(number(&mut rest, 0x08)?).ok()?;
-        let crc = u32::try_from(number(&mut rest, 0x10)?).ok()?;
-        let has_data = kind != Kind::Crc as i64;
-        let len = if has_data { number(&mut rest, 0x1a)? } else { 0 };
+        let kind = i64::try_from(take_varint_field(&mut rest, 0x08)?).ok()?;
+        let crc = u32::try_from(take_varint_field(&mut rest, 0x10)?).ok()?;
+        let has_data = kind != RecordType::Crc as i64;
+        let len = if has_data { take_varint_field(&mut rest, 0x1a)? } else { 0 };
         let len = usize::try_from(len).ok().filter(|len| *len <= RECORD_BYTES_MAX)?;
         let start = bytes.len() - rest.len();
-        Some(Fields { kind, crc, data: start..start + len, has_data })
+        Some(RecordFields { kind, crc, data: start..start + len, has_data })
     }
 }
 
 /// Zero-copy fast path for decoding a Raft entry. Like [`decode_record_fast`], it accepts only etcd's field order.
-pub fn usual_entry(bytes: &Bytes) -> Option<raftpb::Entry> {
+pub fn decode_entry_fast(bytes: &Bytes) -> Option<raftpb::Entry> {
     let mut rest = &bytes[..];
-    let r#type = i32::try_from(number(&mut rest, 0x08)?).ok()?;
-    let term = number(&mut rest, 0x10)?;
-    let index = number(&mut rest, 0x18)?;
+    let r#type = i32::try_from(take_varint_field(&mut rest, 0x08)?).ok()?;
+    let term = take_varint_field(&mut rest, 0x10)?;
+    let index = take_varint_field(&mut rest, 0x18)?;
     if rest.is_empty() {
         return Some(raftpb::Entry { r#type, term, index, data: None });
     }
-    let len = number(&mut rest, 0x22)?;
+    let len = take_varint_field(&mut rest, 0x22)?;
     let data = || Some(bytes.slice(bytes.len() - rest.len()..));
     (len == rest.len() as u64).then(|| raftpb::Entry { r#type, term, index, data: data() })
 }
 
 /// Fast path for decoding a hard state that has only term, vote and commit.
-pub fn usual_state(bytes: &[u8]) -> Option<raftpb::HardState> {
+pub fn decode_hard_state_fast(bytes: &[u8]) -> Option<raftpb::HardState> {
     let mut rest = bytes;
-    let term = number(&mut rest, 0x08)?;
-    let vote = number(&mut rest, 0x10)?;
-    let commit = number(&mut rest, 0x18)?;
+    let term = take_varint_field(&mut rest, 0x08)?;
+    let vote = take_varint_field(&mut rest, 0x10)?;
+    let commit = take_varint_field(&mut rest, 0x18)?;
     rest.is_empty().then_some(raftpb::HardState { term, vote, commit })
 }
 
 /// Consumes `tag` and the varint after it: a field's value or its length prefix.
-fn number(message: &mut &[u8], tag: u8) -> Option<u64> {
+fn take_varint_field(message: &mut &[u8], tag: u8) -> Option<u64> {
     let mut rest = message.strip_prefix(&[tag])?;
     let mut value = 0;
     for shift in (0..64).step_by(7) {
-        let (&byte, behind) = rest.split_first()?;
-        rest = behind;
+        let (&byte, after) = rest.split_first()?;
+        rest = after;
         value |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
             *message = rest;
@@ -307,17 +324,17 @@ fn decode_body(
     record: impl FnOnce(Range<usize>) -> Option<walpb::Record>,
 ) -> Frame {
     let rest = segment.get(at..).unwrap_or_default();
-    let word = rest.first_chunk::<WORD>().map(|word| u64::from_le_bytes(*word));
+    let word = rest.first_chunk::<WORD_BYTES>().map(|word| u64::from_le_bytes(*word));
     if rest.is_empty() || word == Some(0) {
         return Frame::End;
     }
-    let Some((length, stamp)) = word.and_then(read_word) else { return Frame::Broken };
-    let next = at + WORD + length.next_multiple_of(WORD);
+    let Some((length, stamp)) = word.and_then(decode_length_word) else { return Frame::Unreadable };
+    let next = at + WORD_BYTES + length.next_multiple_of(WORD_BYTES);
     if next > segment.len() {
-        return Frame::Broken;
+        return Frame::Unreadable;
     }
-    match record(at + WORD..at + WORD + length) {
+    match record(at + WORD_BYTES..at + WORD_BYTES + length) {
         Some(record) => Frame::Record { record, next, stamp },
-        None => Frame::Broken,
+        None => Frame::Unreadable,
     }
 }

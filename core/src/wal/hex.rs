@@ -1,15 +1,15 @@
 //! Numbers in the names of files: 16 lower-case hexadecimal digits, as etcd writes them.
 use core::fmt;
 
-const DIGITS: usize = 16;
+const HEX_DIGITS: usize = 16;
 
 /// Displays a number as 16 zero-padded hex digits. Avoids `{:016x}`, which writes each padding zero separately.
 pub struct Hex(pub u64);
 
 impl fmt::Display for Hex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let digits: [u8; DIGITS] = core::array::from_fn(|at| {
-            let value = (self.0 >> (4 * (DIGITS - 1 - at))) as u8 & 0xf;
+        let digits: [u8; HEX_DIGITS] = core::array::from_fn(|at| {
+            let value = (self.0 >> (4 * (HEX_DIGITS - 1 - at))) as u8 & 0xf;
             if value < 10 { b'0' + value } else { b'a' + value - 10 }
         });
         f.write_str(core::str::from_utf8(&digits).expect("digits are ASCII"))
@@ -18,7 +18,7 @@ impl fmt::Display for Hex {
 
 /// Parses exactly 16 lowercase hexadecimal digits.
 pub fn parse(digits: &str) -> Option<u64> {
-    if digits.len() != DIGITS {
+    if digits.len() != HEX_DIGITS {
         return None;
     }
     digits.bytes().try_fold(0u64, |number, digit| {
@@ -37,7 +37,7 @@ mod tests {
     use alloc::format;
 
     #[test]
-    fn numbers_have_all_their_digits() {
+    fn numbers_round_trip_as_16_hex_digits() {
         for number in [0, 9, 0xa, 0x1f, 0x0123_4567_89ab_cdef, u64::MAX] {
             let digits = format!("{}", Hex(number));
             assert_eq!(digits, format!("{number:016x}"));

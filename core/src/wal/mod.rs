@@ -23,14 +23,14 @@ mod segment;
 mod tear;
 mod writer;
 
-pub use account::{Account, Base, End, Stray, StrayKind, account};
+pub use account::{SalvageAnalysis, SalvageBase, UnusedReason, UnusedRun, WalEnd, salvage_analysis};
 pub use damage::Damage;
-pub use frame::Stamp;
+pub use frame::WriteStamp;
 pub(crate) use frame::checksum_without_padding;
 pub use limits::LearnerLimit;
-pub use merge::Superseded;
-pub use reader::{Reader, owner};
-pub use replayed::{FOUNDING_TERM, Gap, Replayed, Start, Tail};
+pub use merge::SupersededEntries;
+pub use reader::{Reader, read_owner};
+pub use replayed::{BOOTSTRAP_TERM, CheckpointPosition, IndexGap, ReplayedWal, WalTail};
 pub use segment::{SegmentName, contiguous_segments, obsolete_segments};
 pub use writer::Writer;
 

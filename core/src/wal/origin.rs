@@ -5,8 +5,8 @@
 //! counter that each process starts at a random value (etcd: at the clock). Runs with nearby request IDs come from the
 //! same process, and so from the same cluster, even if another cluster has the same member IDs.
 use super::{
-    frame::BLOCK,
-    runs::{Content, Run},
+    frame::BLOCK_BYTES,
+    runs::{RecordContent, RecordRun},
 };
 use crate::{SeededBug, SeededBugs};
 use alloc::{
@@ -20,10 +20,10 @@ use detcd_proto::{
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum RunOrigin {
     Ours,
     /// Another run contains all of this run's records.
-    Copy,
+    Duplicate,
     Foreign,
     /// No evidence links the run to this member or to another cluster.
     Unverified,
@@ -34,38 +34,43 @@ const COUNTER_BITS: u32 = 20;
 
 /// Returns the origin of each run, and the WAL's owner if a segment header names it. `members` are the member IDs in
 /// the checkpoint.
-pub fn classify(runs: &[Run], members: &[u64], bugs: SeededBugs) -> (Vec<Origin>, Option<Metadata>) {
-    let processes: Vec<BTreeSet<u64>> = runs.iter().map(processes).collect();
-    let mut known: BTreeSet<u16> = members.iter().map(|id| *id as u16).collect();
-    let copies = copies(runs, bugs);
-    let groups = groups(runs, &processes, &copies);
-    let chosen = choose(&groups, &known);
-    let owner = chosen.and_then(|chosen| groups[&chosen].head).map(|(_, owner)| owner);
-    let mut ours: Vec<&Group> = chosen.iter().map(|chosen| &groups[chosen]).collect();
-    known.extend(ours.iter().flat_map(|group| &group.members));
+pub fn classify_runs(
+    runs: &[RecordRun],
+    members: &[u64],
+    bugs: SeededBugs,
+) -> (Vec<RunOrigin>, Option<Metadata>) {
+    let request_id_prefixes: Vec<BTreeSet<u64>> = runs.iter().map(request_id_prefixes).collect();
+    let mut known_members: BTreeSet<u16> = members.iter().map(|id| *id as u16).collect();
+    let duplicate_flags = duplicate_flags(runs, bugs);
+    let groups = groups(runs, &request_id_prefixes, &duplicate_flags);
+    let chosen = choose_own_group(&groups, &known_members);
+    let owner = chosen.and_then(|chosen| groups[&chosen].header).map(|(_, owner)| owner);
+    let mut ours: Vec<&RunGroup> = chosen.iter().map(|chosen| &groups[chosen]).collect();
+    known_members.extend(ours.iter().flat_map(|group| &group.members));
     if ours.first().is_some_and(|group| !group.has_requests) {
-        let linkable = groups.values().filter(|group| group.has_requests && group.head.is_none());
-        let linkable = linkable.filter(|group| !group.members.is_disjoint(&known));
+        let linkable = groups.values().filter(|group| group.has_requests && group.header.is_none());
+        let linkable = linkable.filter(|group| !group.members.is_disjoint(&known_members));
         ours.extend(linkable.max_by_key(|group| group.bytes));
     }
     let our_bytes: usize = ours.iter().map(|group| group.bytes).sum();
 
-    let mut origins = alloc::vec![Origin::Copy; runs.len()];
+    let mut origins = alloc::vec![RunOrigin::Duplicate; runs.len()];
     for group in groups.values() {
         // A group with more bytes than ours suggests that we chose the wrong group, so it is never dismissed as
         // foreign.
-        let is_foreign =
-            group.has_requests && group.members.is_disjoint(&known) && group.bytes <= our_bytes.max(BLOCK);
+        let is_foreign = group.has_requests
+            && group.members.is_disjoint(&known_members)
+            && group.bytes <= our_bytes.max(BLOCK_BYTES);
         let is_ours = ours.iter().any(|ours| core::ptr::eq(*ours, group));
         for &run in &group.runs {
             let has_other_owner = runs[run].records.iter().any(|record| {
-                matches!((&record.content, owner), (Content::Metadata(found), Some(owner)) if *found != owner)
+                matches!((&record.content, owner), (RecordContent::Metadata(found), Some(owner)) if *found != owner)
             });
             origins[run] = match (is_foreign || has_other_owner, is_ours) {
-                _ if bugs.has(SeededBug::SalvageAppliesForeignBlock) => Origin::Ours,
-                (true, _) => Origin::Foreign,
-                (false, true) => Origin::Ours,
-                (false, false) => Origin::Unverified,
+                _ if bugs.has(SeededBug::SalvageAppliesForeignBlock) => RunOrigin::Ours,
+                (true, _) => RunOrigin::Foreign,
+                (false, true) => RunOrigin::Ours,
+                (false, false) => RunOrigin::Unverified,
             };
         }
     }
@@ -74,14 +79,14 @@ pub fn classify(runs: &[Run], members: &[u64], bugs: SeededBugs) -> (Vec<Origin>
 
 /// Runs attributed to one writer, because they are adjacent, name the same owner, or have nearby request IDs.
 #[derive(Default)]
-struct Group {
+struct RunGroup {
     runs: Vec<usize>,
     bytes: usize,
-    longest: usize,
+    longest_run_bytes: usize,
     /// The length in bytes and the owner metadata of the longest run that has a segment header.
-    head: Option<(usize, Metadata)>,
+    header: Option<(usize, Metadata)>,
     /// Zeros follow the run in `header`, as they follow the end of a WAL.
-    is_head_complete: bool,
+    is_header_run_complete: bool,
     has_requests: bool,
     /// The low 16 bits of each member ID that the runs mention.
     members: BTreeSet<u16>,
@@ -89,58 +94,73 @@ struct Group {
 
 /// Picks the group that this member most likely wrote. `known_members` holds the low 16 bits of the checkpoint's member
 /// IDs.
-fn choose(groups: &BTreeMap<usize, Group>, known: &BTreeSet<u16>) -> Option<usize> {
-    let possible =
-        || groups.iter().filter(|(_, group)| known.is_empty() || !group.members.is_disjoint(known));
-    let heaviest = |has_head: bool| {
-        let groups = possible().filter(|(_, group)| group.head.is_some() == has_head);
-        groups.max_by_key(|(_, group)| (has_head || group.has_requests, group.bytes))
+fn choose_own_group(groups: &BTreeMap<usize, RunGroup>, known_members: &BTreeSet<u16>) -> Option<usize> {
+    let candidates = || {
+        groups
+            .iter()
+            .filter(|(_, group)| known_members.is_empty() || !group.members.is_disjoint(known_members))
     };
-    match (heaviest(true), heaviest(false)) {
+    let largest_group = |has_header: bool| {
+        let groups = candidates().filter(|(_, group)| group.header.is_some() == has_header);
+        groups.max_by_key(|(_, group)| (has_header || group.has_requests, group.bytes))
+    };
+    match (largest_group(true), largest_group(false)) {
         // It is likelier that one foreign disk block overwrote the only segment header than that many foreign blocks
         // directly follow our header.
-        (Some((_, head)), Some((rival, group)))
-            if head.bytes <= BLOCK && !head.is_head_complete && group.longest > BLOCK =>
+        (Some((_, header)), Some((headerless, group)))
+            if header.bytes <= BLOCK_BYTES
+                && !header.is_header_run_complete
+                && group.longest_run_bytes > BLOCK_BYTES =>
         {
-            Some(*rival)
+            Some(*headerless)
         }
-        (head, rival) => head.or(rival).map(|(group, _)| *group),
+        (header, headerless) => header.or(headerless).map(|(group, _)| *group),
     }
 }
 
-fn groups(runs: &[Run], processes: &[BTreeSet<u64>], copies: &[bool]) -> BTreeMap<usize, Group> {
+fn groups(
+    runs: &[RecordRun],
+    request_id_prefixes: &[BTreeSet<u64>],
+    duplicate_flags: &[bool],
+) -> BTreeMap<usize, RunGroup> {
     let mut parents: Vec<usize> = (0..runs.len()).collect();
-    let (mut by_process, mut by_head) = (BTreeMap::new(), BTreeMap::new());
-    for (at, run) in runs.iter().enumerate() {
-        let mut links: Vec<usize> = run.continues.into_iter().collect();
-        links.extend(run.head.map(|head| *by_head.entry((head.node_id, head.cluster_id)).or_insert(at)));
-        for &process in &processes[at] {
-            links.extend(by_process.range(process - 1..=process + 1).map(|(_, run)| *run));
-            by_process.insert(process, at);
+    let (mut run_by_id_prefix, mut run_by_owner) = (BTreeMap::new(), BTreeMap::new());
+    for (run_index, run) in runs.iter().enumerate() {
+        let mut links: Vec<usize> = run.preceding_run.into_iter().collect();
+        links.extend(
+            run.header
+                .map(|header| *run_by_owner.entry((header.node_id, header.cluster_id)).or_insert(run_index)),
+        );
+        for &id_prefix in &request_id_prefixes[run_index] {
+            links.extend(run_by_id_prefix.range(id_prefix - 1..=id_prefix + 1).map(|(_, run)| *run));
+            run_by_id_prefix.insert(id_prefix, run_index);
         }
         for link in links {
-            let (one, other) = (root(&mut parents, at), root(&mut parents, link));
+            let (one, other) = (find_root(&mut parents, run_index), find_root(&mut parents, link));
             parents[one.max(other)] = one.min(other);
         }
     }
-    let mut groups = BTreeMap::<usize, Group>::new();
-    for (at, run) in runs.iter().enumerate().filter(|(at, _)| !copies[*at]) {
-        let (group, bytes) = (groups.entry(root(&mut parents, at)).or_default(), run.bytes());
-        group.runs.push(at);
+    let mut groups = BTreeMap::<usize, RunGroup>::new();
+    for (run_index, run) in runs.iter().enumerate().filter(|(run_index, _)| !duplicate_flags[*run_index]) {
+        let (group, bytes) =
+            (groups.entry(find_root(&mut parents, run_index)).or_default(), run.total_bytes());
+        group.runs.push(run_index);
         group.bytes += bytes;
-        group.longest = group.longest.max(bytes);
-        if let Some(head) = run.head.filter(|_| group.head.is_none_or(|(longest, _)| bytes > longest)) {
-            group.head = Some((bytes, head));
-            group.is_head_complete = run.is_followed_by_zeros;
+        group.longest_run_bytes = group.longest_run_bytes.max(bytes);
+        if let Some(header) = run.header.filter(|_| group.header.is_none_or(|(longest, _)| bytes > longest)) {
+            group.header = Some((bytes, header));
+            group.is_header_run_complete = run.is_followed_by_zeros;
         }
-        group.has_requests |= !processes[at].is_empty();
-        group.members.extend(processes[at].iter().map(|process| (process >> (48 - COUNTER_BITS)) as u16));
-        group.members.extend(mentioned(run).filter(|id| *id != 0).map(|id| id as u16));
+        group.has_requests |= !request_id_prefixes[run_index].is_empty();
+        group.members.extend(
+            request_id_prefixes[run_index].iter().map(|id_prefix| (id_prefix >> (48 - COUNTER_BITS)) as u16),
+        );
+        group.members.extend(mentioned_member_ids(run).filter(|id| *id != 0).map(|id| id as u16));
     }
     groups
 }
 
-fn root(parents: &mut [usize], mut run: usize) -> usize {
+fn find_root(parents: &mut [usize], mut run: usize) -> usize {
     while parents[run] != run {
         parents[run] = parents[parents[run]];
         run = parents[run];
@@ -150,21 +170,24 @@ fn root(parents: &mut [usize], mut run: usize) -> usize {
 
 /// For each run, whether another run contains its first and last record, and hence all its records. Among identical
 /// runs, the first is not a duplicate.
-fn copies(runs: &[Run], bugs: SeededBugs) -> Vec<bool> {
-    let ends = |run: &Run| [run.first(), run.last()].map(|record| (record.crc, record.len));
-    let mut holders: BTreeMap<_, BTreeSet<usize>> =
+fn duplicate_flags(runs: &[RecordRun], bugs: SeededBugs) -> Vec<bool> {
+    let ends = |run: &RecordRun| [run.first(), run.last()].map(|record| (record.crc, record.len));
+    let mut containing_runs: BTreeMap<_, BTreeSet<usize>> =
         runs.iter().flat_map(ends).map(|end| (end, BTreeSet::new())).collect();
-    for (at, run) in runs.iter().enumerate().filter(|_| !bugs.has(SeededBug::SalvageMergesByPosition)) {
+    for (run_index, run) in runs.iter().enumerate().filter(|_| !bugs.has(SeededBug::SalvageMergesByPosition))
+    {
         for record in &run.records {
-            holders.entry((record.crc, record.len)).and_modify(|holders| holders.extend([at]));
+            containing_runs
+                .entry((record.crc, record.len))
+                .and_modify(|containing_runs| containing_runs.extend([run_index]));
         }
     }
-    let rank = |at: usize| (runs[at].records.len(), core::cmp::Reverse(at));
-    let is_copy = |(at, run)| {
-        let [first, last] = ends(run).map(|end| &holders[&end]);
-        first.intersection(last).any(|other| rank(*other) > rank(at))
+    let rank = |run_index: usize| (runs[run_index].records.len(), core::cmp::Reverse(run_index));
+    let is_duplicate = |(run_index, run)| {
+        let [first, last] = ends(run).map(|end| &containing_runs[&end]);
+        first.intersection(last).any(|other| rank(*other) > rank(run_index))
     };
-    runs.iter().enumerate().map(is_copy).collect()
+    runs.iter().enumerate().map(is_duplicate).collect()
 }
 
 /// Decodes only the request ID of an `InternalRaftRequest`, a v2 `Request` or a `ConfChange`.
@@ -183,27 +206,27 @@ struct ProposalHeader {
 }
 
 /// The nonzero request IDs of a run without their low `COUNTER_BITS`. Such a prefix identifies the proposer process.
-fn processes(run: &Run) -> BTreeSet<u64> {
-    let process = |entry: &Entry| {
+fn request_id_prefixes(run: &RecordRun) -> BTreeSet<u64> {
+    let id_prefix = |entry: &Entry| {
         let proposal = Proposal::decode(entry.data.as_deref()?).ok()?;
         Some(proposal.header.map_or(proposal.id, |header| header.id) >> COUNTER_BITS)
     };
     let mut all = BTreeSet::new();
     // `extend` deduplicates as it goes; `collect` would first buffer one prefix per entry.
-    all.extend(run.entries().filter_map(process).filter(|process| *process != 0));
+    all.extend(run.entries().filter_map(id_prefix).filter(|id_prefix| *id_prefix != 0));
     all
 }
 
 /// The member IDs in a run's segment header, votes, checkpoint marks and membership changes.
-fn mentioned(run: &Run) -> impl Iterator<Item = u64> {
-    let marked = run.marks().filter_map(|mark| mark.conf_state.as_ref());
+fn mentioned_member_ids(run: &RecordRun) -> impl Iterator<Item = u64> {
+    let marked = run.checkpoint_marks().filter_map(|mark| mark.conf_state.as_ref());
     let marked = marked.flat_map(|members| members.voters.iter().chain(&members.learners).copied());
-    let changed = run.entries().filter_map(conf_change).map(|change| change.node_id);
-    let voted = run.states().map(|state| state.vote);
-    run.head.map(|head| head.node_id).into_iter().chain(marked).chain(changed).chain(voted)
+    let changed = run.entries().filter_map(decode_conf_change).map(|change| change.node_id);
+    let voted = run.hard_states().map(|state| state.vote);
+    run.header.map(|header| header.node_id).into_iter().chain(marked).chain(changed).chain(voted)
 }
 
-pub fn conf_change(entry: &Entry) -> Option<ConfChange> {
+pub fn decode_conf_change(entry: &Entry) -> Option<ConfChange> {
     let data = entry.data.clone().filter(|_| entry.r#type == EntryType::EntryConfChange as i32)?;
     ConfChange::decode(data).ok()
 }

@@ -31,14 +31,14 @@ impl fmt::Display for SegmentName {
 /// The segments, in ascending order, that are not needed to recover from a checkpoint at `index`. The segments that
 /// remain hold that entry, and so the checkpoint's mark, which was written after it.
 pub fn obsolete_segments(names: &[SegmentName], index: u64) -> &[SegmentName] {
-    let kept = names.iter().rposition(|name| name.first_index <= index).unwrap_or(0);
-    names.get(..kept).unwrap_or_default()
+    let first_kept = names.iter().rposition(|name| name.first_index <= index).unwrap_or(0);
+    names.get(..first_kept).unwrap_or_default()
 }
 
 /// The longest suffix of `names` with consecutive sequence numbers. Segments before a gap are left over from a purge
 /// that a power loss interrupted.
 pub fn contiguous_segments(names: &[SegmentName]) -> &[SegmentName] {
-    let broken = |pair: &[SegmentName]| matches!(pair, [one, next] if next.seq != one.seq + 1);
-    let begin = names.windows(2).rposition(broken).map_or(0, |before| before + 1);
+    let has_gap = |pair: &[SegmentName]| matches!(pair, [one, next] if next.seq != one.seq + 1);
+    let begin = names.windows(2).rposition(has_gap).map_or(0, |before| before + 1);
     names.get(begin..).unwrap_or_default()
 }

@@ -6,19 +6,19 @@
 //! records that may have been acknowledged.
 #![deny(clippy::indexing_slicing)]
 use super::{
-    frame::{self, FIELDS, Header, Kind, SECTOR, Stamp, WORD},
-    mend::mended,
+    frame::{self, FrameHeader, RECORD_PREFIX_BYTES_MAX, RecordType, SECTOR_BYTES, WORD_BYTES, WriteStamp},
+    mend::corrected_record,
 };
 use crate::{SeededBug, SeededBugs};
 use core::ops::Range;
 
 /// The reader's state at the end of a segment's intact frames.
-pub struct End {
-    pub at: usize,
+pub struct IntactPrefix {
+    pub end_offset: usize,
     /// A lower bound for the start offset of the write that contains the first unreadable frame.
-    pub write_start: usize,
+    pub write_start_min: usize,
     /// The stamp and the checksum of the last intact frame.
-    pub stamp: Stamp,
+    pub stamp: WriteStamp,
     pub crc: u32,
     /// An upper bound for the indexes of all intact entries and checkpoint marks.
     pub last_index: u64,
@@ -26,19 +26,23 @@ pub struct End {
 
 /// Whether the unreadable frame at `end` belongs to a torn write. `ignored` lists later byte ranges of the segment that
 /// are known to be stale or from another WAL.
-pub fn is_interrupted(segment: &[u8], end: &End, ignored: &[Range<usize>], bugs: SeededBugs) -> bool {
-    let word = frame::word_at(segment, end.at).unwrap_or(0);
-    let next = frame::read_word(word).map(|(length, _)| end.at + WORD + length.next_multiple_of(WORD));
+pub fn is_torn_write(segment: &[u8], end: &IntactPrefix, ignored: &[Range<usize>], bugs: SeededBugs) -> bool {
+    let word = frame::word_at(segment, end.end_offset).unwrap_or(0);
+    let next = frame::decode_length_word(word)
+        .map(|(length, _)| end.end_offset + WORD_BYTES + length.next_multiple_of(WORD_BYTES));
     if bugs.has(SeededBug::LengthTakenForTear) && next.is_some_and(|next| next > segment.len()) {
         return true;
     }
     if bugs.has(SeededBug::LastWriteTakenForTorn) {
-        let mut headers = (end.at..segment.len()).step_by(WORD).filter_map(|at| Header::read(segment, at));
-        return headers.all(|header| header.stamp.write == end.stamp.next_write());
+        let mut headers = (end.end_offset..segment.len())
+            .step_by(WORD_BYTES)
+            .filter_map(|at| FrameHeader::read(segment, at));
+        return headers.all(|header| header.stamp.write_seq == end.stamp.next_write_seq());
     }
     let is_torn = word == 0
-        || (next.is_some_and(|next| lacks_sector(segment, end.at, next)) && !is_one_bit_wrong(segment, end));
-    is_torn && is_one_write(segment, end, ignored)
+        || (next.is_some_and(|next| has_missing_sector(segment, end.end_offset, next))
+            && !is_single_bit_flip(segment, end));
+    is_torn && is_rest_a_single_write(segment, end, ignored)
 }
 
 /// Whether all bytes in `range` are zero. Bytes beyond the end of the segment count as zero.
@@ -50,103 +54,119 @@ pub fn is_zero(segment: &[u8], range: Range<usize>) -> bool {
 
 /// Whether a single bit flip explains the unreadable frame. False if the bit lies in an all-zero sector: a missing
 /// sector is far likelier than a flip of a sector's only set bit.
-fn is_one_bit_wrong(segment: &[u8], end: &End) -> bool {
-    mended(segment, end.at, end.crc, None).is_some_and(|mended| {
-        let sector = mended.wrong / SECTOR * SECTOR;
-        !is_zero(segment, sector..sector + SECTOR)
+fn is_single_bit_flip(segment: &[u8], end: &IntactPrefix) -> bool {
+    corrected_record(segment, end.end_offset, end.crc, None).is_some_and(|mended| {
+        let sector = mended.corrupt_offset / SECTOR_BYTES * SECTOR_BYTES;
+        !is_zero(segment, sector..sector + SECTOR_BYTES)
     })
 }
 
 /// Whether any sector that overlaps `at..to`, except the first, is all zeros or beyond the end of the file. Whole
 /// sectors are checked, even past `to`: if a record's trailing zeros start a sector, the next record proves that the
 /// sector was written.
-fn lacks_sector(segment: &[u8], at: usize, to: usize) -> bool {
-    let mut sectors = ((at + 1).next_multiple_of(SECTOR)..to).step_by(SECTOR);
-    to > segment.len() || sectors.any(|sector| is_zero(segment, sector..sector + SECTOR))
+fn has_missing_sector(segment: &[u8], at: usize, to: usize) -> bool {
+    let mut sectors = ((at + 1).next_multiple_of(SECTOR_BYTES)..to).step_by(SECTOR_BYTES);
+    to > segment.len() || sectors.any(|sector| is_zero(segment, sector..sector + SECTOR_BYTES))
 }
 
 /// Whether all bytes from `end` on can be the remains of a single write.
-fn is_one_write(segment: &[u8], end: &End, ignored: &[Range<usize>]) -> bool {
-    let mut write = Write { end, is_stamped: None, has_entry: false, is_closed: false, has_ended: false };
+fn is_rest_a_single_write(segment: &[u8], end: &IntactPrefix, ignored: &[Range<usize>]) -> bool {
+    let mut write = TornWriteCandidate {
+        end,
+        is_stamped: None,
+        has_entry: false,
+        has_closing_hard_state: false,
+        has_seen_last_frame: false,
+    };
     // `is_boundary`: `at` is known to be the start of a frame. `previous`: the header of the frame before `at`, if it
     // was readable.
-    let (mut at, mut is_boundary, mut previous) = (end.at, true, None::<Header>);
+    let (mut at, mut is_boundary, mut previous) = (end.end_offset, true, None::<FrameHeader>);
     while let Some(word) = frame::word_at(segment, at) {
         if let Some(range) = ignored.iter().find(|range| range.contains(&at)) {
             (at, is_boundary, previous) = (range.end, false, None);
-        } else if word != 0 && write.has_ended {
+        } else if word != 0 && write.has_seen_last_frame {
             return false;
-        } else if let Some(header) = Header::read(segment, at) {
-            if !write.admits_stamp(header.stamp) || !write.admits(segment, &header, previous.as_ref()) {
+        } else if let Some(header) = FrameHeader::read(segment, at) {
+            if !write.accept_stamp(header.stamp) || !write.accept_frame(segment, &header, previous.as_ref()) {
                 return false;
             }
             // Skip the frame's body: a user's value may contain bytes that look like WAL frames.
-            (at, is_boundary, previous) = (header.next(), true, Some(header));
+            (at, is_boundary, previous) = (header.next_offset(), true, Some(header));
         } else if is_boundary && word != 0 {
             // Only a missing sector explains a length word without its record.
-            let Some((length, stamp)) = frame::read_word(word) else { return false };
-            if !lacks_sector(segment, at, at + WORD + FIELDS.min(length)) || !write.admits_stamp(stamp) {
+            let Some((length, stamp)) = frame::decode_length_word(word) else { return false };
+            if !has_missing_sector(segment, at, at + WORD_BYTES + RECORD_PREFIX_BYTES_MAX.min(length))
+                || !write.accept_stamp(stamp)
+            {
                 return false;
             }
-            (at, previous) = (at + WORD + length.next_multiple_of(WORD), None);
+            (at, previous) = (at + WORD_BYTES + length.next_multiple_of(WORD_BYTES), None);
         } else {
-            let sector_end = (at + 1).next_multiple_of(SECTOR);
+            let sector_end = (at + 1).next_multiple_of(SECTOR_BYTES);
             let is_missing = word == 0 && is_zero(segment, at..sector_end);
             if is_boundary && !is_missing {
                 return false;
             }
-            (at, is_boundary, previous) = (if is_missing { sector_end } else { at + WORD }, false, None);
+            (at, is_boundary, previous) =
+                (if is_missing { sector_end } else { at + WORD_BYTES }, false, None);
         }
     }
     true
 }
 
 /// A summary of the frames seen so far in a write that may be torn.
-struct Write<'a> {
-    end: &'a End,
+struct TornWriteCandidate<'a> {
+    end: &'a IntactPrefix,
     /// Whether this write's frames carry stamps; `None` before its first frame. Earlier writes do not tell, because
     /// etcd, which writes no stamps, and detcd can alternate on one WAL.
     is_stamped: Option<bool>,
     has_entry: bool,
     /// The write's closing hard state has been seen, so no entry may follow.
-    is_closed: bool,
-    has_ended: bool,
+    has_closing_hard_state: bool,
+    has_seen_last_frame: bool,
 }
 
-impl Write<'_> {
-    fn admits_stamp(&mut self, stamp: Stamp) -> bool {
-        let is_stamped = *self.is_stamped.get_or_insert(stamp.write > 0);
-        self.has_ended = stamp.is_last;
-        if is_stamped { stamp.write == self.end.stamp.next_write() } else { stamp == Stamp::default() }
+impl TornWriteCandidate<'_> {
+    fn accept_stamp(&mut self, stamp: WriteStamp) -> bool {
+        let is_stamped = *self.is_stamped.get_or_insert(stamp.write_seq > 0);
+        self.has_seen_last_frame = stamp.is_last;
+        if is_stamped {
+            stamp.write_seq == self.end.stamp.next_write_seq()
+        } else {
+            stamp == WriteStamp::default()
+        }
     }
 
     /// Whether the frame can come next in this write.
     ///
     /// detcd writes `Mark? Entry* State? Mark? State?`. etcd does not fsync a hard state that only raises the commit
     /// index, so between two fsyncs it writes `State* Entry* State?` or `State* Mark`.
-    fn admits(&mut self, segment: &[u8], header: &Header, previous: Option<&Header>) -> bool {
+    fn accept_frame(&mut self, segment: &[u8], header: &FrameHeader, previous: Option<&FrameHeader>) -> bool {
         let is_stamped = self.is_stamped == Some(true);
         let is_in_order = match header.kind {
-            Kind::Entry => {
+            RecordType::Entry => {
                 // An entry directly after a hard state is the first entry of its write. If it skips indexes, the
                 // missing entries had been fsynced.
-                let is_first = previous.is_some_and(|previous| previous.kind == Kind::State);
-                let skips = |index| index > self.end.last_index.saturating_add(1);
-                !(self.is_closed || is_first && header.entry_index(segment).is_some_and(skips))
+                let is_first = previous.is_some_and(|previous| previous.kind == RecordType::HardState);
+                let skips_indexes = |index| index > self.end.last_index.saturating_add(1);
+                !(self.has_closing_hard_state
+                    || is_first && header.entry_index(segment).is_some_and(skips_indexes))
             }
-            Kind::State => !self.is_closed,
-            Kind::Snapshot => true,
-            Kind::Crc | Kind::Metadata => false,
+            RecordType::HardState => !self.has_closing_hard_state,
+            RecordType::Snapshot => true,
+            RecordType::Crc | RecordType::Metadata => false,
         };
-        self.has_entry |= header.kind == Kind::Entry;
-        self.is_closed |= header.kind == Kind::State && (is_stamped || self.has_entry);
+        self.has_entry |= header.kind == RecordType::Entry;
+        self.has_closing_hard_state |= header.kind == RecordType::HardState && (is_stamped || self.has_entry);
         // Stamps wrap around after seven writes, so check the write's start offset too. A torn write cannot start at
         // offset 0: a segment's first write is fsynced before the file gets its final name.
-        let starts = self.end.write_start.max(1) as i64..=self.end.at as i64;
-        let is_in_place = header.write_start(segment).is_none_or(|start| starts.contains(&start));
-        let is_sound = previous.is_none_or(|previous| {
-            lacks_sector(segment, header.at, header.next()) || header.follows(segment, previous.crc)
+        let starts = self.end.write_start_min.max(1) as i64..=self.end.end_offset as i64;
+        let is_write_start_plausible =
+            header.write_start(segment).is_none_or(|start| starts.contains(&start));
+        let is_crc_consistent = previous.is_none_or(|previous| {
+            has_missing_sector(segment, header.offset, header.next_offset())
+                || header.continues_crc_chain(segment, previous.crc)
         });
-        is_in_order && is_in_place && is_sound
+        is_in_order && is_write_start_plausible && is_crc_consistent
     }
 }

@@ -1,7 +1,7 @@
 //! Encodes entries and hard states, and decides when a segment is full.
 use super::{
-    LearnerLimit, Replayed, SegmentName,
-    frame::{self, Kind, Stamp},
+    LearnerLimit, ReplayedWal, SegmentName,
+    frame::{self, RecordType, WriteStamp},
     limits,
 };
 use alloc::vec::Vec;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use detcd_proto::{Message, etcdserverpb::Metadata, raftpb, walpb};
 
 /// Buffer space to reserve for a hard state frame, or for an entry frame excluding its payload.
-const FRAME_BYTES: usize = 96;
+const FRAME_OVERHEAD_BYTES: usize = 96;
 
 /// Encodes WAL records into a buffer. Everything saved between two calls of `take_write` forms one disk write.
 #[derive(Clone, Debug)]
@@ -54,31 +54,31 @@ impl Writer {
             offset: 0,
             crc: 0,
             buffer: Vec::new(),
-            write: Stamp::default().next_write(),
+            write: WriteStamp::default().next_write_seq(),
             written: 0,
             dirty: false,
             scratch: Vec::new(),
         };
-        writer.head();
-        writer.mark(&walpb::Snapshot::default());
+        writer.write_segment_header();
+        writer.mark_checkpoint(&walpb::Snapshot::default());
         writer
     }
 
     /// Continues a replayed WAL. The caller must truncate a torn tail first.
-    pub fn resume(log: &Replayed, segment_bytes_max: u64) -> Writer {
-        let known = log.last_index().max(log.forgotten);
+    pub fn resume(wal: &ReplayedWal, segment_bytes_max: u64) -> Writer {
+        let highest_index = wal.last_index().max(wal.lost_upto_index);
         Writer {
-            metadata: log.metadata.encode_to_vec(),
-            state: log.hard_state,
-            last_index: log.starts().map(|start| start.index).fold(known, u64::max),
+            metadata: wal.metadata.encode_to_vec(),
+            state: wal.hard_state,
+            last_index: wal.committed_checkpoints().map(|start| start.index).fold(highest_index, u64::max),
             limit: None,
-            limited_upto: log.learner_limits.last().map_or(0, |limit| limit.upto),
-            segment: log.tail.segment,
+            limited_upto: wal.learner_limits.last().map_or(0, |limit| limit.upto),
+            segment: wal.tail.segment,
             segment_bytes_max,
-            offset: log.tail.good_bytes,
-            crc: log.tail.crc,
+            offset: wal.tail.valid_bytes,
+            crc: wal.tail.crc,
             buffer: Vec::new(),
-            write: log.tail.stamp.next_write(),
+            write: wal.tail.stamp.next_write_seq(),
             written: 0,
             dirty: false,
             scratch: Vec::new(),
@@ -90,9 +90,9 @@ impl Writer {
         self.dirty |= !entries.is_empty() || state.is_some();
         // Reserve once, to avoid reallocating the buffer as entries are appended.
         let data: usize = entries.iter().filter_map(|entry| entry.data.as_ref()).map(Bytes::len).sum();
-        self.buffer.reserve(data + (entries.len() + 1) * FRAME_BYTES);
+        self.buffer.reserve(data + (entries.len() + 1) * FRAME_OVERHEAD_BYTES);
         for entry in entries {
-            self.message(Kind::Entry, entry);
+            self.write_message(RecordType::Entry, entry);
             self.last_index = entry.index;
         }
         if let Some(state) = state {
@@ -111,21 +111,21 @@ impl Writer {
     }
 
     /// Makes the next write the last of its segment.
-    pub fn cut_after_next_write(&mut self) {
+    pub fn rotate_after_next_write(&mut self) {
         if self.offset > 0 {
             self.offset = self.offset.max(self.segment_bytes_max);
         }
     }
 
     /// Whether a learner limit is waiting to be written to the WAL.
-    pub fn has_unsaved_limit(&self) -> bool {
+    pub fn has_unsaved_learner_limit(&self) -> bool {
         self.limit.is_some()
     }
 
     /// Buffers the mark which records that a checkpoint is on disk. The mark is valid only if an earlier hard state
     /// commits its index.
-    pub fn mark(&mut self, checkpoint: &walpb::Snapshot) {
-        self.message(Kind::Snapshot, checkpoint);
+    pub fn mark_checkpoint(&mut self, checkpoint: &walpb::Snapshot) {
+        self.write_message(RecordType::Snapshot, checkpoint);
         // A snapshot installed from the leader may be ahead of all local entries.
         self.last_index = self.last_index.max(checkpoint.index);
         self.dirty = true;
@@ -133,8 +133,8 @@ impl Writer {
 
     /// Buffers the mark of a snapshot installed from the leader. Once a hard state commits its index, replay drops the
     /// entries from the first conflict on, and keeps all other entries.
-    pub fn restore(&mut self, checkpoint: &walpb::Snapshot) {
-        self.mark(checkpoint);
+    pub fn mark_installed_snapshot(&mut self, checkpoint: &walpb::Snapshot) {
+        self.mark_checkpoint(checkpoint);
     }
 
     /// The total bytes encoded by this writer, including segment headers.
@@ -143,7 +143,7 @@ impl Writer {
     }
 
     /// Takes the bytes saved since the last call, with the segment to append them to. `None` if nothing was saved.
-    pub fn take(&mut self) -> Option<(SegmentName, Bytes)> {
+    pub fn take_write(&mut self) -> Option<(SegmentName, Bytes)> {
         if self.limit.is_some() {
             self.state();
             self.dirty = true;
@@ -153,25 +153,25 @@ impl Writer {
         }
         self.dirty = false;
         if self.write > 0 {
-            frame::seal(&mut self.buffer);
-            self.write = Stamp { write: self.write, is_last: true }.next_write();
+            frame::seal_write(&mut self.buffer);
+            self.write = WriteStamp { write_seq: self.write, is_last: true }.next_write_seq();
         }
         let segment = self.segment;
         let bytes = Bytes::from(core::mem::take(&mut self.buffer));
         self.offset += bytes.len() as u64;
         self.written += bytes.len() as u64;
         if self.offset >= self.segment_bytes_max {
-            self.cut();
+            self.rotate_segment();
         }
         Some((segment, bytes))
     }
 
     /// Starts the next segment. Its header stays in the buffer until the next save, because it holds nothing that
     /// recovery needs.
-    fn cut(&mut self) {
+    fn rotate_segment(&mut self) {
         self.segment = SegmentName { seq: self.segment.seq + 1, first_index: self.last_index + 1 };
         self.offset = 0;
-        self.head();
+        self.write_segment_header();
         self.state();
     }
 
@@ -181,20 +181,20 @@ impl Writer {
         self.write = 0;
         if !core::mem::take(&mut self.buffer).is_empty() {
             self.crc = 0;
-            self.head();
-            self.mark(&walpb::Snapshot::default());
+            self.write_segment_header();
+            self.mark_checkpoint(&walpb::Snapshot::default());
         }
         self
     }
 
     /// Returns a copy whose running checksum does not depend on earlier entries. Only for replaying a recording: its
     /// output does not continue the real WAL.
-    pub fn without_sums(&self) -> Writer {
+    pub fn without_checksums(&self) -> Writer {
         // As a varint, `u32::MAX` has the same length as most real checksums.
         let mut writer = Writer { crc: u32::MAX, buffer: Vec::new(), limit: None, ..self.clone() };
         // Between two writes, the buffer can hold only a segment header. Encode it again with the new checksum.
         if !self.buffer.is_empty() {
-            writer.head();
+            writer.write_segment_header();
             writer.state();
         }
         writer.limit = self.limit;
@@ -204,23 +204,23 @@ impl Writer {
     fn state(&mut self) {
         self.scratch.clear();
         limits::encode(&self.state, self.limit.take(), &mut self.scratch);
-        self.record(Kind::State);
+        self.write_record(RecordType::HardState);
     }
 
-    fn head(&mut self) {
-        frame::encode(Kind::Crc, self.crc, None, self.write, &mut self.buffer);
+    fn write_segment_header(&mut self) {
+        frame::encode(RecordType::Crc, self.crc, None, self.write, &mut self.buffer);
         self.crc = frame::chain(self.crc, &self.metadata);
-        frame::encode(Kind::Metadata, self.crc, Some(&self.metadata), self.write, &mut self.buffer);
+        frame::encode(RecordType::Metadata, self.crc, Some(&self.metadata), self.write, &mut self.buffer);
     }
 
-    fn message(&mut self, kind: Kind, message: &impl Message) {
+    fn write_message(&mut self, kind: RecordType, message: &impl Message) {
         self.scratch.clear();
         message.encode(&mut self.scratch).expect("a Vec grows as needed");
-        self.record(kind);
+        self.write_record(kind);
     }
 
     /// Appends `scratch` to the buffer as one record, and advances the CRC chain.
-    fn record(&mut self, kind: Kind) {
+    fn write_record(&mut self, kind: RecordType) {
         self.crc = frame::chain(self.crc, &self.scratch);
         frame::encode(kind, self.crc, Some(&self.scratch), self.write, &mut self.buffer);
     }

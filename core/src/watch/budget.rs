@@ -4,9 +4,9 @@ use crate::meter;
 /// The work that the current turn may still do. Visiting a change, visiting a watcher and handling an input each cost
 /// one unit.
 #[derive(Debug)]
-pub struct Budget(pub usize);
+pub struct TurnBudget(pub usize);
 
-impl Budget {
+impl TurnBudget {
     pub fn is_spent(&self) -> bool {
         self.0 == 0
     }
@@ -14,11 +14,11 @@ impl Budget {
     /// Deducts `cost`, and reports it to the simulator's work meter. For loops over the hub's own data.
     pub fn spend(&mut self, cost: usize) {
         meter::records(cost);
-        self.spend_metered(cost);
+        self.spend_already_metered(cost);
     }
 
     /// Deducts `cost` for work that the store has already reported to the simulator's work meter.
-    pub fn spend_metered(&mut self, cost: usize) {
+    pub fn spend_already_metered(&mut self, cost: usize) {
         self.0 = self.0.saturating_sub(cost);
     }
 }

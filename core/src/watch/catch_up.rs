@@ -1,15 +1,15 @@
 //! Sends past events to lagging watchers from the latest view, in bounded batches and round robin. Watchers that need
 //! the same batch share its scan and its encoding, even across streams.
 use super::{
-    budget::Budget,
+    budget::TurnBudget,
     draft,
     events::{Events, WeakEvents},
     hub::Hub,
-    interface::{Sink, StreamId, WatcherId},
+    interface::{ResponseSink, StreamId, WatcherId},
     reply::{SharedReply, response},
-    scan::{Query, Scan},
+    scan::{CatchUpQuery, HistoryScan},
     stream::next_round_robin,
-    watcher::{State, Watcher},
+    watcher::{Watcher, WatcherState},
 };
 use crate::SeededBug;
 use alloc::{
@@ -24,61 +24,62 @@ pub struct CatchUp {
     last_served: Option<StreamId>,
     /// A paused scan of a large revision, and the watcher that it serves. No other scan starts before it finishes, so
     /// only one scan holds memory.
-    scan: Option<(WatcherId, Scan)>,
+    paused_scan: Option<(WatcherId, HistoryScan)>,
     /// A cache of recent catch-up batches, each with the first revision after the batch.
-    slices: BTreeMap<Query, (Cached, i64)>,
+    cached_batches: BTreeMap<CatchUpQuery, (CachedEvents, i64)>,
     /// The keys of `cached_batches`, oldest first.
-    order: VecDeque<Query>,
+    eviction_order: VecDeque<CatchUpQuery>,
 }
 
 /// The events of a cached batch. Large batches are referenced weakly, so the cache alone does not keep them in memory.
 #[derive(Debug)]
-enum Cached {
-    Light(Events),
-    Heavy(WeakEvents),
+enum CachedEvents {
+    Owned(Events),
+    Weak(WeakEvents),
 }
 
 impl CatchUp {
     /// The number of paused scans plus cached batches.
     pub fn len(&self) -> usize {
-        usize::from(self.scan.is_some()) + self.slices.len()
+        usize::from(self.paused_scan.is_some()) + self.cached_batches.len()
     }
 
     pub fn is_scanning(&self) -> bool {
-        self.scan.is_some()
+        self.paused_scan.is_some()
     }
 
-    pub fn forget_slices(&mut self) {
-        self.slices.clear();
-        self.order.clear();
+    pub fn clear_cache(&mut self) {
+        self.cached_batches.clear();
+        self.eviction_order.clear();
     }
 
-    fn cached(&self, query: &Query) -> Option<(Events, i64)> {
-        match self.slices.get(query)? {
-            (Cached::Light(events), until) => Some((events.clone(), *until)),
-            (Cached::Heavy(events), until) => Some((events.upgrade()?, *until)),
+    fn cached_batch(&self, query: &CatchUpQuery) -> Option<(Events, i64)> {
+        match self.cached_batches.get(query)? {
+            (CachedEvents::Owned(events), next_revision) => Some((events.clone(), *next_revision)),
+            (CachedEvents::Weak(events), next_revision) => Some((events.upgrade()?, *next_revision)),
         }
     }
 
-    fn remember(&mut self, query: Query, events: &Events, until: i64, slices_max: usize) {
-        let cached = events.downgrade().map_or_else(|| Cached::Light(events.clone()), Cached::Heavy);
-        if self.slices.insert(query.clone(), (cached, until)).is_none() {
-            self.order.push_back(query);
+    fn cache_batch(&mut self, query: CatchUpQuery, events: &Events, next_revision: i64, batches_max: usize) {
+        let cached =
+            events.downgrade().map_or_else(|| CachedEvents::Owned(events.clone()), CachedEvents::Weak);
+        if self.cached_batches.insert(query.clone(), (cached, next_revision)).is_none() {
+            self.eviction_order.push_back(query);
         }
-        if self.order.len() > slices_max
-            && let Some(oldest) = self.order.pop_front()
+        if self.eviction_order.len() > batches_max
+            && let Some(oldest) = self.eviction_order.pop_front()
         {
-            self.slices.remove(&oldest);
+            self.cached_batches.remove(&oldest);
         }
     }
 }
 
 impl Hub {
-    pub(super) fn serve_lagging(&mut self, sink: &mut impl Sink) {
-        let mut budget = Budget(self.changes_max());
+    pub(super) fn serve_lagging(&mut self, sink: &mut impl ResponseSink) {
+        let mut budget = TurnBudget(self.changes_max());
         for _ in 0..self.config.limits.watch_slices {
-            let Some(watcher) = self.next_slow(&mut budget, sink) else { break };
-            self.serve(watcher, &mut budget, sink);
+            let Some(watcher) = self.next_lagging_watcher(&mut budget, sink) else { break };
+            self.serve_watcher(watcher, &mut budget, sink);
             if budget.is_spent() {
                 break;
             }
@@ -86,89 +87,100 @@ impl Hub {
     }
 
     fn changes_max(&self) -> usize {
-        self.config.slice_changes_max.clamp(1, self.config.limits.watch_fan_out_changes)
+        self.config.catch_up_changes_max.clamp(1, self.config.limits.watch_fan_out_changes)
     }
 
     fn watcher(&self, (stream, id): WatcherId) -> Option<&Watcher> {
         self.streams.get(&stream)?.watchers.get(&id)
     }
 
-    fn next_slow(&mut self, budget: &mut Budget, sink: &mut impl Sink) -> Option<WatcherId> {
-        if let Some((id, scan)) = self.catch_up.scan.take() {
+    fn next_lagging_watcher(
+        &mut self,
+        budget: &mut TurnBudget,
+        sink: &mut impl ResponseSink,
+    ) -> Option<WatcherId> {
+        if let Some((id, scan)) = self.catch_up.paused_scan.take() {
             // The client may have cancelled the watcher and reused its ID, so compare the query too.
-            if self.lagging.contains(&id.0) && self.watcher(id).and_then(query).as_ref() == Some(&scan.query)
+            if self.lagging_streams.contains(&id.0)
+                && self.watcher(id).and_then(query).as_ref() == Some(&scan.query)
             {
-                self.catch_up.scan = Some((id, scan));
+                self.catch_up.paused_scan = Some((id, scan));
                 return Some(id);
             }
             // The scan is obsolete. Encoding it anyway moves a large result to a worker, so its records are freed
             // outside the hub.
-            draft::of_past(scan.found.changes, &self.config, budget, sink);
+            draft::events_from_history(scan.batch.changes, &self.config, budget, sink);
         }
-        let stream = next_round_robin(&self.lagging, self.catch_up.last_served)?;
+        let stream = next_round_robin(&self.lagging_streams, self.catch_up.last_served)?;
         self.catch_up.last_served = Some(stream);
         Some((stream, self.streams.get(&stream)?.next_lagging()?))
     }
 
     /// Returns the events of the next catch-up batch, and the first revision after it. `None` if the scan needs another
     /// turn.
-    fn read_slice(
+    fn read_batch(
         &mut self,
         id: WatcherId,
-        query: Query,
-        budget: &mut Budget,
-        sink: &mut impl Sink,
+        query: CatchUpQuery,
+        budget: &mut TurnBudget,
+        sink: &mut impl ResponseSink,
     ) -> Option<(Events, i64)> {
-        let mut scan = match self.catch_up.scan.take() {
+        let mut scan = match self.catch_up.paused_scan.take() {
             Some((_, scan)) => scan,
-            None => match self.catch_up.cached(&query) {
-                Some(slice) => return Some(slice),
-                None => Scan::new(query, self.latest.view.keyspace.clone()),
+            None => match self.catch_up.cached_batch(&query) {
+                Some(batch) => return Some(batch),
+                None => HistoryScan::new(query, self.latest_update.view.keyspace.clone()),
             },
         };
-        let Some(until) = scan.advance(self.changes_max(), &self.config.limits, budget) else {
-            self.catch_up.scan = Some((id, scan));
+        let Some(next_revision) = scan.advance(self.changes_max(), &self.config.limits, budget) else {
+            self.catch_up.paused_scan = Some((id, scan));
             return None;
         };
-        let events = draft::of_past(scan.found.changes, &self.config, budget, sink);
-        self.catch_up.remember(scan.query, &events, until, self.config.limits.watch_slices_cached);
-        Some((events, until))
+        let events = draft::events_from_history(scan.batch.changes, &self.config, budget, sink);
+        self.catch_up.cache_batch(scan.query, &events, next_revision, self.config.limits.watch_slices_cached);
+        Some((events, next_revision))
     }
 
     /// Sends one batch to a lagging watcher, and to the following watchers of its stream that need the same events.
-    fn serve(&mut self, (stream_id, id): WatcherId, budget: &mut Budget, sink: &mut impl Sink) {
-        let keyspace = &self.latest.view.keyspace;
+    fn serve_watcher(
+        &mut self,
+        (stream_id, id): WatcherId,
+        budget: &mut TurnBudget,
+        sink: &mut impl ResponseSink,
+    ) {
+        let keyspace = &self.latest_update.view.keyspace;
         let (revision, compact_revision) = (keyspace.revision(), keyspace.compact_revision());
         let query = self.watcher((stream_id, id)).and_then(query).expect("only slow watchers are served");
-        let is_compacted = query.from < compact_revision
-            && self.catch_up.scan.is_none()
+        let is_compacted = query.from_revision < compact_revision
+            && self.catch_up.paused_scan.is_none()
             && !self.config.bugs.has(SeededBug::SlowWatcherSkipsCompacted);
-        let slice = if is_compacted { None } else { self.read_slice((stream_id, id), query, budget, sink) };
-        if slice.is_none() && !is_compacted {
+        let batch = if is_compacted { None } else { self.read_batch((stream_id, id), query, budget, sink) };
+        if batch.is_none() && !is_compacted {
             return;
         }
         let stream = self.streams.get_mut(&stream_id).expect("a stream with slow watchers is open");
         let watcher = stream.watchers.get(&id).expect("a slow watcher is known");
-        let reads_the_same =
-            |id: &i64| stream.watchers.get(id).is_some_and(|other| other.reads_like(watcher));
-        let following = stream.lagging.range(id..).copied().take(self.config.limits.watch_fan_out_changes);
-        let mut watch_ids: Vec<i64> = following.take_while(reads_the_same).collect();
+        let needs_same_events =
+            |id: &i64| stream.watchers.get(id).is_some_and(|other| other.can_share_reply_with(watcher));
+        let following =
+            stream.lagging_watchers.range(id..).copied().take(self.config.limits.watch_fan_out_changes);
+        let mut watch_ids: Vec<i64> = following.take_while(needs_same_events).collect();
         budget.spend(watch_ids.len());
-        let has_events = slice.as_ref().is_some_and(|(events, _)| !events.is_empty());
-        let then = match slice {
+        let has_events = batch.as_ref().is_some_and(|(events, _)| !events.is_empty());
+        let next_state = match batch {
             None => {
                 for id in &watch_ids {
                     // As in etcd, the header revision is 0 and there is no cancel reason: clients read
                     // `compact_revision`.
-                    sink.control(
+                    sink.send_control(
                         stream_id,
                         WatchResponse { canceled: true, compact_revision, ..response(*id, 0) },
                     );
                 }
-                stream.compacted += watch_ids.len();
-                State::Compacted
+                stream.compacted_watcher_count += watch_ids.len();
+                WatcherState::Compacted
             }
-            Some((events, until)) => {
+            Some((events, next_revision)) => {
                 if has_events {
                     let reply = SharedReply {
                         watch_ids: watch_ids.clone(),
@@ -176,33 +188,41 @@ impl Hub {
                         events,
                         fragment: watcher.fragment,
                     };
-                    if let Err(refused) = sink.offer(stream_id, reply) {
+                    if let Err(refused) = sink.try_send_events(stream_id, reply) {
                         watch_ids.truncate(watch_ids.len() - refused.watch_ids.len());
-                        stream.full = true;
+                        stream.is_full = true;
                     }
                 }
-                if until > revision { State::Synced { from: until } } else { State::Lagging { next: until } }
+                if next_revision > revision {
+                    WatcherState::Synced { from_revision: next_revision }
+                } else {
+                    WatcherState::Lagging { next_revision }
+                }
             }
         };
         stream.last_served = watch_ids.last().copied().or(stream.last_served);
         for id in watch_ids {
             let watcher = stream.watchers.get_mut(&id).expect("a slow watcher is known");
-            watcher.state = then;
-            watcher.busy |= has_events;
+            watcher.state = next_state;
+            watcher.has_recent_events |= has_events;
             if !watcher.is_lagging() {
-                stream.lagging.remove(&id);
-                self.slow -= 1;
+                stream.lagging_watchers.remove(&id);
+                self.lagging_watcher_count -= 1;
             }
-            if let State::Synced { .. } = then {
+            if let WatcherState::Synced { .. } = next_state {
                 self.index.insert(&watcher.range, (stream_id, id));
             }
         }
-        stream.schedule(stream_id, &mut self.lagging);
+        stream.reschedule_catch_up(stream_id, &mut self.lagging_streams);
     }
 }
 
 /// The query for a watcher's next catch-up batch. `None` unless the watcher is lagging.
-fn query(watcher: &Watcher) -> Option<Query> {
-    let State::Lagging { next } = watcher.state else { return None };
-    Some(Query { from: next, options: watcher.options, range: watcher.range.clone() })
+fn query(watcher: &Watcher) -> Option<CatchUpQuery> {
+    let WatcherState::Lagging { next_revision } = watcher.state else { return None };
+    Some(CatchUpQuery {
+        from_revision: next_revision,
+        options: watcher.options,
+        range: watcher.range.clone(),
+    })
 }

@@ -1,9 +1,9 @@
 //! The events of one watch response before they are encoded. The hub encodes cheap responses inline, and defers
 //! expensive responses to a worker.
 use super::{
-    budget::Budget,
+    budget::TurnBudget,
     events::{self, Events},
-    interface::{HubConfig, Sink},
+    interface::{HubConfig, ResponseSink},
 };
 use crate::{
     Limits, SeededBug, StateUpdate, meter,
@@ -13,76 +13,76 @@ use alloc::{sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
 
 /// Encoding this many bytes costs one unit of the turn's budget, the same as visiting one change.
-const CHANGE_BYTES: usize = 128;
+const BYTES_PER_BUDGET_UNIT: usize = 128;
 /// Reading a cold (mmapped) value may cause a page fault, so this many cold values use up a turn's budget.
-const COLD_VALUES: usize = 8;
+const COLD_VALUES_PER_TURN: usize = 8;
 
 /// The subset of a list of changes that goes into one response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Selection {
+pub struct ChangeSelection {
     pub prev_kv: bool,
     /// Half-open index ranges into the list of changes, in ascending order.
-    pub runs: Vec<(usize, usize)>,
+    pub index_ranges: Vec<(usize, usize)>,
 }
 
 #[derive(Clone, Debug)]
-enum Source {
+enum ChangeSource {
     Update(Arc<StateUpdate>),
-    Past(Arc<Vec<Change>>),
+    History(Arc<Vec<Change>>),
 }
 
 /// Events whose encoding was deferred. Their records pin mmapped files, so the events must be encoded soon, or belong
 /// to a stream that can be cancelled.
 #[derive(Clone, Debug)]
-pub struct Draft {
-    source: Source,
-    selection: Selection,
+pub struct UnencodedEvents {
+    source: ChangeSource,
+    selection: ChangeSelection,
     /// The number of ranges in `selection` that are fully encoded. The start of the next range advances as its events
     /// are encoded.
-    runs_done: usize,
+    ranges_encoded: usize,
     /// The estimated size of the encoded events in bytes.
-    size: usize,
+    estimated_bytes: usize,
     encoded: Vec<u8>,
 }
 
-impl Source {
+impl ChangeSource {
     fn changes(&self) -> &[Change] {
         match self {
-            Source::Update(update) => &update.changes,
-            Source::Past(changes) => changes,
+            ChangeSource::Update(update) => &update.changes,
+            ChangeSource::History(changes) => changes,
         }
     }
 }
 
-impl Selection {
+impl ChangeSelection {
     fn events<'a>(&self, changes: &'a [Change]) -> impl Iterator<Item = (&'a Record, Option<&'a Record>)> {
-        let selected = self.runs.iter().flat_map(|(start, end)| &changes[*start..*end]);
+        let selected = self.index_ranges.iter().flat_map(|(start, end)| &changes[*start..*end]);
         selected.map(|change| (&change.record, change.prev.as_ref().filter(|_| self.prev_kv)))
     }
 
     /// Encodes the selected events if that fits into one turn. Otherwise returns their number and estimated size as the
     /// error.
-    fn encode_if_light(
+    fn encode_if_cheap(
         &self,
         changes: &[Change],
         config: &HubConfig,
-        budget: &mut Budget,
+        budget: &mut TurnBudget,
     ) -> Result<Events, (usize, usize)> {
-        let light_max = config.limits.watch_fan_out_changes;
-        let len: usize = self.runs.iter().map(|(start, end)| end - start).sum();
-        let (mut sampled, mut size, mut cold) = (0, 0, 0);
-        for (record, prev) in self.events(changes).take(light_max) {
+        let inline_cost_max = config.limits.watch_fan_out_changes;
+        let len: usize = self.index_ranges.iter().map(|(start, end)| end - start).sum();
+        let (mut sampled, mut size, mut cold_values) = (0, 0, 0);
+        for (record, prev) in self.events(changes).take(inline_cost_max) {
             sampled += 1;
             size += events::encoded_len(record, prev);
-            cold += usize::from(record.is_cold() && !record.is_tombstone())
+            cold_values += usize::from(record.is_cold() && !record.is_tombstone())
                 + usize::from(prev.is_some_and(Record::is_cold));
         }
         budget.spend(sampled);
-        let cost = size / CHANGE_BYTES + cold * (light_max / COLD_VALUES);
-        if len + cost > light_max && !config.bugs.has(SeededBug::FanOutInOneTurn) {
+        let cost = size / BYTES_PER_BUDGET_UNIT + cold_values * (inline_cost_max / COLD_VALUES_PER_TURN);
+        if len + cost > inline_cost_max && !config.bugs.has(SeededBug::FanOutInOneTurn) {
             return Err((len, size + size / sampled * (len - sampled)));
         }
-        budget.spend_metered(cost);
+        budget.spend_already_metered(cost);
         let mut bytes = Vec::with_capacity(size);
         self.events(changes).for_each(|(record, prev)| events::encode(record, prev, &mut bytes));
         Ok(Events::encoded(bytes.into(), len))
@@ -90,49 +90,58 @@ impl Selection {
 }
 
 /// Encodes the selected changes of `update` as events, or defers the encoding if it is expensive.
-pub fn of_update(
+pub fn events_from_update(
     update: &Arc<StateUpdate>,
-    selection: &Selection,
+    selection: &ChangeSelection,
     config: &HubConfig,
-    budget: &mut Budget,
-    sink: &mut impl Sink,
+    budget: &mut TurnBudget,
+    sink: &mut impl ResponseSink,
 ) -> Events {
-    selection.encode_if_light(&update.changes, config, budget).unwrap_or_else(|(len, size)| {
-        let draft = Draft::new(Source::Update(update.clone()), selection.clone(), size);
-        Events::deferred(sink.defer(draft), len, size)
+    selection.encode_if_cheap(&update.changes, config, budget).unwrap_or_else(|(len, size)| {
+        let unencoded = UnencodedEvents::new(ChangeSource::Update(update.clone()), selection.clone(), size);
+        Events::deferred(sink.defer_encoding(unencoded), len, size)
     })
 }
 
 /// Encodes past changes read from a view as events, or defers the encoding if it is expensive.
-pub fn of_past(
+pub fn events_from_history(
     changes: Vec<Change>,
     config: &HubConfig,
-    budget: &mut Budget,
-    sink: &mut impl Sink,
+    budget: &mut TurnBudget,
+    sink: &mut impl ResponseSink,
 ) -> Events {
-    let selection = Selection { prev_kv: true, runs: vec![(0, changes.len())] };
-    selection.encode_if_light(&changes, config, budget).unwrap_or_else(|(len, size)| {
-        Events::deferred(sink.defer(Draft::new(Source::Past(Arc::new(changes)), selection, size)), len, size)
+    let selection = ChangeSelection { prev_kv: true, index_ranges: vec![(0, changes.len())] };
+    selection.encode_if_cheap(&changes, config, budget).unwrap_or_else(|(len, size)| {
+        Events::deferred(
+            sink.defer_encoding(UnencodedEvents::new(
+                ChangeSource::History(Arc::new(changes)),
+                selection,
+                size,
+            )),
+            len,
+            size,
+        )
     })
 }
 
-impl Draft {
-    fn new(source: Source, selection: Selection, size: usize) -> Draft {
-        Draft { source, selection, runs_done: 0, size, encoded: Vec::new() }
+impl UnencodedEvents {
+    fn new(source: ChangeSource, selection: ChangeSelection, estimated_bytes: usize) -> UnencodedEvents {
+        UnencodedEvents { source, selection, ranges_encoded: 0, estimated_bytes, encoded: Vec::new() }
     }
 
     /// Returns the number of events still to encode, and the estimated size of all events in bytes.
-    pub fn extent(&self) -> (usize, usize) {
-        (self.selection.runs.iter().map(|(start, end)| end - start).sum(), self.size)
+    pub fn count_and_estimated_bytes(&self) -> (usize, usize) {
+        (self.selection.index_ranges.iter().map(|(start, end)| end - start).sum(), self.estimated_bytes)
     }
 
     fn peek(&self) -> Option<(&Record, Option<&Record>)> {
-        let Change { record, prev } = &self.source.changes()[self.selection.runs.get(self.runs_done)?.0];
+        let Change { record, prev } =
+            &self.source.changes()[self.selection.index_ranges.get(self.ranges_encoded)?.0];
         Some((record, prev.as_ref().filter(|_| self.selection.prev_kv)))
     }
 
     /// The encoded length of the next event. Does not read the value's bytes.
-    pub fn next_len(&self) -> Option<usize> {
+    pub fn next_event_len(&self) -> Option<usize> {
         self.peek().map(|(record, prev)| events::encoded_len(record, prev))
     }
 
@@ -143,9 +152,9 @@ impl Draft {
             events::encode(record, prev, into);
         }
         meter::records(1);
-        let (at, end) = &mut self.selection.runs[self.runs_done];
+        let (at, end) = &mut self.selection.index_ranges[self.ranges_encoded];
         *at += 1;
-        self.runs_done += usize::from(at == end);
+        self.ranges_encoded += usize::from(at == end);
         true
     }
 
@@ -153,7 +162,7 @@ impl Draft {
     /// faults for cold values.
     pub fn encode_slice(&mut self, limits: &Limits) -> Option<Bytes> {
         // The estimate is extrapolated from the first events, and may be too large to allocate.
-        self.encoded.try_reserve_exact(core::mem::take(&mut self.size)).ok();
+        self.encoded.try_reserve_exact(core::mem::take(&mut self.estimated_bytes)).ok();
         let mut encoded = core::mem::take(&mut self.encoded);
         self.encode_into(&mut encoded, limits.watch_slice_bytes, limits);
         self.encoded = encoded;
@@ -162,8 +171,10 @@ impl Draft {
 
     /// Appends events to `into` until it has grown by `bytes`, or `watch_fan_out_changes` events are encoded.
     pub fn encode_into(&mut self, into: &mut Vec<u8>, bytes: usize, limits: &Limits) {
-        let (begun, mut visited) = (into.len(), 0);
-        while visited < limits.watch_fan_out_changes && into.len() - begun < bytes && self.advance(Some(into))
+        let (start_len, mut visited) = (into.len(), 0);
+        while visited < limits.watch_fan_out_changes
+            && into.len() - start_len < bytes
+            && self.advance(Some(into))
         {
             visited += 1;
         }

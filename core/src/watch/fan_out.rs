@@ -1,15 +1,15 @@
 //! Sends the changes of a state update to the synced watchers, over several turns if needed. Each revision is first
 //! matched against the watched ranges, and then delivered to their watchers in batches.
 use super::{
-    budget::Budget,
-    draft::{self, Selection},
+    budget::TurnBudget,
+    draft::{self, ChangeSelection},
     events::Events,
     hub::Hub,
-    index::Index,
-    interface::{HubConfig, Sink, WatcherId},
-    matching::{Matched, Matching},
+    index::WatcherIndex,
+    interface::{HubConfig, ResponseSink, WatcherId},
+    matching::{MatchedChanges, RangeMatcher},
     reply::SharedReply,
-    watcher::{Options, State},
+    watcher::{EventOptions, WatcherState},
 };
 use crate::{SeededBug, StateUpdate};
 use alloc::{collections::BTreeMap, sync::Arc, vec, vec::Vec};
@@ -17,42 +17,42 @@ use alloc::{collections::BTreeMap, sync::Arc, vec, vec::Vec};
 /// The resumable state of delivering the hub's latest update to the synced watchers.
 #[derive(Debug, Default)]
 pub struct FanOut {
-    matching: Matching,
+    matching: RangeMatcher,
     /// The revision being delivered. `None` while its changes are still being matched.
     revision: Option<i64>,
     /// If the last batch filled up within a range: the watcher after which the next batch resumes.
-    last_batched: Option<WatcherId>,
+    resume_after_watcher: Option<WatcherId>,
     /// The watchers still to serve in this batch, in descending order, each with its index into
     /// `EncodingCache::groups`.
     batch: Vec<(WatcherId, usize)>,
-    encodings: Encodings,
+    encodings: EncodingCache,
 }
 
 /// Caches the encoded events of the current revision, so that each distinct response is encoded once.
 #[derive(Debug, Default)]
-struct Encodings {
+struct EncodingCache {
     /// For each watched range in the batch: its matched changes, and their encoding for each set of watch options seen
     /// so far.
-    groups: Vec<(Matched, Vec<(Options, Events)>)>,
+    groups: Vec<(MatchedChanges, Vec<(EventOptions, Events)>)>,
     /// Encodings shared across watched ranges, because different ranges often match the same changes.
-    by_selection: BTreeMap<Selection, Events>,
+    by_selection: BTreeMap<ChangeSelection, Events>,
 }
 
 impl FanOut {
     /// Fills the batch with the next watchers of the matched ranges. It is sorted, so that watchers of one stream are
     /// adjacent and can share replies.
-    fn fill_batch(&mut self, index: &mut Index, batch_max: usize, budget: &mut Budget) {
+    fn fill_batch(&mut self, index: &mut WatcherIndex, batch_max: usize, budget: &mut TurnBudget) {
         let groups = &mut self.encodings.groups;
         groups.clear();
         while self.batch.len() < batch_max
             && groups.len() < batch_max
             && let Some(first) = self.matching.matched.first_entry()
         {
-            let (room, group) = (batch_max - self.batch.len(), groups.len());
-            let watchers = index.watchers(first.key(), self.last_batched.take());
-            self.batch.extend(watchers.take(room).map(|watcher| (watcher, group)));
+            let (free_slots, group) = (batch_max - self.batch.len(), groups.len());
+            let watchers = index.watchers(first.key(), self.resume_after_watcher.take());
+            self.batch.extend(watchers.take(free_slots).map(|watcher| (watcher, group)));
             if self.batch.len() == batch_max {
-                self.last_batched = self.batch.last().map(|(watcher, _)| *watcher);
+                self.resume_after_watcher = self.batch.last().map(|(watcher, _)| *watcher);
                 groups.push((first.get().clone(), Vec::new()));
             } else {
                 groups.push((first.remove(), Vec::new()));
@@ -63,51 +63,63 @@ impl FanOut {
     }
 }
 
-impl Encodings {
-    fn has_events(&self, group: usize, options: Options) -> bool {
+impl EncodingCache {
+    fn has_events(&self, group: usize, options: EventOptions) -> bool {
         let (matched, _) = &self.groups[group];
-        matched.has_put && options.wants(false) || matched.has_delete && options.wants(true)
+        matched.has_put && options.passes_filters(false) || matched.has_delete && options.passes_filters(true)
     }
 
-    fn events(
+    fn get_or_encode(
         &mut self,
-        (group, options): (usize, Options),
+        (group, options): (usize, EventOptions),
         update: &Arc<StateUpdate>,
         config: &HubConfig,
-        budget: &mut Budget,
-        sink: &mut impl Sink,
+        budget: &mut TurnBudget,
+        sink: &mut impl ResponseSink,
     ) -> &Events {
-        let (matched, known) = &mut self.groups[group];
-        if let Some(at) = known.iter().position(|(other, _)| *other == options) {
-            return &known[at].1;
+        let (matched, events_by_options) = &mut self.groups[group];
+        if let Some(at) = events_by_options.iter().position(|(other, _)| *other == options) {
+            return &events_by_options[at].1;
         }
         // This cost is bounded by the number of operations in a transaction, not by the number of keys that they
         // change.
-        budget.spend(matched.runs.len());
-        let runs = matched.runs.iter().filter(|run| options.wants(update.changes[run.start].is_delete()));
-        let mut selection =
-            Selection { prev_kv: options.prev_kv, runs: runs.map(|run| (run.start, run.end)).collect() };
+        budget.spend(matched.index_ranges.len());
+        let runs = matched
+            .index_ranges
+            .iter()
+            .filter(|run| options.passes_filters(update.changes[run.start].is_delete()));
+        let mut selection = ChangeSelection {
+            prev_kv: options.prev_kv,
+            index_ranges: runs.map(|run| (run.start, run.end)).collect(),
+        };
         // Seeded bug: all watchers get the first watcher's encoding, whatever their `prev_kv` option.
         let is_foreign = config.bugs.has(SeededBug::ForeignEncoding);
-        let foreign = is_foreign.then(|| Selection { prev_kv: !options.prev_kv, ..selection.clone() });
+        let foreign = is_foreign.then(|| ChangeSelection { prev_kv: !options.prev_kv, ..selection.clone() });
         if let Some(foreign) = foreign.filter(|foreign| self.by_selection.contains_key(foreign)) {
             selection = foreign;
         }
         if self.by_selection.len() > config.limits.watch_fan_out_changes {
             self.by_selection.clear();
         }
-        let encode = |selection: &Selection| draft::of_update(update, selection, config, budget, sink);
-        known.push((options, self.by_selection.entry(selection).or_insert_with_key(encode).clone()));
-        &known[known.len() - 1].1
+        let encode =
+            |selection: &ChangeSelection| draft::events_from_update(update, selection, config, budget, sink);
+        events_by_options
+            .push((options, self.by_selection.entry(selection).or_insert_with_key(encode).clone()));
+        &events_by_options[events_by_options.len() - 1].1
     }
 }
 
 impl Hub {
     /// Continues a fan-out until the budget is spent. Returns true when the whole update is delivered.
-    pub(super) fn fan_out(&mut self, job: &mut FanOut, budget: &mut Budget, sink: &mut impl Sink) -> bool {
+    pub(super) fn fan_out(
+        &mut self,
+        job: &mut FanOut,
+        budget: &mut TurnBudget,
+        sink: &mut impl ResponseSink,
+    ) -> bool {
         loop {
             if job.batch.is_empty() && job.matching.matched.is_empty() && job.revision.take().is_some() {
-                if job.matching.is_done(&self.latest.changes) {
+                if job.matching.is_done(&self.latest_update.changes) {
                     return true;
                 }
                 job.encodings.by_selection.clear();
@@ -117,8 +129,12 @@ impl Hub {
             }
             match job.revision {
                 None => {
-                    job.revision =
-                        job.matching.advance(&self.latest.changes, &self.index, self.config.bugs, budget)
+                    job.revision = job.matching.advance(
+                        &self.latest_update.changes,
+                        &self.index,
+                        self.config.bugs,
+                        budget,
+                    )
                 }
                 Some(_) if job.batch.is_empty() => {
                     job.fill_batch(&mut self.index, self.config.limits.watch_fan_out_changes, budget);
@@ -130,7 +146,13 @@ impl Hub {
 
     /// Serves the next stream of the batch: one reply for consecutive watchers that receive the same events. If the stream
     /// is full, its watchers lag from this revision on.
-    fn deliver(&mut self, job: &mut FanOut, revision: i64, budget: &mut Budget, sink: &mut impl Sink) {
+    fn deliver(
+        &mut self,
+        job: &mut FanOut,
+        revision: i64,
+        budget: &mut TurnBudget,
+        sink: &mut impl ResponseSink,
+    ) {
         let Some(&((stream_id, first), _)) = job.batch.last() else { return };
         let Some(stream) = self.streams.get_mut(&stream_id) else {
             job.batch.pop();
@@ -139,7 +161,8 @@ impl Hub {
         let (mut reply, mut refused) = (None::<SharedReply>, Vec::new());
         let mut following = stream.watchers.range_mut(first..);
         while !budget.is_spent()
-            && let Some(((_, id), group)) = job.batch.pop_if(|((of, _), _)| *of == stream_id)
+            && let Some(((_, id), group)) =
+                job.batch.pop_if(|((batch_stream, _), _)| *batch_stream == stream_id)
         {
             budget.spend(1);
             // The batch often has every watcher of the stream, so try the iterator's next watcher before a map lookup.
@@ -150,18 +173,24 @@ impl Hub {
                     following.next().expect("a synced watcher is known").1
                 }
             };
-            let State::Synced { from } = watcher.state else { continue };
-            let has_begun = revision >= from || self.config.bugs.has(SeededBug::FutureRevWatch);
-            if !has_begun || !job.encodings.has_events(group, watcher.options) {
+            let WatcherState::Synced { from_revision } = watcher.state else { continue };
+            let has_reached_start =
+                revision >= from_revision || self.config.bugs.has(SeededBug::FutureRevWatch);
+            if !has_reached_start || !job.encodings.has_events(group, watcher.options) {
                 continue;
             }
-            watcher.busy = true;
-            if stream.full {
+            watcher.has_recent_events = true;
+            if stream.is_full {
                 refused.push(id);
                 continue;
             }
-            let events =
-                job.encodings.events((group, watcher.options), &self.latest, &self.config, budget, sink);
+            let events = job.encodings.get_or_encode(
+                (group, watcher.options),
+                &self.latest_update,
+                &self.config,
+                budget,
+                sink,
+            );
             if self.config.bugs.has(SeededBug::FanOutInOneTurn) {
                 budget.spend(events.len());
             }
@@ -173,21 +202,23 @@ impl Hub {
                 _ => {
                     let next =
                         SharedReply { watch_ids: vec![id], revision, events: events.clone(), fragment };
-                    if let Some(Err(last)) = reply.replace(next).map(|last| sink.offer(stream_id, last)) {
-                        stream.full = true;
+                    if let Some(Err(last)) =
+                        reply.replace(next).map(|last| sink.try_send_events(stream_id, last))
+                    {
+                        stream.is_full = true;
                         refused.extend(last.watch_ids);
                     }
                 }
             }
         }
         if let Some(Err(last)) =
-            reply.map(|last| if stream.full { Err(last) } else { sink.offer(stream_id, last) })
+            reply.map(|last| if stream.is_full { Err(last) } else { sink.try_send_events(stream_id, last) })
         {
-            stream.full = true;
+            stream.is_full = true;
             refused.extend(last.watch_ids);
         }
         for id in refused {
-            self.fall_behind((stream_id, id), revision);
+            self.mark_lagging((stream_id, id), revision);
         }
     }
 }

@@ -1,5 +1,5 @@
 //! An index of the synced watchers by key range. A lookup by key visits only the ranges that contain the key.
-use super::{interface::WatcherId, intervals::Intervals};
+use super::{interface::WatcherId, intervals::IntervalTree};
 use crate::{KeyRange, Rng};
 use alloc::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
@@ -7,67 +7,67 @@ use core::ops::Bound::{Excluded, Unbounded};
 
 /// The watchers of one range. Most ranges have a single watcher, which takes a tenth of the memory of a set.
 #[derive(Debug)]
-enum Watchers {
+enum WatcherSet {
     One(WatcherId),
     Many(BTreeSet<WatcherId>),
 }
 
 #[derive(Debug)]
-pub struct Index {
-    keys: BTreeMap<Bytes, Watchers>,
-    intervals: Intervals<Watchers>,
+pub struct WatcherIndex {
+    single_keys: BTreeMap<Bytes, WatcherSet>,
+    intervals: IntervalTree<WatcherSet>,
     /// Draws the treap priorities that keep `intervals` balanced.
     rng: Rng,
 }
 
-impl Index {
-    pub fn new(rng: Rng) -> Index {
-        Index { keys: BTreeMap::new(), intervals: Intervals::new(), rng }
+impl WatcherIndex {
+    pub fn new(rng: Rng) -> WatcherIndex {
+        WatcherIndex { single_keys: BTreeMap::new(), intervals: IntervalTree::new(), rng }
     }
 
-    fn group(&mut self, range: &KeyRange) -> Option<&mut Watchers> {
-        if range.is_single() { self.keys.get_mut(&range.start) } else { self.intervals.get_mut(range) }
+    fn watchers_mut(&mut self, range: &KeyRange) -> Option<&mut WatcherSet> {
+        if range.is_single() { self.single_keys.get_mut(&range.start) } else { self.intervals.get_mut(range) }
     }
 
     pub fn insert(&mut self, range: &KeyRange, watcher: WatcherId) {
-        let Some(group) = self.group(range) else {
+        let Some(group) = self.watchers_mut(range) else {
             if range.is_single() {
-                self.keys.insert(range.start.clone(), Watchers::One(watcher));
+                self.single_keys.insert(range.start.clone(), WatcherSet::One(watcher));
             } else {
-                self.intervals.insert(range.clone(), Watchers::One(watcher), self.rng.u64());
+                self.intervals.insert(range.clone(), WatcherSet::One(watcher), self.rng.u64());
             }
             return;
         };
         match group {
-            Watchers::One(first) => *group = Watchers::Many(BTreeSet::from([*first, watcher])),
-            Watchers::Many(watchers) => {
+            WatcherSet::One(first) => *group = WatcherSet::Many(BTreeSet::from([*first, watcher])),
+            WatcherSet::Many(watchers) => {
                 watchers.insert(watcher);
             }
         }
     }
 
     pub fn remove(&mut self, range: &KeyRange, watcher: WatcherId) {
-        let is_empty = match self.group(range) {
+        let is_empty = match self.watchers_mut(range) {
             None => false,
-            Some(Watchers::One(only)) => *only == watcher,
-            Some(Watchers::Many(watchers)) => watchers.remove(&watcher) && watchers.is_empty(),
+            Some(WatcherSet::One(only)) => *only == watcher,
+            Some(WatcherSet::Many(watchers)) => watchers.remove(&watcher) && watchers.is_empty(),
         };
         if is_empty && range.is_single() {
-            self.keys.remove(&range.start);
+            self.single_keys.remove(&range.start);
         } else if is_empty {
             self.intervals.remove(range);
         }
     }
 
     /// The lengths of all collections, by name.
-    pub fn sizes(&self) -> [(&'static str, usize); 2] {
-        let Index { keys, intervals, rng: _ } = self;
-        [("index.keys", keys.len()), ("index.intervals", intervals.len())]
+    pub fn collection_sizes(&self) -> [(&'static str, usize); 2] {
+        let WatcherIndex { single_keys, intervals, rng: _ } = self;
+        [("index.keys", single_keys.len()), ("index.intervals", intervals.len())]
     }
 
     /// The single-key range for `key`, if it is watched.
-    pub fn single(&self, key: &[u8]) -> Option<KeyRange> {
-        self.keys.get_key_value(key).map(|(key, _)| KeyRange::single(key.clone()))
+    pub fn single_key_range(&self, key: &[u8]) -> Option<KeyRange> {
+        self.single_keys.get_key_value(key).map(|(key, _)| KeyRange::single(key.clone()))
     }
 
     /// The first watched interval that contains `key` and is not skipped. See [`IntervalTree::first_containing`].
@@ -81,10 +81,10 @@ impl Index {
         range: &KeyRange,
         after: Option<WatcherId>,
     ) -> impl Iterator<Item = WatcherId> {
-        let (one, many) = match self.group(range) {
+        let (one, many) = match self.watchers_mut(range) {
             None => (None, None),
-            Some(Watchers::One(only)) => (Some(*only).filter(|only| Some(*only) > after), None),
-            Some(Watchers::Many(all)) => {
+            Some(WatcherSet::One(only)) => (Some(*only).filter(|only| Some(*only) > after), None),
+            Some(WatcherSet::Many(all)) => {
                 (None, Some(all.range((after.map_or(Unbounded, Excluded), Unbounded))))
             }
         };

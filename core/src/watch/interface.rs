@@ -1,5 +1,5 @@
 //! The inputs and outputs of a [`Hub`](super::Hub).
-use super::{draft::Draft, events::Deferred, reply::SharedReply};
+use super::{draft::UnencodedEvents, events::DeferredEncoding, reply::SharedReply};
 use crate::{ClientError, Limits, SeededBugs, Span, StateUpdate};
 use alloc::sync::Arc;
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
@@ -15,7 +15,7 @@ pub(super) type WatcherId = (StreamId, i64);
 pub enum HubInput {
     StateUpdate(Arc<StateUpdate>),
     /// The newest state, in place of updates that the hub was too slow for. Watchers catch up from its view.
-    Skipped(Arc<StateUpdate>),
+    UpdatesSkipped(Arc<StateUpdate>),
     /// A client opened a stream. With `require_leader`, the hub closes the stream after some time without a leader.
     Open {
         stream: StreamId,
@@ -26,12 +26,12 @@ pub enum HubInput {
         request: WatchRequest,
     },
     /// The driver rejected a create request. The hub only sends the error response.
-    Refused {
+    CreateRejected {
         stream: StreamId,
         error: ClientError,
     },
     /// The stream was full and accepts replies again.
-    Room {
+    Writable {
         stream: StreamId,
     },
     /// The client has closed the stream or disconnected.
@@ -41,21 +41,21 @@ pub enum HubInput {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StreamEnd(pub ClientError);
+pub struct StreamCloseReason(pub ClientError);
 
 /// Receives the hub's responses, and fills in the cluster ID, member ID and term of their headers.
-pub trait Sink {
+pub trait ResponseSink {
     /// Sends the same events, or a progress notification without events, to several watchers of a stream. If the stream
     /// is full, the error lists the watchers that were not served, and `HubInput::Writable` follows later.
-    fn offer(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply>;
+    fn try_send_events(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply>;
     /// Sends the response to a client's request. This cannot fail: a stream has no more requests outstanding than it
     /// has space for responses.
-    fn control(&mut self, stream: StreamId, response: WatchResponse);
+    fn send_control(&mut self, stream: StreamId, response: WatchResponse);
     /// Starts encoding events that are too expensive for one turn. The stream waits for the result, so its replies stay
     /// in order.
-    fn defer(&mut self, draft: Draft) -> Arc<dyn Deferred>;
+    fn defer_encoding(&mut self, draft: UnencodedEvents) -> Arc<dyn DeferredEncoding>;
     /// Closes the stream with an error.
-    fn end(&mut self, stream: StreamId, end: StreamEnd);
+    fn close_stream(&mut self, stream: StreamId, end: StreamCloseReason);
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -64,16 +64,16 @@ pub struct HubConfig {
     pub progress_interval: Span,
     pub election_timeout: Span,
     /// The maximum number of changes read per turn for lagging watchers. `Limits::watch_fan_out_changes` also caps it.
-    pub slice_changes_max: usize,
+    pub catch_up_changes_max: usize,
     pub limits: Limits,
     pub bugs: SeededBugs,
 }
 
 /// The number of streams and watchers of a hub, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Census {
+pub struct WatcherCounts {
     pub streams: usize,
     pub watchers: usize,
     /// Watchers that have not received every event yet.
-    pub slow: usize,
+    pub slow_watchers: usize,
 }

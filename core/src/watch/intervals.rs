@@ -6,12 +6,12 @@ use core::cmp::Ordering;
 
 /// A map from key ranges to values. Single-key ranges are not stored here.
 #[derive(Debug)]
-pub struct Intervals<V> {
-    root: Link<V>,
+pub struct IntervalTree<V> {
+    root: Subtree<V>,
     len: usize,
 }
 
-type Link<V> = Option<Box<Node<V>>>;
+type Subtree<V> = Option<Box<Node<V>>>;
 
 #[derive(Debug)]
 struct Node<V> {
@@ -20,14 +20,14 @@ struct Node<V> {
     /// The treap's heap invariant: a node's priority is at least as high as its children's.
     priority: u64,
     /// The highest range end in this subtree.
-    reach: End,
-    left: Link<V>,
-    right: Link<V>,
+    end_max: End,
+    left: Subtree<V>,
+    right: Subtree<V>,
 }
 
-impl<V> Intervals<V> {
-    pub fn new() -> Intervals<V> {
-        Intervals { root: None, len: 0 }
+impl<V> IntervalTree<V> {
+    pub fn new() -> IntervalTree<V> {
+        IntervalTree { root: None, len: 0 }
     }
 
     pub fn len(&self) -> usize {
@@ -48,7 +48,7 @@ impl<V> Intervals<V> {
     /// Adds a range that is not in the tree. Random priorities keep the depth logarithmic whatever clients watch.
     pub fn insert(&mut self, range: KeyRange, value: V, priority: u64) {
         let (left, right) = split(self.root.take(), &|other| *other < range);
-        let node = Node { reach: range.end.clone(), range, value, priority, left: None, right: None };
+        let node = Node { end_max: range.end.clone(), range, value, priority, left: None, right: None };
         self.root = join(join(left, Some(Box::new(node))), right);
         self.len += 1;
     }
@@ -67,11 +67,11 @@ impl<V> Intervals<V> {
 }
 
 fn find<'a, V>(
-    link: &'a Link<V>,
+    subtree: &'a Subtree<V>,
     key: &[u8],
     is_skipped: &impl Fn(&KeyRange) -> bool,
 ) -> Option<&'a KeyRange> {
-    let node = link.as_ref().filter(|node| ends_after(&node.reach, key))?;
+    let node = subtree.as_ref().filter(|node| ends_after(&node.end_max, key))?;
     if node.range.start[..] > *key {
         return find(&node.left, key, is_skipped);
     }
@@ -88,41 +88,41 @@ fn ends_after(end: &End, key: &[u8]) -> bool {
 }
 
 /// Splits a treap in two: the ranges for which `is_left` holds, and the remaining ranges.
-fn split<V>(link: Link<V>, is_left: &impl Fn(&KeyRange) -> bool) -> (Link<V>, Link<V>) {
-    let Some(mut node) = link else { return (None, None) };
+fn split<V>(subtree: Subtree<V>, is_left: &impl Fn(&KeyRange) -> bool) -> (Subtree<V>, Subtree<V>) {
+    let Some(mut node) = subtree else { return (None, None) };
     if is_left(&node.range) {
         let right;
         (node.right, right) = split(node.right.take(), is_left);
-        (with_reach(node), right)
+        (recompute_end_max(node), right)
     } else {
         let left;
         (left, node.left) = split(node.left.take(), is_left);
-        (left, with_reach(node))
+        (left, recompute_end_max(node))
     }
 }
 
 /// Merges two treaps. Every range in `left` must sort before every range in `right`.
-fn join<V>(left: Link<V>, right: Link<V>) -> Link<V> {
+fn join<V>(left: Subtree<V>, right: Subtree<V>) -> Subtree<V> {
     match (left, right) {
         (Some(mut left), Some(right)) if left.priority >= right.priority => {
             left.right = join(left.right.take(), Some(right));
-            with_reach(left)
+            recompute_end_max(left)
         }
         (left @ Some(_), Some(mut right)) => {
             right.left = join(left, right.left.take());
-            with_reach(right)
+            recompute_end_max(right)
         }
         (left, right) => left.or(right),
     }
 }
 
-fn with_reach<V>(mut node: Box<Node<V>>) -> Link<V> {
-    let mut reach = &node.range.end;
+fn recompute_end_max<V>(mut node: Box<Node<V>>) -> Subtree<V> {
+    let mut end_max = &node.range.end;
     for child in [&node.left, &node.right].into_iter().flatten() {
-        if matches!(reach, End::Before(end) if ends_after(&child.reach, end)) {
-            reach = &child.reach;
+        if matches!(end_max, End::Before(end) if ends_after(&child.end_max, end)) {
+            end_max = &child.end_max;
         }
     }
-    node.reach = reach.clone();
+    node.end_max = end_max.clone();
     Some(node)
 }

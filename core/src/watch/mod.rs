@@ -27,11 +27,11 @@ mod stream;
 mod sweep;
 mod watcher;
 
-pub use draft::Draft;
-pub use events::{Deferred, Events};
-pub use fragment::{next_fragment, split};
-pub use hub::{Hub, ID_TAKEN, RANGE_EMPTY, key_of};
-pub use interface::{Census, HubConfig, HubInput, Sink, StreamEnd, StreamId};
+pub use draft::UnencodedEvents;
+pub use events::{DeferredEncoding, Events};
+pub use fragment::{next_fragment, split_into_fragments};
+pub use hub::{DUPLICATE_ID_REASON, EMPTY_RANGE_REASON, Hub, start_key};
+pub use interface::{HubConfig, HubInput, ResponseSink, StreamCloseReason, StreamId, WatcherCounts};
 pub use reply::SharedReply;
 
 #[cfg(test)]

@@ -20,6 +20,6 @@ pub fn response(watch_id: i64, revision: i64) -> WatchResponse {
 }
 
 /// The response to a rejected create request.
-pub fn rejected(revision: i64, cancel_reason: String) -> WatchResponse {
+pub fn rejection_response(revision: i64, cancel_reason: String) -> WatchResponse {
     WatchResponse { created: true, canceled: true, cancel_reason, ..response(-1, revision) }
 }

@@ -1,21 +1,24 @@
 //! A replica with its pacer, as the driver runs them.
-use detcd_core::{Config, Effects, Input, Moment, Pacer, Replica, replica::Recovered};
+use detcd_core::{Config, Effects, Input, Moment, Pacer, Replica, replica::RecoveredData};
 use std::ops::Deref;
 
-pub struct Paced {
+pub struct PacedReplica {
     replica: Replica,
     pacer: Pacer,
 }
 
-impl Paced {
+impl PacedReplica {
     pub fn boot(
         config: Config,
-        recovered: Option<Recovered>,
+        recovered: Option<RecoveredData>,
         seed: u64,
         now: Moment,
         effects: &mut Effects,
-    ) -> Paced {
-        Paced { replica: Replica::boot(config, recovered, seed, now, effects), pacer: Pacer::default() }
+    ) -> PacedReplica {
+        PacedReplica {
+            replica: Replica::boot(config, recovered, seed, now, effects),
+            pacer: Pacer::default(),
+        }
     }
 
     /// Runs one turn, and a second turn if the first made the pacer's background work due immediately.
@@ -28,13 +31,14 @@ impl Paced {
         let applied = self.replica.applied();
         let mut inputs = inputs.peekable();
         let has_inputs = inputs.peek().is_some();
-        let (wake, due) = self.one_turn(now, inputs, effects);
-        let has_caused = (has_inputs || applied != self.replica.applied()) && !self.replica.is_mid_entry();
-        let (wake, due) = match due == Some(now) && has_caused {
+        let (wake, pacer_wake) = self.one_turn(now, inputs, effects);
+        let may_have_caused_work =
+            (has_inputs || applied != self.replica.applied()) && !self.replica.is_entry_partly_applied();
+        let (wake, pacer_wake) = match pacer_wake == Some(now) && may_have_caused_work {
             true => self.one_turn(now, std::iter::empty(), effects),
-            false => (wake, due),
+            false => (wake, pacer_wake),
         };
-        wake.into_iter().chain(due).min()
+        wake.into_iter().chain(pacer_wake).min()
     }
 
     /// Returns when the replica and the pacer want the next turn.
@@ -49,7 +53,7 @@ impl Paced {
     }
 }
 
-impl Deref for Paced {
+impl Deref for PacedReplica {
     type Target = Replica;
 
     fn deref(&self) -> &Replica {

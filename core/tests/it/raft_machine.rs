@@ -2,7 +2,7 @@
 //!
 //! `raft_scripts` and `raft_sim` build their clusters from machines. `raft_scripts` delivers messages as a script says;
 //! `raft_sim` delivers them at random.
-use detcd_core::raft::{Raft, Setup, Write};
+use detcd_core::raft::{Raft, RaftSetup, Write};
 use detcd_core::{MemberId, Moment, Rng, SeededBugs, Span};
 use detcd_proto::raftpb::{ConfState, Entry, HardState, SnapshotMetadata};
 
@@ -11,9 +11,9 @@ use detcd_proto::raftpb::{ConfState, Entry, HardState, SnapshotMetadata};
 pub struct Settings {
     pub election_timeout: Span,
     pub pre_vote: bool,
-    pub message_bytes: usize,
-    pub inflight: usize,
-    pub uncommitted_bytes: u64,
+    pub message_bytes_max: usize,
+    pub inflight_messages_max: usize,
+    pub uncommitted_bytes_max: u64,
     pub bugs: SeededBugs,
 }
 
@@ -22,9 +22,9 @@ impl Default for Settings {
         Settings {
             election_timeout: Span::millis(1000),
             pre_vote: true,
-            message_bytes: 1000,
-            inflight: 4,
-            uncommitted_bytes: 10_000,
+            message_bytes_max: 1000,
+            inflight_messages_max: 4,
+            uncommitted_bytes_max: 10_000,
             bugs: SeededBugs::NONE,
         }
     }
@@ -34,7 +34,7 @@ impl Default for Settings {
 pub struct Machine {
     pub raft: Option<Raft>,
     pub disk: Disk,
-    pub writing: Option<Write>,
+    pub write_in_flight: Option<Write>,
 }
 
 #[derive(Default)]
@@ -54,34 +54,41 @@ impl Machine {
     /// Simulates a power loss. `survives` returns the part of the in-flight write that reached the disk.
     pub fn crash(&mut self, survives: impl FnOnce(Write) -> Option<Write>) {
         self.raft = None;
-        if let Some(write) = self.writing.take().and_then(survives) {
+        if let Some(write) = self.write_in_flight.take().and_then(survives) {
             self.disk.store(write);
         }
     }
 
     /// Completes the in-flight write and returns its sequence number.
-    pub fn sync(&mut self) -> Option<u64> {
-        let write = self.writing.take()?;
-        let number = write.number;
+    pub fn complete_write(&mut self) -> Option<u64> {
+        let write = self.write_in_flight.take()?;
+        let number = write.sequence;
         self.disk.store(write);
         Some(number)
     }
 }
 
 /// Tears a write: keeps only its first `entries` entries, and drops its snapshot and hard state.
-pub fn torn(mut write: Write, entries: usize) -> Write {
+pub fn tear_write(mut write: Write, entries: usize) -> Write {
     write.entries.truncate(entries);
-    (write.restored, write.hard_state) = (None, None);
+    (write.snapshot, write.hard_state) = (None, None);
     write
 }
 
 impl Disk {
     /// Starts a member from this disk. `initial_conf_state` is the membership before the first entry.
-    pub fn start(&self, id: u64, first: &ConfState, settings: Settings, seed: u64, now: Moment) -> Raft {
+    pub fn start(
+        &self,
+        id: u64,
+        initial_conf_state: &ConfState,
+        settings: Settings,
+        seed: u64,
+        now: Moment,
+    ) -> Raft {
         let snapshot = self.snapshot.as_ref();
-        let setup = Setup {
+        let setup = RaftSetup {
             id: MemberId(id),
-            conf_state: snapshot.map_or(first, |snapshot| &snapshot.conf_state).clone(),
+            conf_state: snapshot.map_or(initial_conf_state, |snapshot| &snapshot.conf_state).clone(),
             hard_state: self.hard_state,
             entries: self.entries.clone(),
             base: self.base,
@@ -89,20 +96,20 @@ impl Disk {
             heartbeat_interval: Span::nanos(settings.election_timeout.as_nanos() / 10),
             election_timeout: settings.election_timeout,
             pre_vote: settings.pre_vote,
-            max_message_bytes: settings.message_bytes,
-            max_inflight_messages: settings.inflight,
-            max_uncommitted_bytes: settings.uncommitted_bytes,
+            max_message_bytes: settings.message_bytes_max,
+            max_inflight_messages: settings.inflight_messages_max,
+            max_uncommitted_bytes: settings.uncommitted_bytes_max,
             bugs: settings.bugs,
             rng: Rng::from_seed(seed),
         };
         let mut raft = Raft::new(setup, now);
-        snapshot.into_iter().for_each(|snapshot| raft.has_snapshot(snapshot.clone()));
+        snapshot.into_iter().for_each(|snapshot| raft.register_snapshot(snapshot.clone()));
         raft
     }
 
     /// Applies a write to the disk, with the result that WAL replay would give.
     pub fn store(&mut self, write: Write) {
-        if let Some(snapshot) = write.restored {
+        if let Some(snapshot) = write.snapshot {
             self.base = (snapshot.index, snapshot.term);
             self.snapshot = Some(snapshot);
             self.entries.clear();
@@ -118,13 +125,13 @@ impl Disk {
 
     /// Stores a checkpoint, and raises the commit index to it: in a real WAL, a checkpoint is valid only if its index
     /// is committed.
-    pub fn checkpoint(&mut self, snapshot: SnapshotMetadata) {
+    pub fn store_checkpoint(&mut self, snapshot: SnapshotMetadata) {
         self.hard_state.commit = self.hard_state.commit.max(snapshot.index);
         self.snapshot = Some(snapshot);
     }
 
     /// Removes the entries up to `upto`.
-    pub fn forget(&mut self, upto: u64) {
+    pub fn compact_log(&mut self, upto: u64) {
         if let Some(last) = self.entries.drain(..(upto - self.base.0) as usize).last() {
             self.base = (last.index, last.term);
         }

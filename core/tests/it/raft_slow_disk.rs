@@ -5,7 +5,7 @@ use detcd_core::{MemberId, Moment, Span};
 use detcd_proto::Message as _;
 use detcd_proto::raftpb::{ConfChange, Entry, EntryType, HardState, Message, MessageType};
 
-const TIMEOUT: Span = Span::millis(1000);
+const ELECTION_TIMEOUT: Span = Span::millis(1000);
 
 fn raft(voters: &[u64], hard_state: HardState, entries: Vec<Entry>) -> Raft {
     let disk = Disk { hard_state, entries, ..Disk::default() };
@@ -16,7 +16,7 @@ fn turn(raft: &mut Raft, now: Moment) -> Vec<Message> {
     if raft.deadline() <= now {
         raft.tick(now);
     }
-    raft.settle(now);
+    raft.flush(now);
     raft.take_committed(1000);
     raft.take_messages().map(|m| *m).collect()
 }
@@ -29,15 +29,15 @@ fn a_voter_whose_writes_take_five_seconds_is_elected() {
     // campaign.
     for entries in [Vec::new(), vec![Entry { index: 1, term: 1, ..Entry::default() }]] {
         let mut raft = raft(&[1], HardState::default(), entries);
-        let mut writing = None;
+        let mut write_in_flight = None;
         for step in 0..200 {
             let now = Moment(0) + Span::millis(100).times(step);
-            if let Some((number, _)) = writing.take_if(|(_, done)| *done <= now) {
-                raft.persisted(now, number);
+            if let Some((number, _)) = write_in_flight.take_if(|(_, done)| *done <= now) {
+                raft.on_persisted(now, number);
             }
             turn(&mut raft, now);
-            if writing.is_none() {
-                writing = raft.take_write().map(|write| (write.number, now + Span::secs(5)));
+            if write_in_flight.is_none() {
+                write_in_flight = raft.take_write().map(|write| (write.sequence, now + Span::secs(5)));
             }
             assert!(raft.deadline() > now, "it spins while it waits for the disk: {:?}", raft.status());
         }
@@ -65,7 +65,7 @@ fn a_member_that_postpones_its_campaign_grants_pre_votes() {
     turn(&mut raft, Moment(0));
     // The membership change is committed but not durable on this member, so it is not applied.
     let mut now = Moment(0);
-    while now < Moment(0) + TIMEOUT.times(2) {
+    while now < Moment(0) + ELECTION_TIMEOUT.times(2) {
         now = now + Span::millis(50);
         turn(&mut raft, now);
     }
@@ -79,44 +79,45 @@ fn a_member_that_postpones_its_campaign_grants_pre_votes() {
         ..Message::default()
     };
     raft.step(now, MemberId(3), Box::new(request));
-    let answers = turn(&mut raft, now);
-    assert_eq!(answers.len(), 1, "{:?}", raft.status());
+    let responses = turn(&mut raft, now);
+    assert_eq!(responses.len(), 1, "{:?}", raft.status());
 }
 
-fn answer(kind: MessageType, from: u64, term: u64) -> Message {
+fn response(kind: MessageType, from: u64, term: u64) -> Message {
     Message { r#type: kind as i32, from, to: 1, term, ..Message::default() }
 }
 
 /// A leader that steps down sends `MsgTimeoutNow` to a recently active peer, even if a silent peer's log is just as
 /// long.
 #[test]
-fn a_leader_with_a_stuck_disk_hands_over_to_a_member_that_it_hears() {
+fn a_leader_with_a_stuck_disk_transfers_to_an_active_peer() {
     let mut raft = raft(&[1, 2, 3, 4, 5], HardState::default(), Vec::new());
-    let mut now = Moment(0) + TIMEOUT.times(3);
+    let mut now = Moment(0) + ELECTION_TIMEOUT.times(3);
     for kind in [MessageType::MsgPreVoteResp, MessageType::MsgVoteResp, MessageType::MsgAppResp] {
         turn(&mut raft, now);
         while let Some(write) = raft.take_write() {
-            raft.persisted(now, write.number);
+            raft.on_persisted(now, write.sequence);
             turn(&mut raft, now);
         }
         for peer in 2..=5 {
             let index = u64::from(kind == MessageType::MsgAppResp);
-            raft.step(now, MemberId(peer), Box::new(Message { index, ..answer(kind, peer, 1) }));
+            raft.step(now, MemberId(peer), Box::new(Message { index, ..response(kind, peer, 1) }));
         }
     }
     assert!(raft.is_leader(), "{:?}", raft.status());
     raft.propose(EntryType::EntryNormal, "x".into()).expect("it leads");
     turn(&mut raft, now);
     assert!(raft.take_write().is_some());
-    let mut asked = Vec::new();
+    let mut transfer_targets = Vec::new();
     while raft.is_leader() {
         now = now + Span::millis(100);
-        assert!(now < Moment(0) + TIMEOUT.times(20), "it leads on without a disk");
+        assert!(now < Moment(0) + ELECTION_TIMEOUT.times(20), "it leads on without a disk");
         for peer in 3..=5 {
-            raft.step(now, MemberId(peer), Box::new(answer(MessageType::MsgHeartbeatResp, peer, 1)));
+            raft.step(now, MemberId(peer), Box::new(response(MessageType::MsgHeartbeatResp, peer, 1)));
         }
         let sent = turn(&mut raft, now);
-        asked.extend(sent.iter().filter(|m| m.r#type() == MessageType::MsgTimeoutNow).map(|m| m.to));
+        transfer_targets
+            .extend(sent.iter().filter(|m| m.r#type() == MessageType::MsgTimeoutNow).map(|m| m.to));
     }
-    assert_eq!(asked, [3]);
+    assert_eq!(transfer_targets, [3]);
 }

@@ -1,31 +1,31 @@
 //! The first election does not wait for a whole timeout once the other members are connected.
 use crate::one_member::member;
 use detcd_core::{
-    ClusterId, Config, Effect, Effects, Input, MemberId, Moment, Replica, Span, wal::FOUNDING_TERM,
+    ClusterId, Config, Effect, Effects, Input, MemberId, Moment, Replica, Span, wal::BOOTSTRAP_TERM,
 };
 
-const START: Moment = Moment(1_000_000_000);
+const BOOT_TIME: Moment = Moment(1_000_000_000);
 
 /// The time from boot to the first campaign, for a member whose two peers connect immediately.
-fn campaigns_after(seed: u64, advance: bool) -> Span {
-    let founder = |id| member(id, &format!("m{id}"));
-    let founders = vec![founder(1), founder(2), founder(3)];
+fn time_to_first_campaign(seed: u64, advance: bool) -> Span {
+    let initial_member = |id| member(id, &format!("m{id}"));
+    let initial_members = vec![initial_member(1), initial_member(2), initial_member(3)];
     let config = Config {
         heartbeat_interval: Span::millis(500),
         election_timeout: Span::secs(5),
         advance_first_election: advance,
-        ..Config::new(founder(1), ClusterId(1), founders)
+        ..Config::new(initial_member(1), ClusterId(1), initial_members)
     };
     let mut effects = Effects::default();
-    let mut replica = Replica::boot(config, None, seed, START, &mut effects);
-    let mut now = START;
+    let mut replica = Replica::boot(config, None, seed, BOOT_TIME, &mut effects);
+    let mut now = BOOT_TIME;
     let mut inputs: Vec<Input> = [2, 3].map(|peer| Input::Linked { peer: MemberId(peer) }).into();
     loop {
         let wake = replica.turn(now, inputs.drain(..), &mut effects);
         for effect in effects.drain() {
             match effect {
                 Effect::Persist { upto, .. } => inputs.push(Input::Persisted { upto }),
-                Effect::Send { message, .. } if message.term > FOUNDING_TERM => return now - START,
+                Effect::Send { message, .. } if message.term > BOOTSTRAP_TERM => return now - BOOT_TIME,
                 _ => {}
             }
         }
@@ -37,7 +37,7 @@ fn campaigns_after(seed: u64, advance: bool) -> Span {
 
 #[test]
 fn connected_members_campaign_before_a_whole_timeout_but_after_two_heartbeats() {
-    let times = |advance| (0..50).map(move |seed| campaigns_after(seed, advance));
+    let times = |advance| (0..50).map(move |seed| time_to_first_campaign(seed, advance));
     assert!(times(true).all(|time| time >= Span::secs(1) && time <= Span::secs(6)));
     assert!(times(true).any(|time| time < Span::secs(2)));
     assert!(times(false).all(|time| time >= Span::secs(5)));

@@ -4,7 +4,7 @@ use detcd_core::{ClientError, ClusterId, Config, Effect, Effects, Input, Moment,
 use detcd_proto::etcdserverpb::{InternalRaftRequest, PutRequest};
 
 #[test]
-fn requests_time_out_while_the_log_does_not_begin() {
+fn requests_time_out_while_the_first_wal_write_stalls() {
     let me = member(1, "one");
     let config = Config::new(me.clone(), ClusterId(1), vec![me]);
     let timeout = config.request_timeout();
@@ -12,17 +12,17 @@ fn requests_time_out_while_the_log_does_not_begin() {
     let mut replica = Replica::boot(config, None, 1, Moment(1), &mut effects);
     let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
     let request = Box::new(InternalRaftRequest { put: Some(put), ..Default::default() });
-    let asked = Moment(5);
+    let requested_at = Moment(5);
     let inputs =
         [Input::Propose { ticket: Ticket(1), request }, Input::ReadPoint { ticket: Ticket(2) }].into_iter();
-    let wake = replica.turn(asked, inputs, &mut effects);
-    assert_eq!(wake, Some(asked + timeout));
+    let wake = replica.turn(requested_at, inputs, &mut effects);
+    assert_eq!(wake, Some(requested_at + timeout));
     effects.drain().for_each(drop);
 
-    let late = asked + timeout + Span::secs(1);
-    let wake = replica.turn(late, [].into_iter(), &mut effects);
-    assert!(wake.is_none_or(|wake| wake > late), "due again at once: {wake:?}");
-    let mut refused: Vec<(Ticket, ClientError)> = effects
+    let after_timeout = requested_at + timeout + Span::secs(1);
+    let wake = replica.turn(after_timeout, [].into_iter(), &mut effects);
+    assert!(wake.is_none_or(|wake| wake > after_timeout), "due again at once: {wake:?}");
+    let mut errors: Vec<(Ticket, ClientError)> = effects
         .drain()
         .filter_map(|effect| match effect {
             Effect::Reply { ticket, outcome } => {
@@ -31,6 +31,6 @@ fn requests_time_out_while_the_log_does_not_begin() {
             _ => None,
         })
         .collect();
-    refused.sort_by_key(|(ticket, _)| ticket.0);
-    assert_eq!(refused, [(Ticket(1), ClientError::DeadlineExceeded), (Ticket(2), ClientError::Timeout)]);
+    errors.sort_by_key(|(ticket, _)| ticket.0);
+    assert_eq!(errors, [(Ticket(1), ClientError::DeadlineExceeded), (Ticket(2), ClientError::Timeout)]);
 }

@@ -1,8 +1,8 @@
 //! Tests of which membership changes a replica rejects, and with which error.
-use crate::one_member::{OneMember, member};
+use crate::one_member::{ReplicaHarness, member};
 use detcd_core::{
-    ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberChange, MemberId, Moment, Order,
-    Outcome, Replica, Reply, SeededBugs, Span, Ticket, replica::Recovered, wal,
+    AdminRequest, ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberChange, MemberId,
+    Moment, Outcome, Replica, Reply, SeededBugs, Span, Ticket, replica::RecoveredData, wal,
 };
 use detcd_proto::{
     Message as _,
@@ -10,51 +10,58 @@ use detcd_proto::{
     membershippb, raftpb,
 };
 
-const START: Moment = Moment(1_000_000_000);
+const BOOT_TIME: Moment = Moment(1_000_000_000);
 
 /// The replica of member 1. Its peers do not run; the test only reports them as connected.
-struct One {
+struct MembershipHarness {
     replica: Replica,
     now: Moment,
     peers: (Vec<Member>, Vec<MemberId>),
-    sent: Vec<raftpb::Message>,
-    expelled: u32,
-    released: u32,
+    sent_messages: Vec<raftpb::Message>,
+    expelled_effect_count: u32,
+    released_effect_count: u32,
 }
 
-impl One {
-    fn new(replica: Replica) -> One {
-        let (peers, sent) = Default::default();
-        One { replica, now: START, peers, sent, expelled: 0, released: 0 }
+impl MembershipHarness {
+    fn new(replica: Replica) -> MembershipHarness {
+        let (peers, sent_messages) = Default::default();
+        MembershipHarness {
+            replica,
+            now: BOOT_TIME,
+            peers,
+            sent_messages,
+            expelled_effect_count: 0,
+            released_effect_count: 0,
+        }
     }
 
-    fn boot(names: &[&str], edit: impl FnOnce(&mut Config)) -> One {
-        let founders: Vec<Member> = names.iter().zip(1..).map(|(name, id)| member(id, name)).collect();
-        let mut config = Config::new(founders[0].clone(), ClusterId(1), founders);
+    fn boot(names: &[&str], edit: impl FnOnce(&mut Config)) -> MembershipHarness {
+        let initial_members: Vec<Member> = names.iter().zip(1..).map(|(name, id)| member(id, name)).collect();
+        let mut config = Config::new(initial_members[0].clone(), ClusterId(1), initial_members);
         edit(&mut config);
         let mut effects = Effects::default();
-        let replica = Replica::boot(config, None, 1, START, &mut effects);
-        let mut one = One::new(replica);
-        one.carry_out(effects);
-        one
+        let replica = Replica::boot(config, None, 1, BOOT_TIME, &mut effects);
+        let mut node = MembershipHarness::new(replica);
+        node.execute_effects(effects);
+        node
     }
 
     fn turn(&mut self, inputs: Vec<Input>) -> Option<Outcome> {
         let mut effects = Effects::default();
         self.replica.turn(self.now, inputs.into_iter(), &mut effects);
-        self.carry_out(effects)
+        self.execute_effects(effects)
     }
 
-    fn carry_out(&mut self, mut effects: Effects) -> Option<Outcome> {
+    fn execute_effects(&mut self, mut effects: Effects) -> Option<Outcome> {
         let (mut outcome, mut persisted) = (None, None);
         for effect in effects.drain() {
             match effect {
                 Effect::Persist { upto, .. } => persisted = Some(upto),
-                Effect::Reply { ticket: Ticket(1), outcome: answer } => outcome = Some(answer),
+                Effect::Reply { ticket: Ticket(1), outcome: response } => outcome = Some(response),
                 Effect::Peers { peers, removed } => self.peers = (peers, removed),
-                Effect::Expelled => self.expelled += 1,
-                Effect::Released => self.released += 1,
-                Effect::Send { message, .. } => self.sent.push(*message),
+                Effect::Expelled => self.expelled_effect_count += 1,
+                Effect::Released => self.released_effect_count += 1,
+                Effect::Send { message, .. } => self.sent_messages.push(*message),
                 Effect::Halt { .. } => panic!("a request ended the member"),
                 _ => {}
             }
@@ -63,23 +70,23 @@ impl One {
         outcome.or(later)
     }
 
-    fn link(&mut self, peers: &[u64], for_secs: u64) {
+    fn connect_and_wait(&mut self, peers: &[u64], for_secs: u64) {
         self.turn(peers.iter().map(|peer| Input::Linked { peer: MemberId(*peer) }).collect());
         self.now = self.now + Span::secs(for_secs);
     }
 
     /// Requests a membership change and returns the immediate outcome. `None` if the change waits for the cluster.
-    fn change(&mut self, change: MemberChange) -> Option<Outcome> {
-        let order = Order::ChangeMembers(change);
+    fn request_change(&mut self, change: MemberChange) -> Option<Outcome> {
+        let order = AdminRequest::ChangeMembers(change);
         self.turn(vec![Input::Admin { ticket: Ticket(1), order }])
     }
 
-    fn error(&mut self, change: MemberChange) -> ClientError {
-        self.change(change).expect("it is answered at once").expect_err("it is refused")
+    fn expect_rejection(&mut self, change: MemberChange) -> ClientError {
+        self.request_change(change).expect("it is answered at once").expect_err("it is refused")
     }
 
     fn members(&self) -> Vec<Member> {
-        self.replica.update().view.members.to_vec()
+        self.replica.last_update().view.members.to_vec()
     }
 }
 
@@ -99,166 +106,182 @@ fn promote(id: u64) -> MemberChange {
     MemberChange::Promote(MemberId(id))
 }
 
-fn ids(outcome: Option<Outcome>) -> Vec<u64> {
+fn member_ids(outcome: Option<Outcome>) -> Vec<u64> {
     let Some(Ok(Reply::Members(members))) = outcome else { panic!("not done: {outcome:?}") };
     members.iter().map(|member| member.id.0).collect()
 }
 
-const NEW: &str = "http://127.0.0.9:2380";
-const OF_ONE: &str = "http://127.0.0.1:2380";
+const NEW_PEER_URL: &str = "http://127.0.0.9:2380";
+const MEMBER_1_PEER_URL: &str = "http://127.0.0.1:2380";
 
 #[test]
 fn a_member_is_added_only_if_the_quorum_does_not_need_it() {
-    let mut one = One::boot(&["a", "b", "c"], |_| {});
-    assert_eq!(one.error(add(9, NEW, false)), ClientError::Unhealthy);
-    one.link(&[2, 3], 4);
-    assert_eq!(one.error(add(9, NEW, true)), ClientError::Unhealthy, "not connected for long");
-    one.link(&[], 2);
-    assert_eq!(one.change(add(9, NEW, false)), None, "nobody leads yet");
-    assert_eq!(one.change(add(9, NEW, true)), None);
+    let mut node = MembershipHarness::boot(&["a", "b", "c"], |_| {});
+    assert_eq!(node.expect_rejection(add(9, NEW_PEER_URL, false)), ClientError::Unhealthy);
+    node.connect_and_wait(&[2, 3], 4);
+    assert_eq!(
+        node.expect_rejection(add(9, NEW_PEER_URL, true)),
+        ClientError::Unhealthy,
+        "not connected for long"
+    );
+    node.connect_and_wait(&[], 2);
+    assert_eq!(node.request_change(add(9, NEW_PEER_URL, false)), None, "nobody leads yet");
+    assert_eq!(node.request_change(add(9, NEW_PEER_URL, true)), None);
 
-    let mut one = One::boot(&["a", "", ""], |_| {});
-    assert_eq!(one.error(add(9, NEW, false)), ClientError::MemberNotEnoughStarted);
-    assert_eq!(one.error(add(9, NEW, true)), ClientError::Unhealthy, "a learner is in no quorum");
-    let mut one = One::boot(&["a"], |config| config.max_learners = 0);
-    assert_eq!(one.error(add(9, NEW, true)), ClientError::TooManyLearners);
-    let mut one = One::boot(&["a", "", ""], |config| config.strict_reconfig_check = false);
-    assert_eq!(one.change(add(9, NEW, false)), None);
+    let mut node = MembershipHarness::boot(&["a", "", ""], |_| {});
+    assert_eq!(node.expect_rejection(add(9, NEW_PEER_URL, false)), ClientError::MemberNotEnoughStarted);
+    assert_eq!(
+        node.expect_rejection(add(9, NEW_PEER_URL, true)),
+        ClientError::Unhealthy,
+        "a learner is in no quorum"
+    );
+    let mut node = MembershipHarness::boot(&["a"], |config| config.max_learners = 0);
+    assert_eq!(node.expect_rejection(add(9, NEW_PEER_URL, true)), ClientError::TooManyLearners);
+    let mut node = MembershipHarness::boot(&["a", "", ""], |config| config.strict_reconfig_check = false);
+    assert_eq!(node.request_change(add(9, NEW_PEER_URL, false)), None);
 }
 
 #[test]
 fn a_member_is_removed_only_if_the_others_are_a_quorum() {
-    let mut one = One::boot(&["a"], |_| {});
-    assert_eq!(one.error(remove(1)), ClientError::MemberNotEnoughStarted, "the last one");
-    assert_eq!(one.error(remove(9)), ClientError::MemberNotFound);
-    let mut one = One::boot(&["a", "b", "c"], |_| {});
-    assert_eq!(one.change(remove(2)), None, "it is down");
-    assert_eq!(one.error(remove(1)), ClientError::Unhealthy, "this one is up, and no other");
-    one.link(&[2], 6);
-    assert_eq!(one.error(remove(2)), ClientError::Unhealthy, "two are up, and one would be left");
-    one.link(&[3], 6);
-    assert_eq!(one.change(remove(2)), None);
+    let mut node = MembershipHarness::boot(&["a"], |_| {});
+    assert_eq!(node.expect_rejection(remove(1)), ClientError::MemberNotEnoughStarted, "the last one");
+    assert_eq!(node.expect_rejection(remove(9)), ClientError::MemberNotFound);
+    let mut node = MembershipHarness::boot(&["a", "b", "c"], |_| {});
+    assert_eq!(node.request_change(remove(2)), None, "it is down");
+    assert_eq!(node.expect_rejection(remove(1)), ClientError::Unhealthy, "this one is up, and no other");
+    node.connect_and_wait(&[2], 6);
+    assert_eq!(node.expect_rejection(remove(2)), ClientError::Unhealthy, "two are up, and one would be left");
+    node.connect_and_wait(&[3], 6);
+    assert_eq!(node.request_change(remove(2)), None);
 }
 
 #[test]
 fn a_single_member_adds_others_and_reports_rejected_changes() {
-    let mut one = One::boot(&["a"], |_| {});
-    one.link(&[], 6);
-    assert_eq!(ids(one.change(add(7, NEW, true))), [1, 7]);
-    assert!(one.members()[1].is_learner);
-    assert_eq!(one.peers.0.len(), 1);
-    for (change, why) in [
+    let mut node = MembershipHarness::boot(&["a"], |_| {});
+    node.connect_and_wait(&[], 6);
+    assert_eq!(member_ids(node.request_change(add(7, NEW_PEER_URL, true))), [1, 7]);
+    assert!(node.members()[1].is_learner);
+    assert_eq!(node.peers.0.len(), 1);
+    for (change, expected_error) in [
         (add(8, "http://127.0.0.8:1", true), ClientError::TooManyLearners),
         (add(7, "http://127.0.0.8:1", false), ClientError::MemberExist),
-        (add(8, NEW, false), ClientError::PeerURLExist),
-        (update(9, NEW), ClientError::MemberNotFound),
-        (update(1, NEW), ClientError::PeerURLExist),
+        (add(8, NEW_PEER_URL, false), ClientError::PeerURLExist),
+        (update(9, NEW_PEER_URL), ClientError::MemberNotFound),
+        (update(1, NEW_PEER_URL), ClientError::PeerURLExist),
         (promote(9), ClientError::MemberNotFound),
         (promote(7), ClientError::LearnerNotReady),
         (promote(1), ClientError::MemberNotLearner),
         (remove(9), ClientError::MemberNotFound),
     ] {
-        assert_eq!(one.error(change.clone()), why, "{change:?}");
+        assert_eq!(node.expect_rejection(change.clone()), expected_error, "{change:?}");
     }
-    assert_eq!(ids(one.change(update(7, "nonsense"))), [1, 7]);
-    assert_eq!(one.members()[1].peer_urls, ["nonsense"]);
-    assert!(one.members()[1].is_learner, "new URLs make no voter");
-    assert_eq!(ids(one.change(update(1, OF_ONE))), [1, 7]);
-    assert_eq!(ids(one.change(remove(7))), [1]);
-    assert_eq!(one.peers, (Vec::new(), vec![MemberId(7)]));
-    assert_eq!(one.error(remove(7)), ClientError::MemberNotFound);
-    assert_eq!(one.error(add(7, NEW, false)), ClientError::MemberNotFound, "it can never come back");
-    assert_eq!(one.expelled, 0);
+    assert_eq!(member_ids(node.request_change(update(7, "nonsense"))), [1, 7]);
+    assert_eq!(node.members()[1].peer_urls, ["nonsense"]);
+    assert!(node.members()[1].is_learner, "new URLs make no voter");
+    assert_eq!(member_ids(node.request_change(update(1, MEMBER_1_PEER_URL))), [1, 7]);
+    assert_eq!(member_ids(node.request_change(remove(7))), [1]);
+    assert_eq!(node.peers, (Vec::new(), vec![MemberId(7)]));
+    assert_eq!(node.expect_rejection(remove(7)), ClientError::MemberNotFound);
+    assert_eq!(
+        node.expect_rejection(add(7, NEW_PEER_URL, false)),
+        ClientError::MemberNotFound,
+        "it can never come back"
+    );
+    assert_eq!(node.expelled_effect_count, 0);
 }
 
 #[test]
-fn no_id_or_url_of_a_client_ends_the_member() {
-    let mut one = One::boot(&["a"], |_| {});
-    one.link(&[], 10);
+fn invalid_member_ids_and_urls_never_halt_the_member() {
+    let mut node = MembershipHarness::boot(&["a"], |_| {});
+    node.connect_and_wait(&[], 10);
     for id in [0, 2, 7, u64::MAX] {
         let no_urls = MemberChange::Update { id: MemberId(id), peer_urls: vec![] };
-        for change in [no_urls, update(id, ""), update(id, NEW), remove(id), promote(id)] {
-            assert_eq!(one.error(change), ClientError::MemberNotFound, "{id}");
+        for change in [no_urls, update(id, ""), update(id, NEW_PEER_URL), remove(id), promote(id)] {
+            assert_eq!(node.expect_rejection(change), ClientError::MemberNotFound, "{id}");
         }
     }
     let no_urls = MemberChange::Update { id: MemberId(1), peer_urls: vec![] };
-    assert_eq!(ids(one.change(no_urls)), [1]);
+    assert_eq!(member_ids(node.request_change(no_urls)), [1]);
 }
 
 #[test]
 fn a_learner_that_caught_up_is_promoted_automatically_if_configured() {
-    for wished in [false, true] {
-        let mut one = One::boot(&["a"], |config| config.promote_learners = wished);
-        one.link(&[], 6);
-        assert_eq!(ids(one.change(add(7, NEW, true))), [1, 7]);
+    for is_enabled in [false, true] {
+        let mut node = MembershipHarness::boot(&["a"], |config| config.promote_learners = is_enabled);
+        node.connect_and_wait(&[], 6);
+        assert_eq!(member_ids(node.request_change(add(7, NEW_PEER_URL, true))), [1, 7]);
         let attributes = membershippb::ClusterMemberAttrSetRequest {
             member_id: 7,
             member_attributes: Some(membershippb::Attributes { name: "g".into(), client_urls: Vec::new() }),
         };
         let cluster_member_attr_set = Some(Box::new(attributes));
         let request = InternalRaftRequest { cluster_member_attr_set, ..Default::default() };
-        one.turn(vec![Input::Propose { ticket: Ticket(2), request: Box::new(request) }]);
-        one.link(&[7], 2);
-        assert!(one.members()[1].is_learner, "it has nothing yet");
-        let index = one.replica.update().raft_status.applied;
-        let term = one.replica.update().raft_status.term;
+        node.turn(vec![Input::Propose { ticket: Ticket(2), request: Box::new(request) }]);
+        node.connect_and_wait(&[7], 2);
+        assert!(node.members()[1].is_learner, "it has nothing yet");
+        let index = node.replica.last_update().raft_status.applied;
+        let term = node.replica.last_update().raft_status.term;
         let r#type = raftpb::MessageType::MsgAppResp.into();
         for index in [0, index] {
             let message = raftpb::Message { r#type, from: 7, to: 1, term, index, ..Default::default() };
-            one.turn(vec![Input::Receive { from: MemberId(7), message: Box::new(message) }]);
+            node.turn(vec![Input::Receive { from: MemberId(7), message: Box::new(message) }]);
         }
-        one.link(&[], 2);
-        one.turn(Vec::new());
-        assert_eq!(one.members()[1].is_learner, !wished);
+        node.connect_and_wait(&[], 2);
+        node.turn(Vec::new());
+        assert_eq!(node.members()[1].is_learner, !is_enabled);
     }
 }
 
 #[test]
 fn a_removal_reported_by_a_peer_is_announced_once() {
-    let mut one = One::boot(&["a", "b", "c"], |_| {});
+    let mut node = MembershipHarness::boot(&["a", "b", "c"], |_| {});
     for _ in 0..2 {
-        one.turn(vec![Input::Expelled { by: MemberId(2) }]);
+        node.turn(vec![Input::Expelled { by: MemberId(2) }]);
     }
-    assert_eq!(one.expelled, 1);
+    assert_eq!(node.expelled_effect_count, 1);
 }
 
 #[test]
 fn a_removed_member_is_released_once_a_quorum_of_the_others_knows() {
-    let mut one = One::boot(&["a", "b", "c", "d", "e"], |_| {});
-    for (by, released) in [(2, 0), (2, 0), (9, 0), (3, 0), (4, 1), (5, 1)] {
-        one.turn(vec![Input::Expelled { by: MemberId(by) }]);
-        assert_eq!((one.expelled, one.released), (1, released), "told by {by}");
+    let mut node = MembershipHarness::boot(&["a", "b", "c", "d", "e"], |_| {});
+    for (by, released_effect_count) in [(2, 0), (2, 0), (9, 0), (3, 0), (4, 1), (5, 1)] {
+        node.turn(vec![Input::Expelled { by: MemberId(by) }]);
+        assert_eq!(
+            (node.expelled_effect_count, node.released_effect_count),
+            (1, released_effect_count),
+            "told by {by}"
+        );
     }
 }
 
 #[test]
 fn a_removed_member_without_a_vote_forgets_its_leader() {
-    let mut one = One::boot(&["a", "b", "c"], |config| config.me = member(9, "i"));
+    let mut node = MembershipHarness::boot(&["a", "b", "c"], |config| config.me = member(9, "i"));
     let r#type = raftpb::MessageType::MsgHeartbeat.into();
     let message = raftpb::Message { r#type, from: 2, to: 9, term: 5, ..Default::default() };
-    one.turn(vec![Input::Receive { from: MemberId(2), message: Box::new(message) }]);
-    assert_eq!(one.replica.update().raft_status.leader, Some(MemberId(2)));
-    one.turn(vec![Input::Expelled { by: MemberId(2) }]);
-    assert_eq!((one.replica.update().raft_status.leader, one.released), (None, 0));
+    node.turn(vec![Input::Receive { from: MemberId(2), message: Box::new(message) }]);
+    assert_eq!(node.replica.last_update().raft_status.leader, Some(MemberId(2)));
+    node.turn(vec![Input::Expelled { by: MemberId(2) }]);
+    assert_eq!((node.replica.last_update().raft_status.leader, node.released_effect_count), (None, 0));
 }
 
 #[test]
 fn a_transfer_needs_a_connected_target() {
-    let mut alone = OneMember::boot_with(3, SeededBugs::NONE);
-    let transfer = Order::TransferLeadership { to: None };
-    alone.turn(vec![Input::Admin { ticket: Ticket(1), order: transfer.clone() }]);
-    assert_eq!(alone.errors, [ClientError::Unhealthy], "it has no links");
+    let mut leader = ReplicaHarness::boot_with(3, SeededBugs::NONE);
+    let transfer = AdminRequest::TransferLeadership { to: None };
+    leader.turn(vec![Input::Admin { ticket: Ticket(1), order: transfer.clone() }]);
+    assert_eq!(leader.errors, [ClientError::Unhealthy], "it has no links");
 
-    alone.turn(vec![Input::Linked { peer: MemberId(2) }]);
-    alone.turn(vec![Input::Admin { ticket: Ticket(2), order: transfer }]);
-    assert_eq!(alone.errors.len(), 1, "the second member may lead soon");
-    (alone.is_mute, alone.errors) = (true, Vec::new());
-    alone.turn(vec![Input::Lost { peer: MemberId(2) }]);
+    leader.turn(vec![Input::Linked { peer: MemberId(2) }]);
+    leader.turn(vec![Input::Admin { ticket: Ticket(2), order: transfer }]);
+    assert_eq!(leader.errors.len(), 1, "the second member may lead soon");
+    (leader.are_all_peers_silent, leader.errors) = (true, Vec::new());
+    leader.turn(vec![Input::Lost { peer: MemberId(2) }]);
     for _ in 0..25 {
-        alone.now = alone.now + Span::millis(100);
-        alone.turn(Vec::new());
+        leader.now = leader.now + Span::millis(100);
+        leader.turn(Vec::new());
     }
-    assert_eq!(alone.errors, [ClientError::TransferTookTooLong]);
+    assert_eq!(leader.errors, [ClientError::TransferTookTooLong]);
 }
 
 #[test]
@@ -266,19 +289,19 @@ fn a_joining_member_has_an_empty_log_and_sends_no_message() {
     let me = Member {
         id: MemberId(5),
         name: "e".into(),
-        peer_urls: vec![NEW.into()],
+        peer_urls: vec![NEW_PEER_URL.into()],
         client_urls: Vec::new(),
         is_learner: false,
     };
     let mut effects = Effects::default();
     let config = Config::new(me, ClusterId(1), Vec::new());
-    let replica = Replica::boot(config, None, 1, START, &mut effects);
-    let mut one = One::new(replica);
-    one.carry_out(effects);
-    one.link(&[], 60);
-    one.turn(Vec::new());
-    assert!(one.sent.is_empty(), "it asks nobody for a vote");
-    assert_eq!(one.replica.update().raft_status.term, 0);
+    let replica = Replica::boot(config, None, 1, BOOT_TIME, &mut effects);
+    let mut node = MembershipHarness::new(replica);
+    node.execute_effects(effects);
+    node.connect_and_wait(&[], 60);
+    node.turn(Vec::new());
+    assert!(node.sent_messages.is_empty(), "it asks nobody for a vote");
+    assert_eq!(node.replica.last_update().raft_status.term, 0);
     // The joining member responds to a leader that is not in its membership yet.
     let message = raftpb::Message {
         r#type: raftpb::MessageType::MsgApp.into(),
@@ -289,8 +312,12 @@ fn a_joining_member_has_an_empty_log_and_sends_no_message() {
         log_term: 4,
         ..Default::default()
     };
-    one.turn(vec![Input::Receive { from: MemberId(3), message: Box::new(message) }]);
-    assert!(one.sent.iter().any(|answer| answer.to == 3 && answer.reject && answer.reject_hint == 0));
+    node.turn(vec![Input::Receive { from: MemberId(3), message: Box::new(message) }]);
+    assert!(
+        node.sent_messages
+            .iter()
+            .any(|response| response.to == 3 && response.reject && response.reject_hint == 0)
+    );
 }
 
 #[test]
@@ -302,12 +329,12 @@ fn force_new_cluster_keeps_the_whole_log() {
         index,
         data: change.map(|change| change.encode_to_vec().into()),
     };
-    let founder = |id: u64| {
+    let add_initial_member = |id: u64| {
         let json = format!("{{\"id\":{id},\"peerURLs\":[\"http://127.0.0.{id}:2380\"]}}");
         let r#type = raftpb::ConfChangeType::ConfChangeAddNode.into();
         raftpb::ConfChange { id: 0, r#type, node_id: id, context: Some(json.into_bytes().into()) }
     };
-    let mut entries: Vec<_> = (1..=3).map(|id| entry(id, Some(founder(id)))).collect();
+    let mut entries: Vec<_> = (1..=3).map(|id| entry(id, Some(add_initial_member(id)))).collect();
     let request = |index: u64, request: InternalRaftRequest| raftpb::Entry {
         data: Some(request.encode_to_vec().into()),
         ..entry(index, None)
@@ -320,33 +347,33 @@ fn force_new_cluster_keeps_the_whole_log() {
     ]);
     let mut writer = wal::Writer::create(&metadata, 1 << 20);
     writer.save(&entries, Some(&raftpb::HardState { term: 2, vote: 2, commit: 4 }));
-    let (segment, bytes) = writer.take().unwrap();
+    let (segment, bytes) = writer.take_write().unwrap();
     let mut reader = wal::Reader::new(detcd_core::SeededBugs::NONE);
-    reader.segment(segment, &bytes, true).unwrap();
+    reader.read_segment(segment, &bytes, true).unwrap();
     let me = Member {
         id: MemberId(1),
         name: "a".into(),
-        peer_urls: vec![OF_ONE.into()],
+        peer_urls: vec![MEMBER_1_PEER_URL.into()],
         client_urls: Vec::new(),
         is_learner: false,
     };
     let config = Config { force_new_cluster: true, ..Config::new(me, ClusterId(1), Vec::new()) };
     let mut effects = Effects::default();
-    let recovered = Recovered { checkpoint: None, log: reader.finish().unwrap() };
-    let mut replica = Replica::boot(config, Some(recovered), 1, START, &mut effects);
-    let due = replica.turn(START, std::iter::empty(), &mut effects);
+    let recovered = RecoveredData { checkpoint: None, wal: reader.finish().unwrap() };
+    let mut replica = Replica::boot(config, Some(recovered), 1, BOOT_TIME, &mut effects);
+    let due = replica.turn(BOOT_TIME, std::iter::empty(), &mut effects);
     assert!(
-        due.is_none_or(|due| due > START),
+        due.is_none_or(|due| due > BOOT_TIME),
         "what was compacted waits for the disk, and does not spin: {due:?}"
     );
-    let mut one = One::new(replica);
-    one.carry_out(effects);
-    one.link(&[], 3);
-    one.turn(Vec::new());
-    let raft_status = one.replica.update().raft_status;
+    let mut node = MembershipHarness::new(replica);
+    node.execute_effects(effects);
+    node.connect_and_wait(&[], 3);
+    node.turn(Vec::new());
+    let raft_status = node.replica.last_update().raft_status;
     assert_eq!(raft_status.leader, Some(MemberId(1)));
-    assert_eq!(one.members().len(), 1);
-    assert_eq!(one.peers, (Vec::new(), vec![MemberId(2), MemberId(3)]));
+    assert_eq!(node.members().len(), 1);
+    assert_eq!(node.peers, (Vec::new(), vec![MemberId(2), MemberId(3)]));
     assert_eq!(
         raft_status.applied, 9,
         "two removals follow on the fifth entry, then the term's first and its name"

@@ -11,7 +11,7 @@ const NOW: Moment = Moment(1);
 /// Member 2 of a three-member cluster. The test mocks its peers.
 struct Follower {
     replica: Replica,
-    sent: Vec<Message>,
+    sent_messages: Vec<Message>,
     replies: Vec<(Ticket, Outcome)>,
 }
 
@@ -21,8 +21,8 @@ impl Follower {
         let config = Config { bugs, ..Config::new(member(2, ""), ClusterId(1), members) };
         let mut effects = Effects::default();
         let replica = Replica::boot(config, None, 1, NOW, &mut effects);
-        let mut follower = Follower { replica, sent: Vec::new(), replies: Vec::new() };
-        follower.carry_out(effects);
+        let mut follower = Follower { replica, sent_messages: Vec::new(), replies: Vec::new() };
+        follower.execute_effects(effects);
         follower
     }
 
@@ -30,25 +30,25 @@ impl Follower {
     fn turn(&mut self, inputs: Vec<Input>) {
         let mut effects = Effects::default();
         let wake = self.replica.turn(NOW, inputs.into_iter(), &mut effects);
-        self.carry_out(effects);
+        self.execute_effects(effects);
         if wake.is_some_and(|wake| wake <= NOW) {
             self.turn(Vec::new());
         }
     }
 
     /// The `MsgReadIndex` messages that the follower has sent.
-    fn questions(&self) -> Vec<&Message> {
-        let asks = |message: &&Message| message.r#type == MessageType::MsgReadIndex as i32;
-        self.sent.iter().filter(asks).collect()
+    fn read_index_requests(&self) -> Vec<&Message> {
+        let is_read_index = |message: &&Message| message.r#type == MessageType::MsgReadIndex as i32;
+        self.sent_messages.iter().filter(is_read_index).collect()
     }
 
-    fn carry_out(&mut self, mut effects: Effects) {
+    fn execute_effects(&mut self, mut effects: Effects) {
         let mut persisted = None;
         for effect in effects.drain() {
             match effect {
                 Effect::Persist { upto, .. } => persisted = Some(upto),
                 Effect::Reply { ticket, outcome } => self.replies.push((ticket, outcome)),
-                Effect::Send { message, .. } => self.sent.push(*message),
+                Effect::Send { message, .. } => self.sent_messages.push(*message),
                 _ => {}
             }
         }
@@ -58,54 +58,57 @@ impl Follower {
     }
 }
 
-fn from(leader: u64, term: u64, kind: MessageType, entries: Vec<Entry>) -> Input {
+fn message_from(leader: u64, term: u64, kind: MessageType, entries: Vec<Entry>) -> Input {
     let message = Message { r#type: kind as i32, from: leader, to: 2, term, entries, ..Message::default() };
     Input::Receive { from: MemberId(leader), message: Box::new(message) }
 }
 
 /// Returns a follower with one read in flight and another queued for the next ReadIndex round, and the leader's
 /// undelivered response to the first.
-fn two_reads(bugs: SeededBugs) -> (Follower, Input) {
+fn follower_with_two_reads(bugs: SeededBugs) -> (Follower, Input) {
     let mut follower = Follower::boot(bugs);
-    follower.turn(vec![from(1, 2, MessageType::MsgHeartbeat, Vec::new())]);
+    follower.turn(vec![message_from(1, 2, MessageType::MsgHeartbeat, Vec::new())]);
     follower.turn(vec![Input::ReadPoint { ticket: Ticket(1) }]);
     follower.turn(vec![Input::ReadPoint { ticket: Ticket(2) }]);
     assert!(follower.replies.is_empty());
-    let [question] = &follower.questions()[..] else { panic!("one round at a time") };
-    let answer = from(1, 2, MessageType::MsgReadIndexResp, question.entries.clone());
-    (follower, answer)
+    let [request] = &follower.read_index_requests()[..] else { panic!("one round at a time") };
+    let response = message_from(1, 2, MessageType::MsgReadIndexResp, request.entries.clone());
+    (follower, response)
 }
 
 /// Delivers the old leader's ReadIndex response and a new leader's first heartbeat in the same turn.
-fn race(bugs: SeededBugs) -> Follower {
-    let (mut follower, answer) = two_reads(bugs);
-    follower.turn(vec![answer, from(3, 3, MessageType::MsgHeartbeat, Vec::new())]);
+fn race_response_with_leader_change(bugs: SeededBugs) -> Follower {
+    let (mut follower, response) = follower_with_two_reads(bugs);
+    follower.turn(vec![response, message_from(3, 3, MessageType::MsgHeartbeat, Vec::new())]);
     follower
 }
 
-fn questions_after_an_answer(bugs: SeededBugs) -> usize {
-    let (mut follower, answer) = two_reads(bugs);
-    follower.turn(vec![answer]);
-    follower.questions().len()
+fn requests_sent_after_first_response(bugs: SeededBugs) -> usize {
+    let (mut follower, response) = follower_with_two_reads(bugs);
+    follower.turn(vec![response]);
+    follower.read_index_requests().len()
 }
 
 /// The next ReadIndex round must not wait for another input, which may take a whole heartbeat interval.
 #[test]
-fn the_next_round_begins_with_the_answer_to_the_last() {
-    assert_eq!(questions_after_an_answer(SeededBugs::NONE), 2);
+fn a_read_index_response_starts_the_next_round() {
+    assert_eq!(requests_sent_after_first_response(SeededBugs::NONE), 2);
 }
 
 #[cfg(feature = "seeded-bugs")]
 #[test]
-fn next_round_waits_for_an_input() {
-    assert_eq!(questions_after_an_answer(SeededBugs::only(detcd_core::SeededBug::NextRoundWaits)), 1);
+fn seeded_bug_delays_the_next_read_index_round() {
+    assert_eq!(
+        requests_sent_after_first_response(SeededBugs::only(detcd_core::SeededBug::NextRoundWaits)),
+        1
+    );
 }
 
 #[test]
-fn an_answer_of_the_previous_leader_is_ignored() {
-    let follower = race(SeededBugs::NONE);
+fn a_response_from_the_previous_leader_is_ignored() {
+    let follower = race_response_with_leader_change(SeededBugs::NONE);
     assert_eq!(follower.replies, [(Ticket(1), Err(ClientError::LeaderChanged))]);
-    let last = follower.sent.last().expect("the other read asks the new leader");
+    let last = follower.sent_messages.last().expect("the other read asks the new leader");
     assert_eq!((last.r#type, last.to), (MessageType::MsgReadIndex as i32, 3));
 }
 
@@ -113,7 +116,8 @@ fn an_answer_of_the_previous_leader_is_ignored() {
 /// leader's read index is therefore stale for it.
 #[cfg(feature = "seeded-bugs")]
 #[test]
-fn read_vs_leader_change_answers_a_read_of_the_next_round() {
-    let follower = race(SeededBugs::only(detcd_core::SeededBug::ReadVsLeaderChange));
+fn seeded_bug_serves_a_read_with_a_stale_read_index() {
+    let follower =
+        race_response_with_leader_change(SeededBugs::only(detcd_core::SeededBug::ReadVsLeaderChange));
     assert_eq!(follower.replies, [1, 2].map(|ticket| (Ticket(ticket), Ok(detcd_core::Reply::ReadPoint))));
 }

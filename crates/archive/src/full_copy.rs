@@ -5,7 +5,7 @@ use crate::{ChainName, Error, FORMAT, Link, Point, Scratch, Store, gzip, scratch
 use bytes::Bytes;
 use detcd_core::{
     MemberId, SeededBugs, View,
-    checkpoint::{Image, Loaded, Loader, LogPosition},
+    checkpoint::{Image, LoadedState, Loader, LogPosition},
     version,
 };
 use futures_util::{StreamExt as _, stream};
@@ -43,7 +43,7 @@ fn hex(bytes: &[u8]) -> String {
 /// The SHA-256 of a state's database, as in a manifest.
 pub fn digest_of(view: View, log_position: &LogPosition) -> String {
     let (mut image, mut digest, mut pages) = (Image::new(view, log_position), Sha256::new(), Vec::new());
-    while image.next(1 << 20, &mut pages) {
+    while image.write_next(1 << 20, &mut pages) {
         digest.update(&pages);
         pages.clear();
     }
@@ -115,18 +115,19 @@ impl Manifest {
         store: &dyn Store,
         chain: ChainName,
         mut scratch: &mut dyn Scratch,
-    ) -> Result<Loaded, Error> {
+    ) -> Result<LoadedState, Error> {
         let downloaded = self.download(store, chain, &mut scratch).await;
         // Also after a failure, so that the next file begins empty.
         let image = scratch.seal().map_err(scratch::failed)?;
         downloaded?;
         let (name, memory) = (chain.manifest(self.point()), scratch.memory());
         let loader = Loader::new(image.len() as u64, SeededBugs::NONE).with_image(image.clone().into(), true);
-        let mut loader = loader.within(memory.map(|budget| budget.for_loading()));
-        loader.give_all(&image).map_err(|why| Error::damaged(&name, why))?;
-        let (excess, loaded) = (loader.excess(), loader.finish().map_err(|why| Error::damaged(&name, why))?);
+        let mut loader = loader.with_memory_limit(memory.map(|budget| budget.loading_bytes_max()));
+        loader.feed_all(&image).map_err(|why| Error::damaged(&name, why))?;
+        let (excess, loaded) =
+            (loader.heap_if_over_limit(), loader.finish().map_err(|why| Error::damaged(&name, why))?);
         if let Some((heap, budget)) = excess.zip(memory) {
-            return Err(Error::Io(budget.refusal(heap, &loaded.view)));
+            return Err(Error::Io(budget.over_limit_message(heap, &loaded.view)));
         }
         if (loaded.log_position.index, loaded.view.keyspace.revision()) != (self.index, self.revision) {
             return Err(Error::damaged(&name, "its parts hold another state than its name says"));
@@ -163,7 +164,7 @@ impl Packing {
             format: FORMAT,
             cluster: chain.cluster.to_string(),
             member: member.to_string(),
-            server_version: version::SERVER.to_string(),
+            server_version: version::SERVER_VERSION.to_string(),
             index: log_position.index,
             term: log_position.term,
             revision,
@@ -201,7 +202,7 @@ impl Iterator for Packing {
             return Some((self.chain.manifest(self.point()), (json + "\n").into()));
         };
         let mut pages = Vec::new();
-        image.next(self.part_bytes, &mut pages);
+        image.write_next(self.part_bytes, &mut pages);
         self.digest.update(&pages);
         self.left -= pages.len() as u64;
         if self.left == 0 {

@@ -3,7 +3,7 @@
 //! A restored cluster can have the ids, indexes and terms of the one before it. But every entry with data has a request id
 //! that no other has, and two Raft logs that share an entry are equal up to it. So a link is a digest of the last entry
 //! with data, and of the empty ones behind it. Entries of the founding term prove nothing: a restored cluster has the same.
-use detcd_core::wal::FOUNDING_TERM;
+use detcd_core::wal::BOOTSTRAP_TERM;
 use detcd_proto::raftpb::Entry;
 use sha2::{Digest as _, Sha256};
 
@@ -14,7 +14,7 @@ pub struct Link(Option<[u8; 32]>);
 impl Link {
     /// Whether this entry proves a history without the ones before it.
     pub fn begins_at(entry: &Entry) -> bool {
-        entry.term > FOUNDING_TERM && entry.data.as_ref().is_some_and(|data| !data.is_empty())
+        entry.term > BOOTSTRAP_TERM && entry.data.as_ref().is_some_and(|data| !data.is_empty())
     }
 
     /// The link after these further entries.

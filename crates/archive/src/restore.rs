@@ -111,7 +111,7 @@ pub async fn restore(
             notices.push(next.map_or(Notice::Ends, |until| Notice::Gap { until }));
         }
         notices.extend(walk.skipped.iter().map(|error| Notice::Skipped(error.to_string())));
-        if walk.manifest.server_version != version::SERVER.to_string() {
+        if walk.manifest.server_version != version::SERVER_VERSION.to_string() {
             notices.push(Notice::OtherVersion(walk.manifest.server_version.clone()));
         }
         let highest_revision = highest_revision.max(end.revision);

@@ -1,7 +1,7 @@
 //! Keeps the values of a restore in temporary files, so that only keys and revisions take memory.
 use crate::Error;
 use bytes::Bytes;
-use detcd_core::{MemoryBudget, checkpoint::Replay, store::Packer};
+use detcd_core::{MemoryBudget, checkpoint::Replay, store::BlockPacker};
 use std::io::{self, Write};
 
 /// The values that a replay keeps on the heap, in bytes.
@@ -40,17 +40,17 @@ pub fn failed(error: io::Error) -> Error {
 /// Moves the values that a replay has gathered to a file, if they are many.
 pub fn spill_if_due(replay: &mut Replay, scratch: &mut dyn Scratch) -> Result<(), Error> {
     let keyspace = replay.keyspace();
-    if keyspace.heap().values < scratch.hot_bytes() {
+    if keyspace.heap_usage().value_bytes < scratch.hot_bytes() {
         return Ok(());
     }
-    if let Some(budget) = scratch.memory().filter(|budget| keyspace.heap().index > budget.state) {
-        return Err(Error::Io(budget.refusal(keyspace.heap(), &replay.view())));
+    if let Some(budget) = scratch.memory().filter(|budget| keyspace.heap_usage().index_bytes > budget.state) {
+        return Err(Error::Io(budget.over_limit_message(keyspace.heap_usage(), &replay.view())));
     }
     let (mut packer, mut row, mut offset) =
-        (Packer::new(true).sharing_keys_with(keyspace.clone()), Vec::new(), 0);
+        (BlockPacker::new(true).sharing_keys_with(keyspace.clone()), Vec::new(), 0);
     for record in keyspace.hot_records() {
         row.clear();
-        record.stored_value(&mut row);
+        record.write_backend_value(&mut row);
         scratch.write_all(&row).map_err(failed)?;
         packer.add(record, &row, offset);
         offset += row.len() as u64;

@@ -7,7 +7,7 @@ use crate::{
 };
 use detcd_core::{
     ClusterId, MemberId, SeededBugs,
-    checkpoint::{Loaded, Replay},
+    checkpoint::{LoadedState, Replay},
 };
 use detcd_proto::{
     Message as _,
@@ -35,7 +35,7 @@ impl Uploader {
     /// Begins a chain with a full copy after one put.
     fn new(store: &Memory, salt: u32) -> Uploader {
         let chain = ChainName { cluster: ClusterId(1), id: ChainId { time: 0, salt } };
-        let replay = Replay::new(Loaded::nothing(&Metadata::default()));
+        let replay = Replay::new(LoadedState::empty(&Metadata::default()));
         let mut uploader =
             Uploader { store: store.clone(), chain, replay, link: Link::default(), lease_ttl_min: 0 };
         uploader.apply(put("first"));

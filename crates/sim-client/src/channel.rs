@@ -164,7 +164,7 @@ impl Channel {
             return Err(status(&error));
         }
         let caller = if self.is_anonymous { Caller::default() } else { self.state().caller.clone() };
-        Ok((node.asked_by(caller), Connection { client: *client, member, life }))
+        Ok((node.with_caller(caller), Connection { client: *client, member, life }))
     }
 
     /// Waits until a member is reached. Err if the link is silent for longer than keep-alives allow.

@@ -8,7 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::ClientError;
-use detcd_driver::Observation;
+use detcd_driver::LeaderStream;
 use detcd_proto::v3electionpb as pb;
 use detcd_runtime_sim::Sim;
 use futures_util::Stream;
@@ -75,7 +75,7 @@ impl ElectionClient {
 
 /// Serves a stream of leaders at the member.
 async fn observe(
-    mut observation: Observation<Sim>,
+    mut observation: LeaderStream<Sim>,
     responses: Responses<pb::LeaderResponse>,
 ) -> std::result::Result<(), ClientError> {
     loop {

@@ -203,7 +203,7 @@ fn start(seed: u64, members: usize, journal: Journal, requests: Requests) -> Net
 /// The configuration of a member, with etcd's defaults.
 fn config(slot: Slot, members: usize) -> Config {
     let founders: Vec<Member> = (0..members).map(founder).collect();
-    let cluster_id = ClusterId::of_members(founders.iter().map(|member| member.id));
+    let cluster_id = ClusterId::from_members(founders.iter().map(|member| member.id));
     // Members publish their names and client URLs themselves.
     let unnamed = |member: Member| Member { name: String::new(), client_urls: Vec::new(), ..member };
     Config::new(founder(slot), cluster_id, founders.into_iter().map(unnamed).collect())

@@ -8,23 +8,23 @@ use std::{
 };
 
 #[derive(Clone)]
-pub struct Credit(Arc<Mutex<State>>);
+pub struct ByteSemaphore(Arc<Mutex<SemaphoreState>>);
 
-struct State {
-    max: u64,
-    used: u64,
-    waiting: VecDeque<(u64, Weak<dyn Waiter>)>,
+struct SemaphoreState {
+    bytes_max: u64,
+    used_bytes: u64,
+    waiters: VecDeque<(u64, Weak<dyn Waiter>)>,
     /// Whether `release_and_grant` is running. Prevents recursion when a waiter drops its charge in the callback.
     is_granting: bool,
 }
 
 /// A callback in the semaphore's queue. The queue holds it weakly, so a dropped waiter loses its place.
 pub trait Waiter: Send + Sync {
-    fn granted(&self, charge: Charge);
+    fn on_granted(&self, charge: Charge);
 }
 
 impl Waiter for Mailbox<Charge> {
-    fn granted(&self, charge: Charge) {
+    fn on_granted(&self, charge: Charge) {
         self.push_completion(charge);
     }
 }
@@ -32,7 +32,7 @@ impl Waiter for Mailbox<Charge> {
 /// A permit for a number of bytes, released on drop. The release calls waiters, so never drop a charge under a lock
 /// that a waiter takes.
 pub struct Charge {
-    credit: Credit,
+    semaphore: ByteSemaphore,
     bytes: u64,
 }
 
@@ -44,61 +44,66 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.credit.grant(self.bytes);
+        self.semaphore.release_and_grant(self.bytes);
     }
 }
 
-impl Credit {
-    pub fn new(max: u64) -> Credit {
-        Credit(Arc::new(Mutex::new(State { max, used: 0, waiting: VecDeque::new(), is_granting: false })))
+impl ByteSemaphore {
+    pub fn new(bytes_max: u64) -> ByteSemaphore {
+        ByteSemaphore(Arc::new(Mutex::new(SemaphoreState {
+            bytes_max,
+            used_bytes: 0,
+            waiters: VecDeque::new(),
+            is_granting: false,
+        })))
     }
 
-    pub fn used(&self) -> u64 {
-        lock(&self.0).used
+    pub fn used_bytes(&self) -> u64 {
+        lock(&self.0).used_bytes
     }
 
     /// Charges `bytes` even beyond the maximum, to account for memory that is already allocated.
-    pub fn force(&self, bytes: u64) -> Charge {
-        lock(&self.0).used += bytes;
-        Charge { credit: self.clone(), bytes }
+    pub fn force_acquire(&self, bytes: u64) -> Charge {
+        lock(&self.0).used_bytes += bytes;
+        Charge { semaphore: self.clone(), bytes }
     }
 
-    pub fn try_take(&self, bytes: u64) -> Option<Charge> {
+    pub fn try_acquire(&self, bytes: u64) -> Option<Charge> {
         let mut state = lock(&self.0);
-        (state.used < state.max && state.waiting.is_empty()).then(|| {
-            state.used += bytes;
-            Charge { credit: self.clone(), bytes }
+        (state.used_bytes < state.bytes_max && state.waiters.is_empty()).then(|| {
+            state.used_bytes += bytes;
+            Charge { semaphore: self.clone(), bytes }
         })
     }
 
     pub fn enqueue(&self, bytes: u64, waiter: Weak<dyn Waiter>) {
-        lock(&self.0).waiting.push_back((bytes, waiter));
-        self.grant(0);
+        lock(&self.0).waiters.push_back((bytes, waiter));
+        self.release_and_grant(0);
     }
 
-    pub async fn take(&self, bytes: u64) -> Charge {
+    pub async fn acquire(&self, bytes: u64) -> Charge {
         let (mailbox, mut granted) = (Arc::new(Mailbox::bounded(1)), Vec::new());
         self.enqueue(bytes, Arc::downgrade(&mailbox) as _);
         mailbox.recv_batch(&mut granted, 1).await;
         granted.pop().expect("nothing closes this mailbox")
     }
 
-    fn grant(&self, returned: u64) {
+    fn release_and_grant(&self, released_bytes: u64) {
         let mut state = lock(&self.0);
-        state.used -= returned;
+        state.used_bytes -= released_bytes;
         if std::mem::replace(&mut state.is_granting, true) {
             return;
         }
         while state
-            .waiting
+            .waiters
             .front()
-            .is_some_and(|(_, waiter)| state.used < state.max || waiter.strong_count() == 0)
-            && let Some((bytes, waiter)) = state.waiting.pop_front()
+            .is_some_and(|(_, waiter)| state.used_bytes < state.bytes_max || waiter.strong_count() == 0)
+            && let Some((bytes, waiter)) = state.waiters.pop_front()
         {
             let Some(waiter) = waiter.upgrade() else { continue };
-            state.used += bytes;
+            state.used_bytes += bytes;
             drop(state);
-            waiter.granted(Charge { credit: self.clone(), bytes });
+            waiter.on_granted(Charge { semaphore: self.clone(), bytes });
             drop(waiter);
             state = lock(&self.0);
         }
@@ -112,17 +117,17 @@ mod tests {
     use futures_util::FutureExt as _;
 
     #[test]
-    fn waiters_are_served_in_order_and_one_that_leaves_takes_nothing() {
-        let credit = Credit::new(10);
-        let first = credit.try_take(50).unwrap();
-        let mut waiting = [20, 30, 1].map(|bytes| Box::pin(credit.take(bytes)));
-        assert!(waiting.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
-        let [leaving, second, mut third] = waiting;
+    fn waiters_are_served_in_order_and_a_dropped_waiter_is_not_charged() {
+        let credit = ByteSemaphore::new(10);
+        let first = credit.try_acquire(50).unwrap();
+        let mut waiters = [20, 30, 1].map(|bytes| Box::pin(credit.acquire(bytes)));
+        assert!(waiters.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
+        let [leaving, second, mut third] = waiters;
         drop((leaving, first));
-        assert!(credit.try_take(1).is_none() && (&mut third).now_or_never().is_none());
-        assert_eq!(credit.used(), 30);
+        assert!(credit.try_acquire(1).is_none() && (&mut third).now_or_never().is_none());
+        assert_eq!(credit.used_bytes(), 30);
         drop(second);
         assert_eq!(third.now_or_never().map(|charge| charge.bytes()), Some(1));
-        assert_eq!(credit.used(), 0);
+        assert_eq!(credit.used_bytes(), 0);
     }
 }

@@ -7,10 +7,10 @@ pub mod credit;
 mod unread;
 
 pub use credit::{Charge, Waiter};
-pub use unread::{Account, Unread};
+pub use unread::{StreamAccount, UnreadBudget};
 
-use crate::Usage;
-use credit::Credit;
+use crate::DirUsage;
+use credit::ByteSemaphore;
 use detcd_core::Config;
 use std::sync::{
     Arc, Mutex, MutexGuard,
@@ -19,47 +19,47 @@ use std::sync::{
 
 /// The budget accounting shared by a member's tasks. Sizes are in bytes.
 pub struct Budgets {
-    pub unread: Arc<Unread>,
-    pub writes: Credit,
+    pub unread: Arc<UnreadBudget>,
+    pub writes_in_flight: ByteSemaphore,
     /// Memory of the requests that are being received or wait for a semaphore: `[small requests, large requests]`.
-    pub arriving: [AtomicU64; 2],
+    pub incoming_request_bytes: [AtomicU64; 2],
     /// The memory that large requests are about to use.
-    pub reserved: AtomicU64,
+    pub reserved_bytes: AtomicU64,
     /// The monitor's latest measurements. The governor consumes `disk_sample`.
     pub memory_used: AtomicU64,
-    pub files_in_memory: AtomicU64,
-    pub sample: Mutex<Option<Sample>>,
+    pub tmpfs_bytes: AtomicU64,
+    pub disk_sample: Mutex<Option<DiskSample>>,
     /// Set by the governor while the replicated state exceeds the memory or disk budget.
     pub is_full: AtomicBool,
     pub is_checkpoint_urgent: AtomicBool,
     /// While writes wait for disk space, the index of the newest checkpoint; otherwise 0. Readers of older checkpoints
     /// must close their files to free the space.
-    pub releases_below: AtomicU64,
+    pub release_checkpoints_below: AtomicU64,
     pub is_disk_tight: AtomicBool,
 }
 
 /// The disk usage of the snap and WAL directories at one time.
-pub struct Sample {
-    pub snap: Usage,
-    pub wal: Usage,
+pub struct DiskSample {
+    pub snap: DirUsage,
+    pub wal: DirUsage,
     /// Bytes appended to the WAL since startup. Read before the directories are measured, so the sample reflects at
     /// least these writes.
-    pub wal_written: u64,
+    pub wal_bytes_written: u64,
 }
 
 impl Budgets {
     pub fn new(config: &Config) -> Budgets {
         Budgets {
-            unread: Arc::new(Unread::new(config)),
-            writes: Credit::new(config.memory.map_or(u64::MAX, |budget| budget.writes)),
-            arriving: Default::default(),
-            reserved: AtomicU64::default(),
+            unread: Arc::new(UnreadBudget::new(config)),
+            writes_in_flight: ByteSemaphore::new(config.memory.map_or(u64::MAX, |budget| budget.writes)),
+            incoming_request_bytes: Default::default(),
+            reserved_bytes: AtomicU64::default(),
             memory_used: AtomicU64::default(),
-            files_in_memory: AtomicU64::default(),
-            sample: Mutex::default(),
+            tmpfs_bytes: AtomicU64::default(),
+            disk_sample: Mutex::default(),
             is_full: AtomicBool::default(),
             is_checkpoint_urgent: AtomicBool::default(),
-            releases_below: AtomicU64::default(),
+            release_checkpoints_below: AtomicU64::default(),
             is_disk_tight: AtomicBool::default(),
         }
     }

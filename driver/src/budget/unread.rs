@@ -3,7 +3,7 @@
 //! Large responses wait while the budget is exhausted. A stream whose client keeps reading soon releases its share.
 //! Streams that stall for an election timeout are cancelled, largest first.
 use super::{
-    credit::{Charge, Credit},
+    credit::{ByteSemaphore, Charge},
     lock,
 };
 use detcd_core::{Config, Moment, SeededBug, Span};
@@ -17,61 +17,64 @@ use std::{
     },
 };
 
-pub struct Unread {
-    pub(crate) credit: Credit,
+pub struct UnreadBudget {
+    pub(crate) semaphore: ByteSemaphore,
     /// The size of the budget. `None` without a memory limit: streams are then cancelled only to release the files that
     /// they pin.
-    pub(crate) max: Option<u64>,
-    grace: Span,
-    accounts: Mutex<BTreeMap<u64, Weak<Account>>>,
+    pub(crate) bytes_max: Option<u64>,
+    stall_timeout: Span,
+    accounts: Mutex<BTreeMap<u64, Weak<StreamAccount>>>,
     next_id: AtomicU64,
 }
 
 /// One stream's share of the budget for unread responses.
-pub struct Account {
-    unread: Arc<Unread>,
+pub struct StreamAccount {
+    unread: Arc<UnreadBudget>,
     id: u64,
-    state: Mutex<State>,
+    state: Mutex<AccountState>,
 }
 
 #[derive(Default)]
-struct State {
+struct AccountState {
     /// Bytes in the stream's outbox. Their charges may be shared with other streams.
-    queued: u64,
+    queued_bytes: u64,
     /// The charge for the bytes buffered in the transport.
-    held: Option<Charge>,
+    transport_charge: Option<Charge>,
     /// A charge granted in advance for the stream's next events.
-    ticket: Option<Charge>,
+    prepaid_charge: Option<Charge>,
     /// The time of the first sweep since the client last read from the stream.
     stalled_since: Option<Moment>,
     on_cancel: Vec<Box<dyn FnOnce() + Send>>,
 }
 
-impl Unread {
-    pub(crate) fn new(config: &Config) -> Unread {
-        let max = config.memory.map(|budget| budget.unread);
-        let max = max.map(|max| if config.bugs.has(SeededBug::UnreadWithoutBound) { u64::MAX } else { max });
-        Unread {
-            credit: Credit::new(max.unwrap_or(u64::MAX)),
-            max,
-            grace: config.election_timeout,
+impl UnreadBudget {
+    pub(crate) fn new(config: &Config) -> UnreadBudget {
+        let bytes_max = config.memory.map(|budget| budget.unread);
+        let bytes_max =
+            bytes_max.map(
+                |bytes_max| if config.bugs.has(SeededBug::UnreadWithoutBound) { u64::MAX } else { bytes_max },
+            );
+        UnreadBudget {
+            semaphore: ByteSemaphore::new(bytes_max.unwrap_or(u64::MAX)),
+            bytes_max,
+            stall_timeout: config.election_timeout,
             accounts: Mutex::default(),
             next_id: AtomicU64::default(),
         }
     }
 
-    pub fn bytes(&self) -> u64 {
-        self.credit.used()
+    pub fn used_bytes(&self) -> u64 {
+        self.semaphore.used_bytes()
     }
 
     /// Whether a response is small enough to skip the budget: it takes about as much memory as its stream does anyway.
     pub(crate) fn is_small(&self, bytes: u64) -> bool {
-        self.max.is_none_or(|max| bytes <= max / 512)
+        self.bytes_max.is_none_or(|bytes_max| bytes <= bytes_max / 512)
     }
 
-    pub fn open(self: &Arc<Unread>) -> Arc<Account> {
+    pub fn open_account(self: &Arc<UnreadBudget>) -> Arc<StreamAccount> {
         let id = self.next_id.fetch_add(1, Relaxed);
-        let account = Arc::new(Account { unread: self.clone(), id, state: Mutex::default() });
+        let account = Arc::new(StreamAccount { unread: self.clone(), id, state: Mutex::default() });
         lock(&self.accounts).insert(id, Arc::downgrade(&account));
         account
     }
@@ -79,11 +82,12 @@ impl Unread {
     /// Cancels stalled streams until half of the budget is free, and returns how many it cancelled. With `cancels_all`,
     /// cancels every stalled stream, to release the old views and files that they pin.
     pub(crate) fn sweep(&self, now: Moment, cancels_all: bool) -> u64 {
-        let max = self.max.unwrap_or(u64::MAX);
-        if !cancels_all && self.bytes() < max {
+        let bytes_max = self.bytes_max.unwrap_or(u64::MAX);
+        if !cancels_all && self.used_bytes() < bytes_max {
             return 0;
         }
-        let accounts: Vec<Arc<Account>> = lock(&self.accounts).values().filter_map(Weak::upgrade).collect();
+        let accounts: Vec<Arc<StreamAccount>> =
+            lock(&self.accounts).values().filter_map(Weak::upgrade).collect();
         let mut stalled: Vec<_> = accounts
             .iter()
             .map(|account| (account.stalled_bytes(now), account))
@@ -92,7 +96,7 @@ impl Unread {
         stalled.sort_by_key(|(bytes, _)| Reverse(*bytes));
         // Count the freed bytes here: waiters acquire them immediately, so the semaphore's total may not drop.
         let (mut excess, mut cancelled) =
-            (if cancels_all { u64::MAX } else { self.bytes().saturating_sub(max / 2) }, 0);
+            (if cancels_all { u64::MAX } else { self.used_bytes().saturating_sub(bytes_max / 2) }, 0);
         for (bytes, account) in stalled {
             if excess == 0 {
                 break;
@@ -106,7 +110,7 @@ impl Unread {
     }
 }
 
-impl Account {
+impl StreamAccount {
     /// Registers a callback that frees the stream's buffers and closes it with
     /// [`ClientError::Unread`](detcd_core::ClientError::Unread).
     pub fn on_cancel(&self, cancel: impl FnOnce() + Send + 'static) {
@@ -120,38 +124,38 @@ impl Account {
 
     /// Charges the bytes buffered in the transport, up to a quarter of the budget: a huge response has reserved its
     /// memory separately, and must not block all other responses.
-    pub fn hold(&self, bytes: u64) {
-        let bytes = bytes.min(self.unread.max.map_or(u64::MAX, |max| max / 4));
-        let charge = (bytes > 0).then(|| self.unread.credit.force(bytes));
-        let before = mem::replace(&mut lock(&self.state).held, charge);
+    pub fn set_transport_bytes(&self, bytes: u64) {
+        let bytes = bytes.min(self.unread.bytes_max.map_or(u64::MAX, |bytes_max| bytes_max / 4));
+        let charge = (bytes > 0).then(|| self.unread.semaphore.force_acquire(bytes));
+        let before = mem::replace(&mut lock(&self.state).transport_charge, charge);
         drop(before);
     }
 
-    pub(crate) fn set_queued(&self, bytes: u64) {
-        lock(&self.state).queued = bytes;
+    pub(crate) fn set_queued_bytes(&self, bytes: u64) {
+        lock(&self.state).queued_bytes = bytes;
     }
 
-    pub(crate) fn replace_ticket(&self, ticket: Option<Charge>) -> Option<Charge> {
-        mem::replace(&mut lock(&self.state).ticket, ticket)
+    pub(crate) fn replace_prepaid_charge(&self, prepaid_charge: Option<Charge>) -> Option<Charge> {
+        mem::replace(&mut lock(&self.state).prepaid_charge, prepaid_charge)
     }
 
     fn stalled_bytes(&self, now: Moment) -> u64 {
         let mut state = lock(&self.state);
-        let bytes = state.queued + state.held.as_ref().map_or(0, Charge::bytes);
-        let since = (bytes > 0 || state.ticket.is_some()).then(|| state.stalled_since.unwrap_or(now));
+        let bytes = state.queued_bytes + state.transport_charge.as_ref().map_or(0, Charge::bytes);
+        let since = (bytes > 0 || state.prepaid_charge.is_some()).then(|| state.stalled_since.unwrap_or(now));
         state.stalled_since = since;
-        if since.is_none_or(|since| now - since < self.unread.grace) {
+        if since.is_none_or(|since| now - since < self.unread.stall_timeout) {
             return 0;
         }
         // Release the prepaid charge: the watcher that requested it may be gone.
-        let unused = state.ticket.take();
+        let unused = state.prepaid_charge.take();
         drop(state);
         drop(unused);
         bytes
     }
 }
 
-impl Drop for Account {
+impl Drop for StreamAccount {
     fn drop(&mut self) {
         lock(&self.unread.accounts).remove(&self.id);
     }

@@ -19,24 +19,24 @@ use std::{
 };
 
 /// How late a timer may fire on a loaded machine.
-const LATE_MAX: Span = Span::secs(5);
+const TIMER_DELAY_MAX: Span = Span::secs(5);
 
 pub async fn clock<R: Runtime>(rt: &R) {
-    never_decreases(rt).await;
-    never_wakes_early(rt).await;
-    past_moments_return_at_once(rt).await;
-    the_end_of_time_never_comes(rt).await;
+    clock_is_monotonic(rt).await;
+    sleep_never_wakes_early(rt).await;
+    past_deadlines_return_immediately(rt).await;
+    maximum_deadline_never_fires(rt).await;
     let wall = rt.wall_nanos();
     assert!((1_577_836_800_000_000_000..4_102_444_800_000_000_000).contains(&wall), "a wall clock at {wall}");
     let seeds: BTreeSet<u64> = (0..100).map(|_| rt.entropy()).collect();
     assert_eq!(seeds.len(), 100, "a seed was given twice");
 }
 
-async fn never_decreases<R: Runtime>(rt: &R) {
+async fn clock_is_monotonic<R: Runtime>(rt: &R) {
     let latest = Arc::new(AtomicU64::new(rt.now().0));
-    let ended = Arc::new(AtomicU64::new(0));
+    let finished_tasks = Arc::new(AtomicU64::new(0));
     for number in 0..6 {
-        let (clock, latest, ended) = (rt.clone(), latest.clone(), ended.clone());
+        let (clock, latest, finished_tasks) = (rt.clone(), latest.clone(), finished_tasks.clone());
         let task = async move {
             for _ in 0..200 {
                 // Load `latest` first, so that its value predates the call of `now`.
@@ -48,7 +48,7 @@ async fn never_decreases<R: Runtime>(rt: &R) {
                     clock.sleep_until(clock.now() + Span::millis(1)).await;
                 }
             }
-            ended.fetch_add(1, Ordering::SeqCst);
+            finished_tasks.fetch_add(1, Ordering::SeqCst);
         };
         if number % 2 == 0 {
             rt.spawn("conformance", task);
@@ -56,34 +56,34 @@ async fn never_decreases<R: Runtime>(rt: &R) {
             rt.spawn_pinned("conformance", task);
         }
     }
-    super::until(rt, "six tasks read the clock and find that it does not go back", || {
-        ended.load(Ordering::SeqCst) == 6
+    super::wait_until(rt, "six tasks read the clock and find that it does not go back", || {
+        finished_tasks.load(Ordering::SeqCst) == 6
     })
     .await;
 }
 
-async fn never_wakes_early<R: Runtime>(rt: &R) {
+async fn sleep_never_wakes_early<R: Runtime>(rt: &R) {
     for nanos in [1, 999, 1_000_000, 1_000_001, 7_777_777, 50_000_000] {
         let at = Moment(rt.now().0 + nanos);
         rt.sleep_until(at).await;
         let now = rt.now();
         assert!(now >= at, "woke {} ns too early", at.0 - now.0);
-        assert!(now < at + LATE_MAX, "woke {} ns late", now.0 - at.0);
+        assert!(now < at + TIMER_DELAY_MAX, "woke {} ns late", now.0 - at.0);
     }
 }
 
-async fn past_moments_return_at_once<R: Runtime>(rt: &R) {
-    let begun = rt.now();
-    for at in [Moment(0), Moment(begun.0.saturating_sub(1)), begun] {
+async fn past_deadlines_return_immediately<R: Runtime>(rt: &R) {
+    let started_at = rt.now();
+    for at in [Moment(0), Moment(started_at.0.saturating_sub(1)), started_at] {
         for _ in 0..50 {
             rt.sleep_until(at).await;
         }
     }
     // If each of the 150 sleeps had armed even the shortest timer, they would exceed this limit.
-    assert!(rt.now() < begun + Span::millis(150), "waited for what has passed");
+    assert!(rt.now() < started_at + Span::millis(150), "waited for what has passed");
 }
 
-async fn the_end_of_time_never_comes<R: Runtime>(rt: &R) {
+async fn maximum_deadline_never_fires<R: Runtime>(rt: &R) {
     let mut sleep = pin!(rt.sleep_until(Moment(u64::MAX)));
     let at = rt.now() + Span::millis(20);
     let mut soon = pin!(rt.sleep_until(at));

@@ -15,11 +15,11 @@ use std::io::ErrorKind;
 
 /// Checks the contract of files. Leaves test files in the directory `conformance/files`.
 pub async fn files<R: Runtime>(rt: &R) {
-    opening_creates(rt).await;
-    reading_ends_at_the_end(rt).await;
+    open_creates_missing_files(rt).await;
+    reads_stop_at_end_of_file(rt).await;
     truncation_only_shortens(rt).await;
     handles_share_one_file(rt).await;
-    handles_outlive_names(rt).await;
+    handles_survive_rename_and_unlink(rt).await;
     mapped_files_outlive_handles(rt).await;
 }
 
@@ -27,7 +27,7 @@ async fn open<R: Runtime>(rt: &R, name: &str) -> impl File {
     rt.disk().open(&format!("conformance/files/{name}")).await.expect("a file can be opened")
 }
 
-async fn whole(file: &mut impl File) -> Bytes {
+async fn read_all(file: &mut impl File) -> Bytes {
     file.read_at(0, usize::MAX).await.expect("a file can be read")
 }
 
@@ -35,10 +35,10 @@ async fn append(file: &mut impl File, bytes: &'static [u8]) {
     file.append(Bytes::from_static(bytes)).await.expect("a file can be appended to");
 }
 
-async fn opening_creates<R: Runtime>(rt: &R) {
+async fn open_creates_missing_files<R: Runtime>(rt: &R) {
     let mut file = open(rt, "a/b/c").await;
     assert_eq!(file.len().await.expect("a length"), 0, "a new file is empty");
-    assert!(whole(&mut file).await.is_empty(), "a new file is empty");
+    assert!(read_all(&mut file).await.is_empty(), "a new file is empty");
     file.sync().await.expect("an empty file can be synced");
     append(&mut file, b"one").await;
     append(&mut file, b"").await;
@@ -47,13 +47,17 @@ async fn opening_creates<R: Runtime>(rt: &R) {
     file.sync().await.expect("a file can be synced");
     file.sync().await.expect("and again");
     drop(file);
-    let mut again = open(rt, "a/b/c").await;
-    assert_eq!(&whole(&mut again).await[..], b"one two", "opening changes nothing");
-    append(&mut again, b"!").await;
-    assert_eq!(&whole(&mut again).await[..], b"one two!", "a file opened again is appended to at its end");
+    let mut reopened = open(rt, "a/b/c").await;
+    assert_eq!(&read_all(&mut reopened).await[..], b"one two", "opening changes nothing");
+    append(&mut reopened, b"!").await;
+    assert_eq!(
+        &read_all(&mut reopened).await[..],
+        b"one two!",
+        "a file opened again is appended to at its end"
+    );
 }
 
-async fn reading_ends_at_the_end<R: Runtime>(rt: &R) {
+async fn reads_stop_at_end_of_file<R: Runtime>(rt: &R) {
     let mut file = open(rt, "read").await;
     // The length exceeds the page, sector and buffer sizes, and is not a multiple of any of them.
     let pattern: Vec<u8> = (0..300_007_u32).map(|i| (i % 251) as u8).collect();
@@ -78,8 +82,8 @@ async fn reading_ends_at_the_end<R: Runtime>(rt: &R) {
         (usize::MAX / 2, 5),
     ] {
         let read = file.read_at(offset as u64, len).await.expect("a read");
-        let wanted = &pattern[offset.min(end)..offset.saturating_add(len).min(end)];
-        assert!(read == wanted, "read_at({offset}, {len}) of {end} bytes gives {} bytes", read.len());
+        let expected = &pattern[offset.min(end)..offset.saturating_add(len).min(end)];
+        assert!(read == expected, "read_at({offset}, {len}) of {end} bytes gives {} bytes", read.len());
     }
     let beyond = file.read_at(u64::MAX, usize::MAX).await.expect("a read");
     assert!(beyond.is_empty(), "nothing is beyond the end");
@@ -92,16 +96,16 @@ async fn truncation_only_shortens<R: Runtime>(rt: &R) {
     for (len, left) in [(10, 10), (11, 10), (1 << 40, 10), (7, 7), (7, 7), (9, 7)] {
         file.truncate(len).await.expect("a truncation");
         assert_eq!(file.len().await.expect("a length"), left, "truncate({len}) never makes a file longer");
-        let wanted = b"0123456789".get(..left as usize);
-        assert_eq!(Some(&whole(&mut file).await[..]), wanted);
+        let expected = b"0123456789".get(..left as usize);
+        assert_eq!(Some(&read_all(&mut file).await[..]), expected);
     }
     append(&mut file, b"abc").await;
-    assert_eq!(&whole(&mut file).await[..], b"0123456abc", "an append goes where the file ends now");
+    assert_eq!(&read_all(&mut file).await[..], b"0123456abc", "an append goes where the file ends now");
     file.truncate(0).await.expect("a truncation to nothing");
-    assert!(whole(&mut file).await.is_empty());
+    assert!(read_all(&mut file).await.is_empty());
     append(&mut file, b"x").await;
     file.sync().await.expect("a sync");
-    assert_eq!(&whole(&mut file).await[..], b"x");
+    assert_eq!(&read_all(&mut file).await[..], b"x");
 }
 
 async fn handles_share_one_file<R: Runtime>(rt: &R) {
@@ -109,33 +113,36 @@ async fn handles_share_one_file<R: Runtime>(rt: &R) {
     append(&mut one, b"one ").await;
     append(&mut two, b"two ").await;
     append(&mut one, b"three").await;
-    assert_eq!(&whole(&mut two).await[..], b"one two three", "appends of two handles follow each other");
+    assert_eq!(&read_all(&mut two).await[..], b"one two three", "appends of two handles follow each other");
     two.truncate(4).await.expect("a truncation");
     append(&mut one, b"four").await;
-    assert_eq!(&whole(&mut one).await[..], b"one four", "what one handle cuts off is gone for the other");
+    assert_eq!(&read_all(&mut one).await[..], b"one four", "what one handle cuts off is gone for the other");
 }
 
-async fn handles_outlive_names<R: Runtime>(rt: &R) {
+async fn handles_survive_rename_and_unlink<R: Runtime>(rt: &R) {
     let mut file = open(rt, "before").await;
     append(&mut file, b"still ").await;
     let (before, after) = ("conformance/files/before", "conformance/files/after");
     rt.disk().rename(before, after).await.expect("a rename");
     append(&mut file, b"here").await;
     assert_eq!(
-        &whole(&mut open(rt, "after").await).await[..],
+        &read_all(&mut open(rt, "after").await).await[..],
         b"still here",
         "the handle went with its file"
     );
     rt.disk().remove(after).await.expect("a removal");
     append(&mut file, b" and there").await;
     file.sync().await.expect("a file without a name can be synced");
-    assert_eq!(&whole(&mut file).await[..], b"still here and there", "a handle outlives the name");
-    assert!(whole(&mut open(rt, "after").await).await.is_empty(), "whoever opens the name gets a new file");
+    assert_eq!(&read_all(&mut file).await[..], b"still here and there", "a handle outlives the name");
+    assert!(
+        read_all(&mut open(rt, "after").await).await.is_empty(),
+        "whoever opens the name gets a new file"
+    );
 }
 
 async fn mapped_files_outlive_handles<R: Runtime>(rt: &R) {
     let mut file = open(rt, "mapped").await;
-    match file.map().await {
+    match file.mmap().await {
         Err(error) if error.kind() == ErrorKind::Unsupported => return,
         mapped => assert!(mapped.expect("an empty file can be mapped").is_empty()),
     }
@@ -143,8 +150,8 @@ async fn mapped_files_outlive_handles<R: Runtime>(rt: &R) {
     let pattern: Vec<u8> = (0..100_007_u32).map(|i| (i % 251) as u8).collect();
     file.append(Bytes::copy_from_slice(&pattern)).await.expect("an append");
     file.sync().await.expect("a sync");
-    let first = file.map().await.expect("a file can be mapped");
-    let second = file.map().await.expect("and again").slice(100_000..);
+    let first = file.mmap().await.expect("a file can be mapped");
+    let second = file.mmap().await.expect("and again").slice(100_000..);
     drop(file);
     rt.disk().remove("conformance/files/mapped").await.expect("a removal");
     assert!(first == pattern, "the whole file is mapped");

@@ -17,7 +17,7 @@ mod tasks;
 pub use clock::clock;
 pub use file_system::file_system;
 pub use files::files;
-pub use links::{Participant, answer, calls, links, unreachable};
+pub use links::{Participant, canned_response, links, peer_calls, unreachable_peer};
 pub use messages::messages;
 pub use names::names;
 pub use secrets::secrets;
@@ -35,10 +35,10 @@ const TIMEOUT: Span = Span::secs(30);
 const POLL_INTERVAL: Span = Span::millis(5);
 
 /// Polls `condition` until it holds. Panics with `description` on timeout.
-async fn until<R: Runtime>(rt: &R, what: &str, mut holds: impl FnMut() -> bool) {
+async fn wait_until<R: Runtime>(rt: &R, description: &str, mut condition: impl FnMut() -> bool) {
     let deadline = rt.now() + TIMEOUT;
-    while !holds() {
-        assert!(rt.now() < deadline, "waited in vain: {what}");
+    while !condition() {
+        assert!(rt.now() < deadline, "waited in vain: {description}");
         rt.sleep_until(rt.now() + POLL_INTERVAL).await;
     }
 }

@@ -13,13 +13,13 @@ use std::io::{self, ErrorKind};
 /// Checks the contract of directory operations. Leaves test files in `conformance/names`, and one in `conformance`.
 pub async fn names<R: Runtime>(rt: &R) {
     let disk = rt.disk();
-    missing_folders(disk).await;
-    lists(disk).await;
-    renames(disk).await;
-    removals(disk).await;
+    check_missing_dirs(disk).await;
+    check_list(disk).await;
+    check_rename(disk).await;
+    check_remove(disk).await;
 }
 
-async fn make(disk: &impl Disk, name: &str, content: &'static [u8]) {
+async fn create_file(disk: &impl Disk, name: &str, content: &'static [u8]) {
     let mut file = disk.open(name).await.expect("a file can be made");
     file.append(Bytes::from_static(content)).await.expect("a file can be appended to");
 }
@@ -29,53 +29,53 @@ async fn content(disk: &impl Disk, name: &str) -> Bytes {
     file.read_at(0, usize::MAX).await.expect("a file can be read")
 }
 
-async fn list(disk: &impl Disk, folder: &str) -> Vec<String> {
-    disk.list(folder).await.expect("a folder can be listed")
+async fn list(disk: &impl Disk, dir: &str) -> Vec<String> {
+    disk.list(dir).await.expect("a folder can be listed")
 }
 
-fn is_not_found<T>(what: &str, result: io::Result<T>) {
+fn assert_not_found<T>(operation: &str, result: io::Result<T>) {
     match result {
-        Ok(_) => panic!("{what} succeeds"),
-        Err(error) => assert_eq!(error.kind(), ErrorKind::NotFound, "{what}: {error}"),
+        Ok(_) => panic!("{operation} succeeds"),
+        Err(error) => assert_eq!(error.kind(), ErrorKind::NotFound, "{operation}: {error}"),
     }
 }
 
-async fn missing_folders(disk: &impl Disk) {
-    for folder in ["conformance/names", "conformance/names/deeper", "no-such-folder"] {
-        assert!(list(disk, folder).await.is_empty(), "a folder that is not there is empty");
-        is_not_found("syncing a folder that is not there", disk.sync_dir(folder).await);
+async fn check_missing_dirs(disk: &impl Disk) {
+    for dir in ["conformance/names", "conformance/names/deeper", "no-such-folder"] {
+        assert!(list(disk, dir).await.is_empty(), "a folder that is not there is empty");
+        assert_not_found("syncing a folder that is not there", disk.sync_dir(dir).await);
     }
     assert!(list(disk, "no-such-folder").await.is_empty(), "and neither listing nor syncing makes it");
     disk.sync_dir("").await.expect("the data directory itself is always there");
 }
 
-async fn lists(disk: &impl Disk) {
+async fn check_list(disk: &impl Disk) {
     for name in ["b", "a", "a-longer", "B", "0.tmp", "deeper/x", "deeper/still/y"] {
-        make(disk, &format!("conformance/names/{name}"), b"").await;
+        create_file(disk, &format!("conformance/names/{name}"), b"").await;
     }
-    make(disk, "conformance/names-beside", b"").await;
-    let wanted = ["0.tmp", "B", "a", "a-longer", "b"];
+    create_file(disk, "conformance/names-beside", b"").await;
+    let expected = ["0.tmp", "B", "a", "a-longer", "b"];
     assert_eq!(
         list(disk, "conformance/names").await,
-        wanted,
+        expected,
         "files of the folder itself, ascending by bytes"
     );
     assert_eq!(list(disk, "conformance/names/deeper").await, ["x"]);
     assert_eq!(list(disk, "conformance/names/deeper/still").await, ["y"]);
-    let above = list(disk, "conformance").await;
-    assert!(above.contains(&"names-beside".to_string()), "{above:?}");
-    assert!(!above.contains(&"names".to_string()), "a folder is no file: {above:?}");
-    for folder in
+    let parent_files = list(disk, "conformance").await;
+    assert!(parent_files.contains(&"names-beside".to_string()), "{parent_files:?}");
+    assert!(!parent_files.contains(&"names".to_string()), "a folder is no file: {parent_files:?}");
+    for dir in
         ["conformance/names/deeper/still", "conformance/names/deeper", "conformance/names", "conformance", ""]
     {
-        disk.sync_dir(folder).await.expect("every folder on the way can be synced");
+        disk.sync_dir(dir).await.expect("every folder on the way can be synced");
     }
 }
 
-async fn renames(disk: &impl Disk) {
+async fn check_rename(disk: &impl Disk) {
     let name = |name: &str| format!("conformance/names/move/{name}");
-    make(disk, &name("from"), b"new").await;
-    make(disk, &name("to"), b"old").await;
+    create_file(disk, &name("from"), b"new").await;
+    create_file(disk, &name("to"), b"old").await;
     disk.rename(&name("from"), &name("to")).await.expect("a rename replaces its target");
     assert_eq!(list(disk, "conformance/names/move").await, ["to"]);
     assert_eq!(&content(disk, &name("to")).await[..], b"new");
@@ -83,9 +83,9 @@ async fn renames(disk: &impl Disk) {
     disk.rename(&name("to"), &name("to")).await.expect("a rename to the same name");
     assert_eq!(&content(disk, &name("to")).await[..], b"new", "a rename to the same name changes nothing");
 
-    is_not_found("renaming what is not there", disk.rename(&name("nothing"), &name("to")).await);
+    assert_not_found("renaming what is not there", disk.rename(&name("nothing"), &name("to")).await);
     assert_eq!(&content(disk, &name("to")).await[..], b"new", "and its target stays as it was");
-    is_not_found(
+    assert_not_found(
         "renaming into a folder that is not there",
         disk.rename(&name("to"), &name("none/to")).await,
     );
@@ -97,12 +97,12 @@ async fn renames(disk: &impl Disk) {
     disk.sync_dir("conformance/names/move").await.expect("a folder that was emptied is still there");
 }
 
-async fn removals(disk: &impl Disk) {
+async fn check_remove(disk: &impl Disk) {
     let name = "conformance/names/gone";
-    is_not_found("removing what is not there", disk.remove(name).await);
-    make(disk, name, b"x").await;
+    assert_not_found("removing what is not there", disk.remove(name).await);
+    create_file(disk, name, b"x").await;
     disk.remove(name).await.expect("a removal");
-    is_not_found("removing what was removed", disk.remove(name).await);
+    assert_not_found("removing what was removed", disk.remove(name).await);
     assert!(!list(disk, "conformance/names").await.contains(&"gone".to_string()));
     assert!(content(disk, name).await.is_empty(), "a name that is used again is a new file");
 }

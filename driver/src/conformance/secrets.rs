@@ -11,21 +11,22 @@ use std::sync::{
 };
 
 /// The lowest cost that bcrypt allows.
-const COST: u32 = 4;
+const BCRYPT_COST: u32 = 4;
 
 pub async fn secrets<R: Runtime>(rt: &R) {
-    assert_ne!(rt.secret(), rt.secret(), "a secret comes once");
-    let runs = Arc::new(AtomicBool::new(false));
-    let other = runs.clone();
+    assert_ne!(rt.random_secret(), rt.random_secret(), "a secret comes once");
+    let has_task_run = Arc::new(AtomicBool::new(false));
+    let other = has_task_run.clone();
     rt.spawn("conformance", async move { other.store(true, Ordering::SeqCst) });
     for password in ["", "secret", "$ec$ret"] {
-        let hash = Bytes::from(rt.hash_password(password.to_string(), COST).await);
+        let hash = Bytes::from(rt.hash_password(password.to_string(), BCRYPT_COST).await);
         assert!(rt.check_password(password.to_string(), hash.clone()).await, "{password:?} is its own");
         assert!(!rt.check_password(format!("{password}x"), hash).await, "{password:?} is no other's");
     }
-    for none in [&b""[..], b"nonsense", b"\xff"] {
-        let hash = Bytes::copy_from_slice(none);
-        assert!(!rt.check_password(String::new(), hash).await, "{none:?} is no hash");
+    for malformed in [&b""[..], b"nonsense", b"\xff"] {
+        let hash = Bytes::copy_from_slice(malformed);
+        assert!(!rt.check_password(String::new(), hash).await, "{malformed:?} is no hash");
     }
-    super::until(rt, "a task runs while a password is hashed", || runs.load(Ordering::SeqCst)).await;
+    super::wait_until(rt, "a task runs while a password is hashed", || has_task_run.load(Ordering::SeqCst))
+        .await;
 }

@@ -8,109 +8,123 @@
 //! - Any stream may break. Streams do not block other Raft messages.
 use super::{POLL_INTERVAL, Participant, TIMEOUT, links::link_all};
 use crate::{
-    Inbound, Net as _, Runtime, StreamFailed,
-    runtime::pipe::{Broken, pipe},
+    InboundSnapshot, Net as _, Runtime, StreamFailed,
+    runtime::pipe::{BrokenPipe, pipe},
 };
 use bytes::{Bytes, BytesMut};
-use detcd_core::{MemberId, checkpoint::Beginning};
+use detcd_core::{MemberId, checkpoint::ImagePrefix};
 use detcd_proto::raftpb::{self, MessageType, Snapshot, SnapshotMetadata};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The test scenarios. The sender puts one into the message's term, to tell the receiver how to react.
-const ACCEPT: u64 = 1;
-const REJECT: u64 = 2;
-const DROP: u64 = 3;
-const BREAK: u64 = 4;
+const RECEIVER_ACCEPTS: u64 = 1;
+const RECEIVER_REJECTS: u64 = 2;
+const RECEIVER_DROPS: u64 = 3;
+const SENDER_ABORTS: u64 = 4;
 
-fn skip(mark: u64) -> Beginning {
-    Beginning { bytes: (mark - ACCEPT) << 32, digest: u32::MAX * u32::from(mark > ACCEPT) }
+fn skipped_prefix(scenario: u64) -> ImagePrefix {
+    ImagePrefix {
+        bytes: (scenario - RECEIVER_ACCEPTS) << 32,
+        digest: u32::MAX * u32::from(scenario > RECEIVER_ACCEPTS),
+    }
 }
 
-const PIECES: usize = 40;
+const CHUNK_COUNT: usize = 40;
 
 /// The contents and outcome of a stream, as its receiver saw them.
 #[derive(Debug)]
-struct Read {
+struct ReceivedStream {
     message: raftpb::Message,
-    skipped: Beginning,
+    skipped: ImagePrefix,
     bytes: Bytes,
-    end: Result<(), Broken>,
+    outcome: Result<(), BrokenPipe>,
 }
 
 /// Checks the contract of snapshot streams. Needs at least two members whose peers are not set yet.
 pub async fn streams<R: Runtime>(group: &[Participant<R>]) {
     link_all(group).await;
     let [one, two, ..] = group else { panic!("streams need two members") };
-    let read = Arc::new(Mutex::new(Vec::new()));
-    let (reading, ear) = (read.clone(), two.rt.clone());
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let (collector, receiver_rt) = (received.clone(), two.rt.clone());
     two.rt.spawn("conformance", async move {
         loop {
-            let inbound = ear.net().next_stream().await;
+            let inbound = receiver_rt.net().next_stream().await;
             // Read each stream in a separate task: a broken stream may never report its end.
-            let reading = reading.clone();
-            ear.spawn("conformance", async move {
-                if let Some(read) = take(inbound).await {
-                    reading.lock().unwrap_or_else(PoisonError::into_inner).push(read);
+            let collector = collector.clone();
+            receiver_rt.spawn("conformance", async move {
+                if let Some(received) = receive_stream(inbound).await {
+                    collector.lock().unwrap_or_else(PoisonError::into_inner).push(received);
                 }
             });
         }
     });
-    let pieces: Vec<Bytes> = (0..PIECES).map(|at| Bytes::from(vec![at as u8; 1 + at * 997])).collect();
-    let whole: Vec<u8> = pieces.concat();
+    let chunks: Vec<Bytes> = (0..CHUNK_COUNT).map(|at| Bytes::from(vec![at as u8; 1 + at * 997])).collect();
+    let full_body: Vec<u8> = chunks.concat();
 
-    assert_eq!(retry(one, two.member.id, ACCEPT, &pieces).await, Ok(()));
+    assert_eq!(send_with_retries(one, two.member.id, RECEIVER_ACCEPTS, &chunks).await, Ok(()));
     let refused = StreamFailed::Refused("it is full: \u{e4}".to_string());
-    assert_eq!(retry(one, two.member.id, REJECT, &pieces).await, Err(refused));
-    let gone = retry(one, two.member.id, DROP, &pieces).await;
+    assert_eq!(send_with_retries(one, two.member.id, RECEIVER_REJECTS, &chunks).await, Err(refused));
+    let gone = send_with_retries(one, two.member.id, RECEIVER_DROPS, &chunks).await;
     assert!(gone.is_err(), "a peer that went away has taken nothing");
-    assert_eq!(send(one, two.member.id, BREAK, &pieces).await, Err(StreamFailed::Broken));
-    assert_eq!(retry(one, two.member.id, ACCEPT, &[]).await, Ok(()), "a stream may be empty");
-    for stranger in [MemberId(0), MemberId(0xdead), one.member.id] {
-        assert_eq!(send(one, stranger, ACCEPT, &pieces).await, Err(StreamFailed::Broken), "no peer");
+    assert_eq!(send(one, two.member.id, SENDER_ABORTS, &chunks).await, Err(StreamFailed::Broken));
+    assert_eq!(
+        send_with_retries(one, two.member.id, RECEIVER_ACCEPTS, &[]).await,
+        Ok(()),
+        "a stream may be empty"
+    );
+    for non_peer in [MemberId(0), MemberId(0xdead), one.member.id] {
+        assert_eq!(
+            send(one, non_peer, RECEIVER_ACCEPTS, &chunks).await,
+            Err(StreamFailed::Broken),
+            "no peer"
+        );
     }
-    let read = read.lock().unwrap_or_else(PoisonError::into_inner);
-    for Read { message, skipped, bytes, end } in read.iter() {
-        let sent = head(one.member.id, two.member.id, message.term);
+    let received = received.lock().unwrap_or_else(PoisonError::into_inner);
+    for ReceivedStream { message, skipped, bytes, outcome } in received.iter() {
+        let sent = snapshot_message(one.member.id, two.member.id, message.term);
         assert_eq!(*message, sent, "the message comes ahead unchanged");
-        assert_eq!(*skipped, skip(message.term), "what is skipped is told");
-        assert!(whole.starts_with(bytes), "bytes come in order");
-        if end.is_ok() {
-            assert!(*bytes == whole || bytes.is_empty(), "a stream that ends is whole");
-            assert_ne!(message.term, BREAK, "a stream whose writer went away does not end");
+        assert_eq!(*skipped, skipped_prefix(message.term), "what is skipped is told");
+        assert!(full_body.starts_with(bytes), "bytes come in order");
+        if outcome.is_ok() {
+            assert!(*bytes == full_body || bytes.is_empty(), "a stream that ends is whole");
+            assert_ne!(message.term, SENDER_ABORTS, "a stream whose writer went away does not end");
         }
     }
-    for term in [ACCEPT, REJECT] {
-        let is_whole = |read: &&Read| read.message.term == term && read.end.is_ok() && read.bytes == whole;
-        assert!(read.iter().any(|read| is_whole(&read)), "what was pushed has arrived");
+    for term in [RECEIVER_ACCEPTS, RECEIVER_REJECTS] {
+        let is_whole = |received: &&ReceivedStream| {
+            received.message.term == term && received.outcome.is_ok() && received.bytes == full_body
+        };
+        assert!(received.iter().any(|received| is_whole(&received)), "what was pushed has arrived");
     }
 }
 
-async fn take(inbound: Inbound) -> Option<Read> {
-    let Inbound { message, skipped, mut body, ack } = inbound;
+async fn receive_stream(inbound: InboundSnapshot) -> Option<ReceivedStream> {
+    let InboundSnapshot { message, skipped, mut body, ack } = inbound;
     let mut bytes = BytesMut::new();
-    let end = loop {
+    let outcome = loop {
         match body.pull().await {
-            Ok(Some(piece)) => bytes.extend_from_slice(&piece),
+            Ok(Some(chunk)) => bytes.extend_from_slice(&chunk),
             Ok(None) => break Ok(()),
-            Err(Broken) => break Err(Broken),
+            Err(BrokenPipe) => break Err(BrokenPipe),
         }
-        if message.term == DROP && bytes.len() > 1000 {
+        if message.term == RECEIVER_DROPS && bytes.len() > 1000 {
             return None;
         }
     };
-    let said = if message.term == REJECT { Err("it is full: \u{e4}".to_string()) } else { Ok(()) };
-    ack.send(said).await;
-    Some(Read { message, skipped, bytes: bytes.freeze(), end })
+    let result =
+        if message.term == RECEIVER_REJECTS { Err("it is full: \u{e4}".to_string()) } else { Ok(()) };
+    ack.send(result).await;
+    Some(ReceivedStream { message, skipped, bytes: bytes.freeze(), outcome })
 }
 
-fn head(from: MemberId, to: MemberId, mark: u64) -> raftpb::Message {
-    let metadata = SnapshotMetadata { index: mark * 7, term: mark, ..SnapshotMetadata::default() };
+fn snapshot_message(from: MemberId, to: MemberId, scenario: u64) -> raftpb::Message {
+    let metadata = SnapshotMetadata { index: scenario * 7, term: scenario, ..SnapshotMetadata::default() };
     let snapshot = Snapshot { data: Some(Bytes::from(vec![0, 255, 10])), metadata };
     raftpb::Message {
         r#type: MessageType::MsgSnap.into(),
         from: from.0,
         to: to.0,
-        term: mark,
+        term: scenario,
         snapshot: Some(snapshot),
         ..raftpb::Message::default()
     }
@@ -119,37 +133,40 @@ fn head(from: MemberId, to: MemberId, mark: u64) -> raftpb::Message {
 async fn send<R: Runtime>(
     from: &Participant<R>,
     to: MemberId,
-    mark: u64,
-    pieces: &[Bytes],
+    scenario: u64,
+    chunks: &[Bytes],
 ) -> Result<(), StreamFailed> {
-    let (tell, body) = pipe(2);
-    let pieces = pieces.to_vec();
-    let breaks = mark == BREAK;
+    let (writer, body) = pipe(2);
+    let chunks = chunks.to_vec();
+    let breaks = scenario == SENDER_ABORTS;
     from.rt.spawn("conformance", async move {
-        for piece in pieces.iter().take(if breaks { PIECES / 2 } else { PIECES }) {
-            if tell.push(piece.clone()).await.is_err() {
+        for chunk in chunks.iter().take(if breaks { CHUNK_COUNT / 2 } else { CHUNK_COUNT }) {
+            if writer.push(chunk.clone()).await.is_err() {
                 return;
             }
         }
         if !breaks {
-            tell.end();
+            writer.finish();
         }
     });
-    from.rt.net().stream_to(head(from.member.id, to, mark), skip(mark), body).await
+    from.rt
+        .net()
+        .stream_to(snapshot_message(from.member.id, to, scenario), skipped_prefix(scenario), body)
+        .await
 }
 
 /// Resends a stream until the peer responds, because any stream may break.
-async fn retry<R: Runtime>(
+async fn send_with_retries<R: Runtime>(
     from: &Participant<R>,
     to: MemberId,
-    mark: u64,
-    pieces: &[Bytes],
+    scenario: u64,
+    chunks: &[Bytes],
 ) -> Result<(), StreamFailed> {
     let deadline = from.rt.now() + TIMEOUT;
     loop {
-        let said = send(from, to, mark, pieces).await;
-        if said != Err(StreamFailed::Broken) || mark == DROP || from.rt.now() >= deadline {
-            return said;
+        let result = send(from, to, scenario, chunks).await;
+        if result != Err(StreamFailed::Broken) || scenario == RECEIVER_DROPS || from.rt.now() >= deadline {
+            return result;
         }
         from.rt.sleep_until(from.rt.now() + POLL_INTERVAL).await;
     }

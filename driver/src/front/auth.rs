@@ -1,6 +1,6 @@
 //! The Auth service. All calls go through the log, reads too: the core checks the caller's permissions when it applies
 //! them.
-use super::answer;
+use super::expect_reply;
 use crate::{Level, Node, Runtime};
 use detcd_core::{
     ClientError, Line, SeededBug,
@@ -23,23 +23,23 @@ use detcd_proto::etcdserverpb::{
 const PASSWORD_BYTES_MAX: usize = 72;
 
 /// The prefix of a password that bcrypt hashes, extended to a UTF-8 character boundary.
-fn hashed_part(password: &str) -> String {
+fn bcrypt_prefix(password: &str) -> String {
     let end = (PASSWORD_BYTES_MAX..password.len()).find(|end| password.is_char_boundary(*end));
     end.and_then(|end| password.get(..end)).unwrap_or(password).to_string()
 }
 
-macro_rules! through_the_log {
+macro_rules! replicated_methods {
     ($($method:ident($arm:ident: $request:ident) -> $reply:ident($response:ident);)*) => {
         $(pub async fn $method(&self, request: $request) -> Result<$response, ClientError> {
             self.require_non_learner()?;
             let $arm = Some(Box::new(request));
-            answer!(self.propose(InternalRaftRequest { $arm, ..Default::default() }).await, $reply)
+            expect_reply!(self.propose(InternalRaftRequest { $arm, ..Default::default() }).await, $reply)
         })*
     };
 }
 
 impl<R: Runtime> Node<R> {
-    through_the_log! {
+    replicated_methods! {
         auth_enable(auth_enable: AuthEnableRequest) -> AuthEnable(AuthEnableResponse);
         auth_disable(auth_disable: AuthDisableRequest) -> AuthDisable(AuthDisableResponse);
         auth_status(auth_status: AuthStatusRequest) -> AuthStatus(AuthStatusResponse);
@@ -68,10 +68,13 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         let password = std::mem::take(&mut request.password);
         if !request.options.is_some_and(|options| options.no_password) {
-            request.hashed_password = self.hashed(password).await?;
+            request.hashed_password = self.hash_password(password).await?;
         }
         let auth_user_add = Some(Box::new(request));
-        answer!(self.propose(InternalRaftRequest { auth_user_add, ..Default::default() }).await, UserAdd)
+        expect_reply!(
+            self.propose(InternalRaftRequest { auth_user_add, ..Default::default() }).await,
+            UserAdd
+        )
     }
 
     /// Changes a user's password, hashing it as [`Node::user_add`] does. If the password is empty, the request's
@@ -83,14 +86,14 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         let password = std::mem::take(&mut request.password);
         if !password.is_empty() {
-            request.hashed_password = self.hashed(password).await?;
+            request.hashed_password = self.hash_password(password).await?;
         }
         let auth_user_change_password = Some(Box::new(request));
         let request = InternalRaftRequest { auth_user_change_password, ..Default::default() };
-        answer!(self.propose(request).await, UserChangePassword)
+        expect_reply!(self.propose(request).await, UserChangePassword)
     }
 
-    async fn hashed(&self, password: String) -> Result<String, ClientError> {
+    async fn hash_password(&self, password: String) -> Result<String, ClientError> {
         // Hashing is expensive, so check the permission first.
         self.require_admin().await?;
         if password.len() > PASSWORD_BYTES_MAX {
@@ -105,25 +108,26 @@ impl<R: Runtime> Node<R> {
         &self,
         request: AuthenticateRequest,
     ) -> Result<AuthenticateResponse, ClientError> {
-        self.require_reader()?;
-        self.read_point().await?;
+        self.require_may_serve_reads()?;
+        self.wait_for_read_index().await?;
         let AuthenticateRequest { name, password } = request;
         // Truncate a long password, so that the ignored bytes take no memory while the request waits for bcrypt.
-        let password = hashed_part(&password);
+        let password = bcrypt_prefix(&password);
         loop {
             let revision = self.check_password(&name, &password).await?;
-            let simple_token = self.inner.credentials.token_prefix(|| self.inner.rt.secret());
+            let simple_token = self.inner.credentials.token_prefix(|| self.inner.rt.random_secret());
             let login =
                 InternalAuthenticateRequest { name: name.clone(), password: String::new(), simple_token };
             let authenticate = Some(Box::new(login));
             let request = InternalRaftRequest { authenticate, ..Default::default() };
-            let mut response = answer!(self.propose_internal(request).await, Authenticate)?;
+            let mut response = expect_reply!(self.propose_internal(request).await, Authenticate)?;
             // If auth has changed meanwhile, the password may no longer be valid: check it again.
             if revision == self.latest().view.auth.revision()
                 || self.config().bugs.has(SeededBug::LoginRacesPasswordChange)
             {
-                let who = Principal { name, revision };
-                response.token = self.inner.credentials.finish(response.token, &who, self.wall_secs())?;
+                let principal = Principal { name, revision };
+                response.token =
+                    self.inner.credentials.issue_token(response.token, &principal, self.wall_secs())?;
                 return Ok(response);
             }
         }
@@ -136,17 +140,19 @@ impl<R: Runtime> Node<R> {
         if !auth.is_enabled() {
             return Err(ClientError::AuthNotEnabled);
         }
-        let is_right = match auth.user(name) {
+        let is_valid = match auth.user(name) {
             None => false,
             Some(user) if user.has_no_password() => return Err(ClientError::NoPasswordUser),
             Some(user) => {
                 self.inner.rt.check_password(password.to_string(), user.password_hash().clone()).await
             }
         };
-        if is_right {
+        if is_valid {
             return Ok(auth.revision());
         }
-        self.inner.rt.log(Level::Warn, Line::new("invalid authentication was requested").text("user", name));
+        self.inner
+            .rt
+            .log(Level::Warn, Line::new("invalid authentication was requested").with_text("user", name));
         Err(ClientError::AuthFailed)
     }
 }
@@ -156,10 +162,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_hashed_part_of_a_password_is_held() {
-        let held = |letter: &str, count: usize| hashed_part(&letter.repeat(count)).len();
-        assert_eq!([held("p", 8), held("p", 72), held("p", 1 << 20)], [8, 72, 72]);
-        assert_eq!([held("pé", 24), held("pé", 1 << 20)], [72, 72]);
-        assert_eq!(hashed_part(&format!("p{}", "é".repeat(99))).len(), 73);
+    fn long_passwords_are_truncated_to_the_bcrypt_limit() {
+        let prefix_len = |letter: &str, count: usize| bcrypt_prefix(&letter.repeat(count)).len();
+        assert_eq!([prefix_len("p", 8), prefix_len("p", 72), prefix_len("p", 1 << 20)], [8, 72, 72]);
+        assert_eq!([prefix_len("pé", 24), prefix_len("pé", 1 << 20)], [72, 72]);
+        assert_eq!(bcrypt_prefix(&format!("p{}", "é".repeat(99))).len(), 73);
     }
 }

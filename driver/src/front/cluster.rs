@@ -1,7 +1,9 @@
 //! The Cluster service: list, add, remove, update and promote members.
-use super::answer;
-use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime};
-use detcd_core::{ClientError, Input, Member as Peer, MemberChange, MemberId, Order, StateUpdate, urls};
+use super::expect_reply;
+use crate::{CallFailed, Net, Node, PeerCall, PeerResponse, Runtime};
+use detcd_core::{
+    AdminRequest, ClientError, Input, Member as Peer, MemberChange, MemberId, StateUpdate, urls,
+};
 use detcd_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
     MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
@@ -11,19 +13,22 @@ use std::sync::Arc;
 
 impl<R: Runtime> Node<R> {
     pub async fn member_list(&self, request: MemberListRequest) -> Result<MemberListResponse, ClientError> {
-        self.require_reader()?;
-        self.require_known().await?;
+        self.require_may_serve_reads()?;
+        self.require_authenticated().await?;
         if request.linearizable {
-            self.read_point().await?;
+            self.wait_for_read_index().await?;
         }
         let update = self.latest();
-        Ok(MemberListResponse { header: self.member_header(&update), members: all(&update.view.members) })
+        Ok(MemberListResponse {
+            header: self.member_header(&update),
+            members: members_to_proto(&update.view.members),
+        })
     }
 
     pub async fn member_add(&self, request: MemberAddRequest) -> Result<MemberAddResponse, ClientError> {
         self.require_non_learner()?;
         let mut peer_urls: Vec<String> =
-            request.peer_urls.iter().map(|url| urls::normal(url.trim())).collect();
+            request.peer_urls.iter().map(|url| urls::normalize(url.trim())).collect();
         if peer_urls.is_empty() || peer_urls.iter().any(|url| urls::check(url).is_err()) {
             return Err(ClientError::MemberBadURLs);
         }
@@ -35,11 +40,11 @@ impl<R: Runtime> Node<R> {
             ));
         }
         peer_urls.sort_unstable();
-        let id = MemberId::of_added(&peer_urls, self.wall_secs());
+        let id = MemberId::for_added_member(&peer_urls, self.wall_secs());
         let is_learner = request.is_learner;
         let members = self.change_members(MemberChange::Add { id, peer_urls, is_learner }).await?;
-        let member = members.iter().find(|member| member.id == id).map(described);
-        let (header, members) = (self.member_header(&self.latest()), all(&members));
+        let member = members.iter().find(|member| member.id == id).map(member_to_proto);
+        let (header, members) = (self.member_header(&self.latest()), members_to_proto(&members));
         Ok(MemberAddResponse { header, member, members })
     }
 
@@ -49,7 +54,10 @@ impl<R: Runtime> Node<R> {
     ) -> Result<MemberRemoveResponse, ClientError> {
         self.require_non_learner()?;
         let members = self.change_members(MemberChange::Remove(MemberId(request.id))).await?;
-        Ok(MemberRemoveResponse { header: self.member_header(&self.latest()), members: all(&members) })
+        Ok(MemberRemoveResponse {
+            header: self.member_header(&self.latest()),
+            members: members_to_proto(&members),
+        })
     }
 
     /// Replaces a member's peer URLs. As in etcd, they are not validated.
@@ -60,7 +68,10 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         let (id, peer_urls) = (MemberId(request.id), request.peer_urls);
         let members = self.change_members(MemberChange::Update { id, peer_urls }).await?;
-        Ok(MemberUpdateResponse { header: self.member_header(&self.latest()), members: all(&members) })
+        Ok(MemberUpdateResponse {
+            header: self.member_header(&self.latest()),
+            members: members_to_proto(&members),
+        })
     }
 
     /// Only the leader knows the progress of a learner, so the request is forwarded to it.
@@ -70,47 +81,55 @@ impl<R: Runtime> Node<R> {
     ) -> Result<MemberPromoteResponse, ClientError> {
         self.require_non_learner()?;
         let id = MemberId(request.id);
-        let members = match self.promote_here(id).await {
-            Err(ClientError::NotLeader) => self.promote_there(id).await?,
+        let members = match self.promote_locally(id).await {
+            Err(ClientError::NotLeader) => self.promote_via_leader(id).await?,
             done => done?.to_vec(),
         };
-        Ok(MemberPromoteResponse { header: self.member_header(&self.latest()), members: all(&members) })
+        Ok(MemberPromoteResponse {
+            header: self.member_header(&self.latest()),
+            members: members_to_proto(&members),
+        })
     }
 
     /// Promotes a learner without forwarding. Fails if this member is not the leader.
-    pub(super) async fn promote_here(&self, id: MemberId) -> Result<Arc<Vec<Peer>>, ClientError> {
+    pub(super) async fn promote_locally(&self, id: MemberId) -> Result<Arc<Vec<Peer>>, ClientError> {
         let outcome = self.change_members(MemberChange::Promote(id)).await;
-        self.meters().promoted(outcome.as_ref().map(|_| ()));
+        self.meters().record_promotion(outcome.as_ref().map(|_| ()));
         outcome
     }
 
     /// Forwards a promotion to the leader, and retries until the request times out.
-    async fn promote_there(&self, id: MemberId) -> Result<Vec<Peer>, ClientError> {
+    async fn promote_via_leader(&self, id: MemberId) -> Result<Vec<Peer>, ClientError> {
         let rt = &self.inner.rt;
         let deadline = rt.now() + self.config().request_timeout();
-        let if_voter = || {
+        let members_if_voter = || {
             let members = &self.latest().view.members;
             members.iter().any(|member| member.id == id && !member.is_learner).then(|| members.to_vec())
         };
-        let was_voter = if_voter().is_some();
+        let was_voter = members_if_voter().is_some();
         // An attempt whose response was lost may have promoted the learner, or may still do so.
-        let mut may_be_done = false;
+        let mut may_be_promoted = false;
         while rt.now() < deadline {
             let leadership = self.inner.latest_state.leadership();
             let outcome = match leadership.leader {
                 Some(leader) if leader == self.config().me.id => {
-                    self.promote_here(id).await.map(|members| members.to_vec())
+                    self.promote_locally(id).await.map(|members| members.to_vec())
                 }
                 Some(leader) => {
                     let token = self.caller.token().map(str::to_string);
                     let call = rt.net().call(leader, PeerCall::Promote { id, token });
-                    match leadership.changed.or_open(call).await.unwrap_or(Err(CallFailed::Unreachable)) {
-                        Ok(PeerAnswer::Promoted(members)) => Ok(members),
+                    match leadership
+                        .changed
+                        .run_until_open(call)
+                        .await
+                        .unwrap_or(Err(CallFailed::Unreachable))
+                    {
+                        Ok(PeerResponse::Promoted(members)) => Ok(members),
                         Err(CallFailed::NotFound) => Err(ClientError::MemberNotFound),
                         Err(CallFailed::NotLearner) => Err(ClientError::MemberNotLearner),
                         Err(CallFailed::NotReady) => Err(ClientError::LearnerNotReady),
                         Err(CallFailed::Unreachable | CallFailed::TimedOut) => {
-                            may_be_done = !was_voter;
+                            may_be_promoted = !was_voter;
                             Err(ClientError::NotLeader)
                         }
                         Ok(_) | Err(_) => Err(ClientError::NotLeader),
@@ -122,13 +141,13 @@ impl<R: Runtime> Node<R> {
                 // The presumed leader is not the leader, or did not respond. Retry.
                 Err(ClientError::NotLeader) => {}
                 // An earlier attempt may have succeeded. Retry until this member has applied the promotion.
-                Err(ClientError::MemberNotLearner) if may_be_done => {
-                    if let Some(members) = if_voter() {
+                Err(ClientError::MemberNotLearner) if may_be_promoted => {
+                    if let Some(members) = members_if_voter() {
                         return Ok(members);
                     }
                 }
                 // A refusal promises that the request had no effect, but an earlier attempt may have succeeded.
-                Err(error) if may_be_done && error.is_refusal() => {
+                Err(error) if may_be_promoted && error.is_refusal() => {
                     return Err(ClientError::TimeoutDueToLeaderFail);
                 }
                 outcome => return outcome,
@@ -143,8 +162,11 @@ impl<R: Runtime> Node<R> {
     /// Proposes a membership change, and returns the resulting members.
     async fn change_members(&self, change: MemberChange) -> Result<Arc<Vec<Peer>>, ClientError> {
         self.require_admin().await?;
-        let order = Order::ChangeMembers(change);
-        answer!(self.inner.pending.ask(|ticket| Input::Admin { ticket, order }).await, Members)
+        let order = AdminRequest::ChangeMembers(change);
+        expect_reply!(
+            self.inner.pending_requests.request(|ticket| Input::Admin { ticket, order }).await,
+            Members
+        )
     }
 
     /// The response header of the Cluster service, which reports no revision.
@@ -153,11 +175,11 @@ impl<R: Runtime> Node<R> {
     }
 }
 
-fn all(members: &[Peer]) -> Vec<Member> {
-    members.iter().map(described).collect()
+fn members_to_proto(members: &[Peer]) -> Vec<Member> {
+    members.iter().map(member_to_proto).collect()
 }
 
-fn described(member: &Peer) -> Member {
+fn member_to_proto(member: &Peer) -> Member {
     Member {
         id: member.id.0,
         name: member.name.clone(),

@@ -1,7 +1,8 @@
 //! The Election service.
 use super::{
     local_client::{
-        LocalClient, RecipeResult, events, first_created, is_created, is_delete, op, prefix, prefix_end,
+        LocalClient, RecipeResult, compare_create_revision, events, is_delete, oldest_key_request, op,
+        prefix, prefix_end,
     },
     watch::WatchReplies,
 };
@@ -26,7 +27,9 @@ impl<R: Runtime> Node<R> {
     /// future withdraws the candidate.
     pub async fn campaign(&self, request: CampaignRequest) -> Result<CampaignResponse, ClientError> {
         self.require_non_learner()?;
-        LocalClient::new(self).run_recipe("campaign", |client, gone| campaign(client, request, gone)).await
+        LocalClient::new(self)
+            .run_recipe("campaign", |client, cancelled| campaign(client, request, cancelled))
+            .await
     }
 
     /// Replaces the leader's value.
@@ -34,15 +37,15 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         let leader = request.leader.ok_or(ClientError::MissingLeaderKey)?;
         let client = LocalClient::new(self);
-        let lease = client.lease(leader.lease).await?;
+        let lease = client.lease_or_grant(leader.lease).await?;
         let header = proclaim(&client, &LeaderKey { lease, ..leader }, request.value).await?;
         Ok(ProclaimResponse { header })
     }
 
     /// The current leader's key and value.
     pub async fn leader(&self, request: LeaderRequest) -> Result<LeaderResponse, ClientError> {
-        self.require_reader()?;
-        let mut found = LocalClient::new(self).range(first_created(&prefix(&request.name))).await?;
+        self.require_may_serve_reads()?;
+        let mut found = LocalClient::new(self).range(oldest_key_request(&prefix(&request.name))).await?;
         let kv = found.kvs.pop().ok_or(ClientError::ElectionNoLeader)?;
         Ok(LeaderResponse { header: found.header, kv: Some(kv) })
     }
@@ -51,18 +54,18 @@ impl<R: Runtime> Node<R> {
     pub async fn resign(&self, request: ResignRequest) -> Result<ResignResponse, ClientError> {
         self.require_non_learner()?;
         let leader = request.leader.ok_or(ClientError::MissingLeaderKey)?;
-        let resigned = LocalClient::new(self).leave(&leader.key, leader.rev).await?;
+        let resigned = LocalClient::new(self).dequeue(&leader.key, leader.rev).await?;
         Ok(ResignResponse { header: resigned.header })
     }
 
     /// Streams each new leader and each change of its value.
-    pub fn observe(&self, request: LeaderRequest) -> Result<Observation<R>, ClientError> {
-        self.require_reader()?;
-        Ok(Observation {
+    pub fn observe(&self, request: LeaderRequest) -> Result<LeaderStream<R>, ClientError> {
+        self.require_may_serve_reads()?;
+        Ok(LeaderStream {
             client: LocalClient::new(self),
             prefix: prefix(&request.name),
-            watch: Watch::Nothing,
-            found: VecDeque::new(),
+            watch: ObserveState::NotWatching,
+            pending_responses: VecDeque::new(),
         })
     }
 }
@@ -70,22 +73,26 @@ impl<R: Runtime> Node<R> {
 async fn campaign<R: Runtime>(
     client: LocalClient<R>,
     request: CampaignRequest,
-    gone: Latch,
+    cancelled: Latch,
 ) -> RecipeResult<CampaignResponse> {
-    let queued = match client.queue(&request.name, request.lease, request.value.clone()).await {
+    let queued = match client.enqueue(&request.name, request.lease, request.value.clone()).await {
         Ok(queued) => queued,
         Err(error) => return (Err(error), None),
     };
     let entry = queued.entry;
-    let leader =
-        LeaderKey { name: request.name, key: entry.key.clone(), rev: entry.created, lease: entry.lease };
-    if queued.found.as_ref().is_some_and(|found| *found != request.value)
+    let leader = LeaderKey {
+        name: request.name,
+        key: entry.key.clone(),
+        rev: entry.create_revision,
+        lease: entry.lease,
+    };
+    if queued.existing_value.as_ref().is_some_and(|found| *found != request.value)
         && let Err(error) = proclaim(&client, &leader, request.value).await
     {
-        return (Err(client.abandon_after(&entry, error).await), None);
+        return (Err(client.abandon_after_error(&entry, error).await), None);
     }
     if !queued.is_first {
-        match client.wait_attended(&entry, &gone).await {
+        match client.wait_or_abandon(&entry, &cancelled).await {
             Ok(Some(_)) => {}
             Ok(None) => return (Err(ClientError::ElectionNotLeader), None),
             Err(error) => return (Err(error), None),
@@ -93,7 +100,7 @@ async fn campaign<R: Runtime>(
     }
     // If the caller cancels, withdraw the candidate only if this call created it.
     let response = CampaignResponse { header: queued.header, leader: Some(leader) };
-    (Ok(response), queued.found.is_none().then_some(entry))
+    (Ok(response), queued.existing_value.is_none().then_some(entry))
 }
 
 async fn proclaim<R: Runtime>(
@@ -104,7 +111,7 @@ async fn proclaim<R: Runtime>(
     let put = PutRequest { key: leader.key.clone(), value, lease: leader.lease, ..Default::default() };
     let response = client
         .txn(TxnRequest {
-            compare: vec![is_created(&leader.key, leader.rev)],
+            compare: vec![compare_create_revision(&leader.key, leader.rev)],
             success: vec![op(request_op::Request::RequestPut(put))],
             failure: Vec::new(),
         })
@@ -113,43 +120,43 @@ async fn proclaim<R: Runtime>(
 }
 
 /// A stream of an election's leaders. Dropping it cancels its watch.
-pub struct Observation<R: Runtime> {
+pub struct LeaderStream<R: Runtime> {
     client: LocalClient<R>,
     prefix: Bytes,
-    watch: Watch,
-    found: VecDeque<LeaderResponse>,
+    watch: ObserveState,
+    pending_responses: VecDeque<LeaderResponse>,
 }
 
-enum Watch {
-    Nothing,
+enum ObserveState {
+    NotWatching,
     /// No leader: waits for the first key under the prefix.
-    Election(WatchReplies),
-    Leader(WatchReplies),
+    AwaitingLeader(WatchReplies),
+    FollowingLeader(WatchReplies),
 }
 
-impl<R: Runtime> Observation<R> {
+impl<R: Runtime> LeaderStream<R> {
     /// The next update: the leader's key and value, then each change to the value, then the next leader. The header has
     /// the revision of the change.
     pub async fn next(&mut self) -> Result<LeaderResponse, ClientError> {
         loop {
-            if let Some(response) = self.found.pop_front() {
+            if let Some(response) = self.pending_responses.pop_front() {
                 return Ok(response);
             }
-            self.watch = match std::mem::replace(&mut self.watch, Watch::Nothing) {
-                Watch::Nothing => self.find_leader().await?,
-                Watch::Election(replies) => self.elected(replies).await?,
-                Watch::Leader(replies) => self.follow(replies).await?,
+            self.watch = match std::mem::replace(&mut self.watch, ObserveState::NotWatching) {
+                ObserveState::NotWatching => self.find_leader().await?,
+                ObserveState::AwaitingLeader(replies) => self.await_leader(replies).await?,
+                ObserveState::FollowingLeader(replies) => self.follow_leader(replies).await?,
             };
         }
     }
 
-    async fn find_leader(&mut self) -> Result<Watch, ClientError> {
-        let mut response = self.client.range(first_created(&self.prefix)).await?;
+    async fn find_leader(&mut self) -> Result<ObserveState, ClientError> {
+        let mut response = self.client.range(oldest_key_request(&self.prefix)).await?;
         let header = response.header.unwrap_or_default();
         if let Some(kv) = response.kvs.pop() {
-            return self.found(header, kv).await;
+            return self.report_leader(header, kv).await;
         }
-        let watched = WatchCreateRequest {
+        let watch_request = WatchCreateRequest {
             key: self.prefix.clone(),
             range_end: prefix_end(&self.prefix),
             start_revision: header.revision + 1,
@@ -157,36 +164,44 @@ impl<R: Runtime> Observation<R> {
             filters: vec![FilterType::Nodelete.into()],
             ..Default::default()
         };
-        Ok(Watch::Election(self.client.watch([watched]).await?))
+        Ok(ObserveState::AwaitingLeader(self.client.watch([watch_request]).await?))
     }
 
     /// Queues a response for the leader `kv` at the header's revision, and watches its key from there.
-    async fn found(&mut self, header: ResponseHeader, kv: KeyValue) -> Result<Watch, ClientError> {
-        let watched = WatchCreateRequest {
+    async fn report_leader(
+        &mut self,
+        header: ResponseHeader,
+        kv: KeyValue,
+    ) -> Result<ObserveState, ClientError> {
+        let watch_request = WatchCreateRequest {
             key: kv.key.clone(),
             start_revision: header.revision + 1,
             ..Default::default()
         };
-        self.found.push_back(LeaderResponse { header: Some(header), kv: Some(kv) });
-        Ok(Watch::Leader(self.client.watch([watched]).await?))
+        self.pending_responses.push_back(LeaderResponse { header: Some(header), kv: Some(kv) });
+        Ok(ObserveState::FollowingLeader(self.client.watch([watch_request]).await?))
     }
 
-    async fn elected(&mut self, mut replies: WatchReplies) -> Result<Watch, ClientError> {
-        let Some((header, events)) = events(&mut replies).await? else { return Ok(Watch::Nothing) };
+    async fn await_leader(&mut self, mut replies: WatchReplies) -> Result<ObserveState, ClientError> {
+        let Some((header, events)) = events(&mut replies).await? else {
+            return Ok(ObserveState::NotWatching);
+        };
         match events.into_iter().next().and_then(|event| event.kv) {
-            Some(kv) => self.found(ResponseHeader { revision: kv.mod_revision, ..header }, kv).await,
-            None => Ok(Watch::Election(replies)),
+            Some(kv) => self.report_leader(ResponseHeader { revision: kv.mod_revision, ..header }, kv).await,
+            None => Ok(ObserveState::AwaitingLeader(replies)),
         }
     }
 
-    async fn follow(&mut self, mut replies: WatchReplies) -> Result<Watch, ClientError> {
-        let Some((header, events)) = events(&mut replies).await? else { return Ok(Watch::Nothing) };
+    async fn follow_leader(&mut self, mut replies: WatchReplies) -> Result<ObserveState, ClientError> {
+        let Some((header, events)) = events(&mut replies).await? else {
+            return Ok(ObserveState::NotWatching);
+        };
         for event in events {
             if is_delete(&event) {
-                return Ok(Watch::Nothing);
+                return Ok(ObserveState::NotWatching);
             }
-            self.found.push_back(LeaderResponse { header: Some(header), kv: event.kv });
+            self.pending_responses.push_back(LeaderResponse { header: Some(header), kv: event.kv });
         }
-        Ok(Watch::Leader(replies))
+        Ok(ObserveState::FollowingLeader(replies))
     }
 }

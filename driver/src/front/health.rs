@@ -5,7 +5,7 @@ use detcd_proto::etcdserverpb::AlarmType;
 
 /// The individual checks of `/livez` and `/readyz`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Probe {
+pub enum HealthProbe {
     DataCorruption,
     SerializableRead,
     LinearizableRead,
@@ -15,13 +15,13 @@ pub enum Probe {
 impl<R: Runtime> Node<R> {
     /// Serves `/health`. The error is etcd's reason string. `exclude` names the alarms to ignore.
     pub async fn health(&self, exclude: &[String], serializable: bool) -> Result<(), String> {
-        let healthy = self.examine(exclude, serializable).await;
+        let healthy = self.check_health(exclude, serializable).await;
         let meters = self.meters();
-        if healthy.is_ok() { &meters.health_good } else { &meters.health_bad }.add(1);
+        if healthy.is_ok() { &meters.health_successes } else { &meters.health_failures }.add(1);
         healthy
     }
 
-    async fn examine(&self, exclude: &[String], serializable: bool) -> Result<(), String> {
+    async fn check_health(&self, exclude: &[String], serializable: bool) -> Result<(), String> {
         let update = self.latest();
         let is_excluded = |name: &str| exclude.iter().any(|excluded| excluded == name);
         if self.is_disk_full() && !is_excluded("NOSPACE") {
@@ -41,15 +41,15 @@ impl<R: Runtime> Node<R> {
             if update.raft_status.leader.is_none() {
                 return Err("RAFT NO LEADER".to_string());
             }
-            self.read_point().await.map_err(|error| format!("RANGE ERROR:{error}"))?;
+            self.wait_for_read_index().await.map_err(|error| format!("RANGE ERROR:{error}"))?;
         }
         Ok(())
     }
 
     /// Runs one check of `/livez` or `/readyz`. The error is the message that the endpoint shows.
-    pub async fn probe(&self, probe: Probe) -> Result<(), String> {
+    pub async fn probe(&self, probe: HealthProbe) -> Result<(), String> {
         match probe {
-            Probe::DataCorruption => {
+            HealthProbe::DataCorruption => {
                 let corrupt = i32::from(AlarmType::Corrupt);
                 match self.latest().view.alarms.iter().any(|alarm| alarm.alarm == corrupt) {
                     true => Err("alarm activated: CORRUPT".to_string()),
@@ -57,11 +57,11 @@ impl<R: Runtime> Node<R> {
                 }
             }
             // The latest state can always be read.
-            Probe::SerializableRead => Ok(()),
-            Probe::LinearizableRead => {
-                self.read_point().await.map_err(|error: ClientError| error.to_string())
+            HealthProbe::SerializableRead => Ok(()),
+            HealthProbe::LinearizableRead => {
+                self.wait_for_read_index().await.map_err(|error: ClientError| error.to_string())
             }
-            Probe::NonLearner => match self.latest().raft_status.is_learner {
+            HealthProbe::NonLearner => match self.latest().raft_status.is_learner {
                 true => Err("not supported for learner".to_string()),
                 false => Ok(()),
             },

@@ -1,7 +1,7 @@
 //! LeaseKeepAlive streams. A stream's renewals are pipelined. Responses are sent in request order, as in etcd.
 use crate::{
     CallFailed, Node, Runtime,
-    node::renewals::{Response, WaitsFor, poll_slot},
+    node::renewals::{KeepAliveResult, WaitReason, poll_response},
 };
 use detcd_core::{ClientError, Moment, SeededBug};
 use detcd_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
@@ -35,7 +35,7 @@ impl<R: Runtime> Node<R> {
     }
 
     /// Renews a lease once. The response for an unknown lease has a TTL of 0.
-    pub async fn lease_keep_alive(&self, request: LeaseKeepAliveRequest) -> Response {
+    pub async fn lease_keep_alive(&self, request: LeaseKeepAliveRequest) -> KeepAliveResult {
         let (mut requests, mut replies) = self.keep_alive_stream();
         requests.send(request).await;
         replies.next().await.expect("the stream is open, or has an error")
@@ -63,7 +63,7 @@ impl<R: Runtime> Node<R> {
                 let mut timer = pin!(rt.sleep_until(rt.now() + self.config().heartbeat_interval));
                 let is_complete = poll_fn(|cx| {
                     while ttls.len() < leases.len() {
-                        match poll_slot(renewals, stream, cx) {
+                        match poll_response(renewals, stream, cx) {
                             Ok(Some(Ok(response))) => ttls.push(Some(response.ttl)),
                             _ => return timer.as_mut().poll(cx).map(|()| false),
                         }
@@ -75,7 +75,7 @@ impl<R: Runtime> Node<R> {
                 }
                 let table = renewals.lock();
                 let rest = table.streams[&stream].slots.iter();
-                let rest = rest.map(|slot| slot.is_answered.then_some(slot.response.ttl));
+                let rest = rest.map(|slot| slot.is_complete.then_some(slot.response.ttl));
                 if had_results {
                     ttls.extend(rest);
                     return Ok(());
@@ -86,7 +86,7 @@ impl<R: Runtime> Node<R> {
                 }
             }
         };
-        let collected = self.inner.stopping.or_open(leadership.changed.or_open(collect)).await;
+        let collected = self.inner.stopping.run_until_open(leadership.changed.run_until_open(collect)).await;
         collected.flatten().unwrap_or(Err(CallFailed::Refused)).map(|()| ttls)
     }
 }
@@ -100,7 +100,7 @@ impl<R: Runtime> KeepAliveRequests<R> {
         let in_flight_max = if is_serial { 1 } else { config.limits.lease_renewals_in_flight };
         let has_room = poll_fn(|cx| match renewals.lock().streams.get_mut(&self.stream) {
             Some(stream) if !stream.is_closed && stream.slots.len() >= in_flight_max => {
-                stream.sender = Some(cx.waker().clone());
+                stream.sender_waker = Some(cx.waker().clone());
                 Poll::Pending
             }
             stream => Poll::Ready(stream.is_some_and(|stream| !stream.is_closed)),
@@ -127,22 +127,24 @@ impl<R: Runtime> Drop for KeepAliveRequests<R> {
 impl<R: Runtime> KeepAliveReplies<R> {
     /// The response to the oldest outstanding request; an unknown lease has a TTL of 0. An error ends the stream.
     /// Cancel safe.
-    pub async fn next(&mut self) -> Option<Response> {
+    pub async fn next(&mut self) -> Option<KeepAliveResult> {
         let (node, stream, deadline) = (&self.node, self.stream, &mut self.deadline);
         let rt = &node.inner.rt;
         let mut timer = pin!(None);
         let response = poll_fn(|cx| {
-            match poll_slot(&node.inner.renewals, stream, cx) {
+            match poll_response(&node.inner.renewals, stream, cx) {
                 Ok(response) => return Poll::Ready(response),
-                Err(WaitsFor::Request) => return Poll::Pending,
-                Err(WaitsFor::Leader) => {}
+                Err(WaitReason::Request) => return Poll::Pending,
+                Err(WaitReason::Leader) => {}
             }
             if timer.is_none() {
                 let at = *deadline.get_or_insert_with(|| rt.now() + node.config().request_timeout());
-                timer.set(Some(node.inner.stopping.or_open(rt.sleep_until(at))));
+                timer.set(Some(node.inner.stopping.run_until_open(rt.sleep_until(at))));
             }
             let expired = timer.as_mut().as_pin_mut().expect("it is set above").poll(cx);
-            expired.map(|expired| Some(Err(expired.map_or(ClientError::Stopped, |()| node.leader_timeout()))))
+            expired.map(|expired| {
+                Some(Err(expired.map_or(ClientError::Stopped, |()| node.leader_timeout_error())))
+            })
         })
         .await;
         self.deadline = None;

@@ -2,13 +2,13 @@
 //!
 //! Writes are validated, checked against the quota, and proposed. Serializable reads use this member's latest state.
 //! Linearizable reads first wait for a ReadIndex round, unless this member is the only voter.
-use super::{answer, reads::Start};
-use crate::{Node, Runtime, Step};
+use super::{expect_reply, reads::ReadPlacement};
+use crate::{Node, RequestStep, Runtime};
 use detcd_core::{
     ClientError, SeededBug, StateUpdate,
     auth::Principal,
     command::check,
-    query::{self, EncodedRange, Pieces, RangeAnswer, cost},
+    query::{self, EncodedRange, RangePieces, RangeSink, cost},
     quota,
     store::Keyspace,
 };
@@ -20,31 +20,35 @@ use detcd_proto::etcdserverpb::{
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 /// The remaining responses of a RangeStream call.
-pub struct RangePieces<R: Runtime> {
+pub struct RangeStream<R: Runtime> {
     node: Node<R>,
     header: Option<ResponseHeader>,
     /// The first response, which `range_stream` reads before it returns.
-    first: Option<RangeResponse>,
+    first_response: Option<RangeResponse>,
     /// The cursor over the range. `None` during a read, and permanently if that read was cancelled.
-    pieces: Option<Pieces>,
+    pieces: Option<RangePieces>,
 }
 
-impl<R: Runtime> RangePieces<R> {
+impl<R: Runtime> RangeStream<R> {
     /// The next response of the stream. Only the last response has a header, `count` and `more`.
     pub async fn next_piece(&mut self) -> Result<Option<RangeStreamResponse>, ClientError> {
-        let piece = match self.first.take() {
-            Some(first) => Some(first),
-            None if self.pieces.as_ref().is_some_and(Pieces::is_done) => None,
-            None => self.read(Start::Brief, true).await?,
+        let piece = match self.first_response.take() {
+            Some(first_response) => Some(first_response),
+            None if self.pieces.as_ref().is_some_and(RangePieces::is_done) => None,
+            None => self.read_piece(ReadPlacement::BriefPoolJob, true).await?,
         };
         let piece = piece.map(|piece| RangeResponse { header: piece.header.and(self.header), ..piece });
         Ok(piece.map(|piece| RangeStreamResponse { range_response: Some(piece) }))
     }
 
-    async fn read(&mut self, start: Start, is_admitted: bool) -> Result<Option<RangeResponse>, ClientError> {
+    async fn read_piece(
+        &mut self,
+        start: ReadPlacement,
+        is_admitted: bool,
+    ) -> Result<Option<RangeResponse>, ClientError> {
         let mut pieces = self.pieces.take().ok_or(ClientError::Timeout)?;
         let read = |mut pace| async move { (pieces.next_piece(&mut pace).await, pieces) };
-        let (piece, pieces) = self.node.evaluate(start, is_admitted, read).await?;
+        let (piece, pieces) = self.node.run_read(start, is_admitted, read).await?;
         self.pieces = Some(pieces);
         Ok(piece)
     }
@@ -55,7 +59,7 @@ impl<R: Runtime> Node<R> {
         &self,
         request: RangeRequest,
     ) -> impl Future<Output = Result<RangeResponse, ClientError>> + Send {
-        self.answer_range(request, Node::read_whole)
+        self.serve_range(request, Node::read_buffered)
     }
 
     /// Like [`Node::range`], but returns the response protobuf-encoded. The tail of a large response is read later with
@@ -64,38 +68,43 @@ impl<R: Runtime> Node<R> {
         &self,
         request: RangeRequest,
     ) -> impl Future<Output = Result<EncodedRange, ClientError>> + Send {
-        self.answer_range(request, Node::read_encoded)
+        self.serve_range(request, Node::read_encoded)
     }
 
-    async fn answer_range<'a, A: RangeAnswer, F: Future<Output = Result<A, ClientError>>>(
+    async fn serve_range<'a, A: RangeSink, F: Future<Output = Result<A, ClientError>>>(
         &'a self,
         request: RangeRequest,
         read_sliced: impl FnOnce(&'a Node<R>, Keyspace, RangeRequest) -> F,
     ) -> Result<A, ClientError> {
         if !request.serializable {
-            self.require_reader()?;
+            self.require_may_serve_reads()?;
         }
         check::range(&request)?;
-        let asked = self.inner.rt.now();
-        self.inner.rt.note_steps(&[(Step::Receive, asked)]);
+        let received_at = self.inner.rt.now();
+        self.inner.rt.note_steps(&[(RequestStep::Receive, received_at)]);
         let outcome = self.read_range(&request, read_sliced).await;
-        self.inner.meters.range_requests.of(outcome.is_ok()).observe(self.inner.rt.now() - asked);
+        self.inner
+            .meters
+            .range_requests
+            .for_outcome(outcome.is_ok())
+            .observe(self.inner.rt.now() - received_at);
         outcome
     }
 
-    async fn read_range<'a, A: RangeAnswer, F: Future<Output = Result<A, ClientError>>>(
+    async fn read_range<'a, A: RangeSink, F: Future<Output = Result<A, ClientError>>>(
         &'a self,
         request: &RangeRequest,
         read_sliced: impl FnOnce(&'a Node<R>, Keyspace, RangeRequest) -> F,
     ) -> Result<A, ClientError> {
         // Wait for admission before taking a view, so that a queued read does not pin an old view.
         let _admitted = self.admit_response(|| self.first_slice_bytes(request)).await?;
-        let (who, update) = self.state_for_read(request.serializable).await?;
-        update.view.auth.permit_range(&who, request)?;
-        update.view.auth.permit_current(&who)?;
-        let (begun, header, keyspace) = (self.inner.rt.now(), self.header(&update), &update.view.keyspace);
+        let (principal, update) = self.state_for_read(request.serializable).await?;
+        update.view.auth.permit_range(&principal, request)?;
+        update.view.auth.require_current_revision(&principal)?;
+        let (started_at, header, keyspace) =
+            (self.inner.rt.now(), self.header(&update), &update.view.keyspace);
         let is_get = request.range_end.is_empty() && self.trusts_page_cache(keyspace);
-        let answer = match keyspace.readable(request.revision) {
+        let response = match keyspace.check_readable(request.revision) {
             Ok(()) if is_get => Ok(query::get(keyspace, request)),
             Ok(()) => {
                 // Boxed to keep the future of a single-key get small.
@@ -109,46 +118,46 @@ impl<R: Runtime> Node<R> {
         self.inner.meters.ranges.add(1);
         let read = self.inner.rt.now();
         if is_get {
-            self.note_inline_read(read - begun);
+            self.note_inline_read(read - started_at);
         }
-        self.inner.rt.note_steps(&[(Step::Read, read)]);
-        self.inner.meters.range.of(answer.is_ok()).observe(read - begun);
-        let mut answer = answer?;
-        answer.set_header(header);
-        Ok(answer)
+        self.inner.rt.note_steps(&[(RequestStep::Read, read)]);
+        self.inner.meters.range_duration.for_outcome(response.is_ok()).observe(read - started_at);
+        let mut response = response?;
+        response.set_header(header);
+        Ok(response)
     }
 
     /// Estimates the bytes that a range buffers until its client reads. For a single-key get, skips the lookup while no
     /// responses are unread.
     fn first_slice_bytes(&self, request: &RangeRequest) -> u64 {
-        if request.range_end.is_empty() && self.unread().bytes() == 0 {
+        if request.range_end.is_empty() && self.unread_budget().used_bytes() == 0 {
             return 0;
         }
-        cost::of_range(&self.latest().view.keyspace, request, 1)
+        cost::range_memory(&self.latest().view.keyspace, request, 1)
             .min(self.config().limits.range_slice_bytes as u64)
     }
 
     /// Streams a range from one revision, in responses of about the maximum request size.
-    pub async fn range_stream(&self, request: RangeRequest) -> Result<RangePieces<R>, ClientError> {
-        self.require_reader()?;
+    pub async fn range_stream(&self, request: RangeRequest) -> Result<RangeStream<R>, ClientError> {
+        self.require_may_serve_reads()?;
         check::range(&request)?;
-        query::streamable(&request)?;
+        query::check_streamable(&request)?;
         let _admitted = self.admit_response(|| self.first_slice_bytes(&request)).await?;
-        let (who, update) = self.state_for_read(request.serializable).await?;
-        update.view.auth.permit_range(&who, &request)?;
-        update.view.auth.permit_current(&who)?;
-        let (keyspace, is_whole) = (&update.view.keyspace, query::divisible(&request).is_err());
-        let _reserved =
-            self.reserve(
-                |keyspace, samples| if is_whole { cost::of_range(keyspace, &request, samples) } else { 0 },
-            )?;
-        keyspace.readable(request.revision)?;
-        let start = self.start_of_range(keyspace, &request);
+        let (principal, update) = self.state_for_read(request.serializable).await?;
+        update.view.auth.permit_range(&principal, &request)?;
+        update.view.auth.require_current_revision(&principal)?;
+        let (keyspace, is_fully_buffered) =
+            (&update.view.keyspace, query::check_divisible(&request).is_err());
+        let _reserved = self.reserve_memory(|keyspace, samples| {
+            if is_fully_buffered { cost::range_memory(keyspace, &request, samples) } else { 0 }
+        })?;
+        keyspace.check_readable(request.revision)?;
+        let start = self.place_range(keyspace, &request);
         let (pairs, bytes) = (self.config().limits.range_first_pairs, self.config().max_request_bytes);
-        let pieces = Some(Pieces::new(keyspace.clone(), request, pairs, bytes));
+        let pieces = Some(RangePieces::new(keyspace.clone(), request, pairs, bytes));
         let mut stream =
-            RangePieces { node: self.clone(), header: self.header(&update), first: None, pieces };
-        stream.first = stream.read(start, false).await?;
+            RangeStream { node: self.clone(), header: self.header(&update), first_response: None, pieces };
+        stream.first_response = stream.read_piece(start, false).await?;
         Ok(stream)
     }
 
@@ -160,7 +169,7 @@ impl<R: Runtime> Node<R> {
         let _admitted = self.admit_write(&request, cost).await?;
         // Build the request in a separate statement, or the future would reserve space for the unused default fields.
         let request = InternalRaftRequest { put: Some(request), ..Default::default() };
-        answer!(self.propose(request).await, Put)
+        expect_reply!(self.propose(request).await, Put)
     }
 
     pub async fn delete_range(
@@ -169,23 +178,25 @@ impl<R: Runtime> Node<R> {
     ) -> Result<DeleteRangeResponse, ClientError> {
         self.require_non_learner()?;
         check::delete_range(&request)?;
-        let _reserved = self.reserve(|keyspace, samples| cost::of_delete(keyspace, &request, samples))?;
+        let _reserved =
+            self.reserve_memory(|keyspace, samples| cost::delete_memory(keyspace, &request, samples))?;
         let request = InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        answer!(self.propose(request).await, DeleteRange)
+        expect_reply!(self.propose(request).await, DeleteRange)
     }
 
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
         let is_read_only = check::is_read_only(&request);
-        if is_read_only { self.require_reader() } else { self.require_non_learner() }?;
+        if is_read_only { self.require_may_serve_reads() } else { self.require_non_learner() }?;
         let cost = quota::txn_cost(&request);
         self.check_quota(cost).await?;
         check::txn(&request, self.config().max_txn_ops)?;
         let _admitted = self.admit_write(&request, cost).await?;
-        let _reserved = self.reserve(|keyspace, samples| cost::of_txn(keyspace, &request, samples))?;
+        let _reserved =
+            self.reserve_memory(|keyspace, samples| cost::txn_memory(keyspace, &request, samples))?;
         if is_read_only {
             let _admitted = self
                 .admit_response(|| {
-                    cost::of_txn(&self.latest().view.keyspace, &request, 1)
+                    cost::txn_memory(&self.latest().view.keyspace, &request, 1)
                         .min(self.config().limits.range_slice_bytes as u64)
                 })
                 .await?;
@@ -193,26 +204,27 @@ impl<R: Runtime> Node<R> {
             return Box::pin(self.read_txn(request)).await;
         }
         let request = InternalRaftRequest { txn: Some(request), ..Default::default() };
-        answer!(self.propose(request).await, Txn)
+        expect_reply!(self.propose(request).await, Txn)
     }
 
     async fn read_txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
-        let (who, update) = self.state_for_read(check::is_serializable(&request)).await?;
-        let (begun, header, view) = (self.inner.rt.now(), self.header(&update), &update.view);
+        let (principal, update) = self.state_for_read(check::is_serializable(&request)).await?;
+        let (started_at, header, view) = (self.inner.rt.now(), self.header(&update), &update.view);
         let (compares, keyspace) = (request.compare.len(), view.keyspace.clone());
-        let permitted = view.auth.permit_txn(&who, &view.leases, &request);
-        let permitted = permitted.and_then(|()| view.auth.permit_current(&who));
+        let permitted = view.auth.permit_txn(&principal, &view.leases, &request);
+        let permitted = permitted.and_then(|()| view.auth.require_current_revision(&principal));
         drop(update);
         let outcome = async {
             permitted?;
-            let is_light = cost::is_txn_within(&keyspace, &request, self.config().limits.read_inline_records);
+            let is_light =
+                cost::txn_fits_budget(&keyspace, &request, self.config().limits.read_inline_records);
             let read = |mut pace| async move { query::read_txn(&keyspace, &request, &mut pace).await };
-            self.evaluate(self.start_of(is_light, false), false, read).await?
+            self.run_read(self.place_read(is_light, false), false, read).await?
         };
         let outcome = outcome.await;
         let read = self.inner.rt.now();
-        self.inner.rt.note_steps(&[(Step::Read, read)]);
-        self.inner.meters.read_only_txns.of(outcome.is_ok()).observe(read - begun);
+        self.inner.rt.note_steps(&[(RequestStep::Read, read)]);
+        self.inner.meters.read_only_txns.for_outcome(outcome.is_ok()).observe(read - started_at);
         let response = outcome?;
         let ranges = (compares + response.responses.len()) as u64;
         self.inner.meters.ranges.add(ranges);
@@ -224,18 +236,18 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         self.require_admin().await?;
         let request = InternalRaftRequest { compaction: Some(request), ..Default::default() };
-        answer!(self.propose(request).await, Compaction)
+        expect_reply!(self.propose(request).await, Compaction)
     }
 
     /// Returns the caller's principal and this member's latest state. A linearizable read first waits for a ReadIndex
     /// round, unless this member is the only voter.
     async fn state_for_read(&self, serializable: bool) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
         let is_current =
-            || !self.inner.stopping.is_open() && self.latest().is_linearizable_alone(self.config().me.id);
-        let is_careless =
+            || !self.inner.stopping.is_open() && self.latest().can_skip_read_index(self.config().me.id);
+        let skips_read_index =
             self.config().bugs.has(SeededBug::LearnerReadsLocally) && self.latest().raft_status.is_learner;
-        if !serializable && !is_current() && !is_careless {
-            self.read_point().await?;
+        if !serializable && !is_current() && !skips_read_index {
+            self.wait_for_read_index().await?;
         }
         self.principal().await
     }
@@ -245,7 +257,7 @@ impl<R: Runtime> Node<R> {
         let update = self.latest();
         let view = &update.view;
         let (member_id, alarm) = (self.config().me.id.0, AlarmType::Nospace.into());
-        if quota::available(view.keyspace.bytes_total(), cost, self.config().quota_backend_bytes) {
+        if quota::request_fits(view.keyspace.bytes_total(), cost, self.config().quota_backend_bytes) {
             // The governor raises NOSPACE for the memory and disk budgets. Fail early then: the entry would use memory
             // and disk only to be rejected on apply.
             let is_full = cost > 0

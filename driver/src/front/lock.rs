@@ -9,7 +9,7 @@ impl<R: Runtime> Node<R> {
     /// create revision as a fencing check against a lost lock. Dropping the future leaves the queue.
     pub async fn lock(&self, request: LockRequest) -> Result<LockResponse, ClientError> {
         self.require_non_learner()?;
-        LocalClient::new(self).run_recipe("lock", |client, gone| lock(client, request, gone)).await
+        LocalClient::new(self).run_recipe("lock", |client, cancelled| lock(client, request, cancelled)).await
     }
 
     /// Releases the lock, or leaves the queue.
@@ -23,16 +23,16 @@ impl<R: Runtime> Node<R> {
 async fn lock<R: Runtime>(
     client: LocalClient<R>,
     request: LockRequest,
-    gone: Latch,
+    cancelled: Latch,
 ) -> RecipeResult<LockResponse> {
-    let queued = match client.queue(&request.name, request.lease, Default::default()).await {
+    let queued = match client.enqueue(&request.name, request.lease, Default::default()).await {
         Ok(queued) => queued,
         Err(error) => return (Err(error), None),
     };
     let entry = queued.entry;
     let header = match queued.is_first {
         true => queued.header,
-        false => match client.wait_attended(&entry, &gone).await {
+        false => match client.wait_or_abandon(&entry, &cancelled).await {
             Ok(Some(header)) => Some(header),
             Ok(None) => return (Err(ClientError::MutexSessionExpired), None),
             Err(error) => return (Err(error), None),
@@ -40,5 +40,5 @@ async fn lock<R: Runtime>(
     };
     // If the caller cancels, keep a lock that its lease held before this call.
     let key = entry.key.clone();
-    (Ok(LockResponse { header, key }), queued.found.is_none().then_some(entry))
+    (Ok(LockResponse { header, key }), queued.existing_value.is_none().then_some(entry))
 }

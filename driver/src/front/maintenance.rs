@@ -1,5 +1,5 @@
 //! The Maintenance service: status, alarms, hashes, downgrade and leadership transfer.
-use super::{answer, in_slices};
+use super::{expect_reply, run_in_time_slices};
 use crate::{Node, Runtime, storage::wal_writer::DISK_FULL};
 use detcd_core::{
     ClientError, MemberId, StateUpdate, View, checkpoint, query, quota,
@@ -18,14 +18,14 @@ use detcd_proto::{
 
 impl<R: Runtime> Node<R> {
     pub async fn status(&self) -> Result<StatusResponse, ClientError> {
-        let (who, update) = self.principal().await?;
-        update.view.auth.permit_known(&who)?;
+        let (principal, update) = self.principal().await?;
+        update.view.auth.require_authenticated(&principal)?;
         let (view, raft_status) = (&update.view, update.raft_status);
         let size = quota::image_bytes(view.keyspace.bytes_total());
         let no_leader = raft_status.leader.is_none().then(|| ClientError::NoLeader.to_string());
         Ok(StatusResponse {
             header: self.header(&update),
-            version: version::SERVER.to_string(),
+            version: version::SERVER_VERSION.to_string(),
             db_size: size,
             leader: raft_status.leader.unwrap_or_default().0,
             raft_index: raft_status.commit,
@@ -34,13 +34,13 @@ impl<R: Runtime> Node<R> {
             errors: no_leader
                 .into_iter()
                 .chain(self.is_disk_full().then(|| DISK_FULL.to_string()))
-                .chain(self.inner.incarnations.errors(&view.members))
+                .chain(self.inner.incarnations.status_errors(&view.members))
                 .chain(view.alarms.iter().map(alarm_text))
                 .collect(),
             db_size_in_use: size,
             is_learner: raft_status.is_learner,
             storage_version: self.storage_version().unwrap_or_default(),
-            db_size_quota: quota::effective(self.config().quota_backend_bytes),
+            db_size_quota: quota::effective_bytes(self.config().quota_backend_bytes),
             downgrade_info: Some(downgrade_info(view)),
         })
     }
@@ -51,18 +51,21 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => {
-                self.require_known().await?;
+                self.require_authenticated().await?;
                 if self.is_disk_full() {
-                    return Ok(self.alarms_here(&request));
+                    return Ok(self.local_alarms(&request));
                 }
             }
             Ok(AlarmAction::Activate | AlarmAction::Deactivate) => self.require_admin().await?,
             Err(_) => return Err(ClientError::NotBuilt("an alarm action of this number")),
         }
-        answer!(self.propose(InternalRaftRequest { alarm: Some(request), ..Default::default() }).await, Alarm)
+        expect_reply!(
+            self.propose(InternalRaftRequest { alarm: Some(request), ..Default::default() }).await,
+            Alarm
+        )
     }
 
-    fn alarms_here(&self, request: &AlarmRequest) -> AlarmResponse {
+    fn local_alarms(&self, request: &AlarmRequest) -> AlarmResponse {
         let update = self.latest();
         let own = AlarmMember { member_id: self.config().me.id.0, alarm: AlarmType::Nospace.into() };
         let mut alarms = Alarms::from(update.view.alarms.clone());
@@ -98,26 +101,26 @@ impl<R: Runtime> Node<R> {
         let target = match action {
             DowngradeAction::Cancel => None,
             DowngradeAction::Validate | DowngradeAction::Enable => {
-                let target = Version::parse_target(&request.version);
+                let target = Version::parse_downgrade_target(&request.version);
                 Some(target.ok_or(ClientError::WrongDowngradeVersionFormat)?)
             }
         };
         self.cluster_version().ok_or(ClientError::ClusterVersionUnavailable)?;
-        let confirmed = self.read_point().await;
+        let read_index_result = self.wait_for_read_index().await;
         let update = self.latest();
         // This cannot fail after the check above: the cluster version is never unset.
         let current = self.cluster_version().ok_or(ClientError::ClusterVersionUnavailable)?;
-        let runs = update.view.downgrade.is_some();
+        let is_downgrading = update.view.downgrade.is_some();
         let outcome = match target {
             // As in etcd, cancelling succeeds even if no downgrade is in progress.
-            None if confirmed.is_err() || !runs => Ok(()),
+            None if read_index_result.is_err() || !is_downgrading => Ok(()),
             None => self.set_downgrade(DowngradeInfoSetRequest::default()).await.or(Ok(())),
             Some(target) => {
-                confirmed?;
-                if current.before() != Some(target) {
+                read_index_result?;
+                if current.previous_minor() != Some(target) {
                     return Err(ClientError::InvalidDowngradeTargetVersion);
                 }
-                if runs {
+                if is_downgrading {
                     return Err(ClientError::DowngradeInProcess);
                 }
                 match action {
@@ -150,21 +153,21 @@ impl<R: Runtime> Node<R> {
     pub async fn hash_kv(&self, request: HashKvRequest) -> Result<HashKvResponse, ClientError> {
         self.require_non_learner()?;
         self.require_admin().await?;
-        self.hash_of(&self.latest(), request.revision).await
+        self.hash_at_revision(&self.latest(), request.revision).await
     }
 
-    pub(crate) async fn hash_of(
+    pub(crate) async fn hash_at_revision(
         &self,
         update: &StateUpdate,
         revision: i64,
     ) -> Result<HashKvResponse, ClientError> {
-        let begun = self.inner.rt.now();
+        let started_at = self.inner.rt.now();
         let view = update.view.clone();
         // Offload the constructor too: for a past revision, it counts the keys.
-        let mut hashing = self.offload(async move { query::Hashing::new(&view, revision) }).await??;
+        let mut hasher = self.offload(async move { query::HashKvJob::new(&view, revision) }).await??;
         let changes = self.config().limits.hash_step;
-        let mut response = in_slices(self, move || hashing.step(changes)).await?;
-        self.inner.meters.hash_kv.observe(self.inner.rt.now() - begun);
+        let mut response = run_in_time_slices(self, move || hasher.step(changes)).await?;
+        self.inner.meters.hash_kv_duration.observe(self.inner.rt.now() - started_at);
         response.header = self.header(update);
         Ok(response)
     }
@@ -174,11 +177,11 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         self.require_admin().await?;
         let update = self.latest();
-        let begun = self.inner.rt.now();
-        let mut hashing = checkpoint::Hashing::new(update.view.clone(), &update.log_position);
+        let started_at = self.inner.rt.now();
+        let mut hasher = checkpoint::BackendHasher::new(update.view.clone(), &update.log_position);
         let changes = self.config().limits.hash_step;
-        let hash = in_slices(self, move || hashing.step(changes)).await?;
-        self.inner.meters.hash.observe(self.inner.rt.now() - begun);
+        let hash = run_in_time_slices(self, move || hasher.step(changes)).await?;
+        self.inner.meters.hash_duration.observe(self.inner.rt.now() - started_at);
         let header = self.header(&update);
         Ok(HashResponse { header, hash })
     }
@@ -191,7 +194,7 @@ impl<R: Runtime> Node<R> {
             return Some(version.to_string());
         }
         let version = update.view.cluster_version.clone()?;
-        (*version != version::CLUSTER_MIN.to_string()).then(|| version.to_string())
+        (*version != version::CLUSTER_VERSION_MIN.to_string()).then(|| version.to_string())
     }
 }
 

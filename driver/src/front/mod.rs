@@ -21,7 +21,7 @@ use crate::{Node, Runtime};
 use detcd_core::{ClientError, Span};
 
 /// Unwraps the `Reply` variant that the request must produce. Panics on any other variant.
-macro_rules! answer {
+macro_rules! expect_reply {
     ($outcome:expr, $variant:ident) => {
         match $outcome? {
             detcd_core::Reply::$variant(response) => Ok(response),
@@ -29,26 +29,26 @@ macro_rules! answer {
         }
     };
 }
-pub(crate) use answer;
+pub(crate) use expect_reply;
 
 /// How long a job may run before it yields to other tasks.
-const SLICE_TIME: Span = Span(500_000);
+const TIME_SLICE: Span = Span(500_000);
 
 /// Repeats a short step on the worker pool until it returns a result. Yields after a time slice, because steps can be
 /// slower than expected, or after `Limits::steps` steps, because a simulated clock may stand still.
-async fn in_slices<R: Runtime, T: Send + 'static>(
+async fn run_in_time_slices<R: Runtime, T: Send + 'static>(
     node: &Node<R>,
     mut step: impl FnMut() -> Option<T> + Send + 'static,
 ) -> Result<T, ClientError> {
     let (rt, steps) = (node.inner.rt.clone(), node.config().limits.steps);
     let slices = async move {
         loop {
-            let begun = rt.now();
+            let started_at = rt.now();
             for _ in 0..steps {
                 if let Some(done) = step() {
                     return done;
                 }
-                if rt.now() - begun >= SLICE_TIME {
+                if rt.now() - started_at >= TIME_SLICE {
                     break;
                 }
             }
@@ -65,7 +65,7 @@ impl<R: Runtime> Node<R> {
     }
 
     /// Fails on a learner, unless the feature gate `LearnerReads` is enabled.
-    pub(crate) fn require_reader(&self) -> Result<(), ClientError> {
+    pub(crate) fn require_may_serve_reads(&self) -> Result<(), ClientError> {
         if self.config().learner_reads { Ok(()) } else { self.require_non_learner() }
     }
 
@@ -82,45 +82,45 @@ impl<R: Runtime> Node<R> {
 #[cfg(test)]
 #[allow(dead_code)]
 fn calls_are_send<R: Runtime>(node: &Node<R>) {
-    fn send(_: impl Send) {}
-    send(node.range(Default::default()));
-    send(node.range_encoded(Default::default()));
-    send(node.range_stream(Default::default()));
-    send(node.put(Default::default()));
-    send(node.delete_range(Default::default()));
-    send(node.txn(Default::default()));
-    send(node.compact(Default::default()));
-    send(node.lease_grant(Default::default()));
-    send(node.lease_revoke(Default::default()));
-    send(node.lease_keep_alive(Default::default()));
-    send(node.lease_time_to_live(Default::default()));
-    send(node.lease_leases());
-    send(node.lock(Default::default()));
-    send(node.unlock(Default::default()));
-    send(node.campaign(Default::default()));
-    send(node.proclaim(Default::default()));
-    send(node.leader(Default::default()));
-    send(node.resign(Default::default()));
-    send(async { node.observe(Default::default())?.next().await });
-    send(node.authenticate(Default::default()));
-    send(node.user_add(Default::default()));
-    send(node.user_change_password(Default::default()));
-    send(node.member_list(Default::default()));
-    send(node.member_add(Default::default()));
-    send(node.member_remove(Default::default()));
-    send(node.member_update(Default::default()));
-    send(node.member_promote(Default::default()));
-    send(node.defragment());
-    send(node.move_leader(Default::default()));
-    send(node.downgrade(Default::default()));
-    send(node.status());
-    send(node.alarm(Default::default()));
-    send(node.hash_kv(Default::default()));
-    send(node.hash());
-    send(async { Some(node.snapshot().await.ok()?.next_piece()) });
-    send(node.peer(crate::PeerCall::Version));
-    send(node.health(&[], false));
-    send(node.probe(crate::Probe::NonLearner));
-    send(node.ready());
-    send(node.stop());
+    fn assert_send(_: impl Send) {}
+    assert_send(node.range(Default::default()));
+    assert_send(node.range_encoded(Default::default()));
+    assert_send(node.range_stream(Default::default()));
+    assert_send(node.put(Default::default()));
+    assert_send(node.delete_range(Default::default()));
+    assert_send(node.txn(Default::default()));
+    assert_send(node.compact(Default::default()));
+    assert_send(node.lease_grant(Default::default()));
+    assert_send(node.lease_revoke(Default::default()));
+    assert_send(node.lease_keep_alive(Default::default()));
+    assert_send(node.lease_time_to_live(Default::default()));
+    assert_send(node.lease_leases());
+    assert_send(node.lock(Default::default()));
+    assert_send(node.unlock(Default::default()));
+    assert_send(node.campaign(Default::default()));
+    assert_send(node.proclaim(Default::default()));
+    assert_send(node.leader(Default::default()));
+    assert_send(node.resign(Default::default()));
+    assert_send(async { node.observe(Default::default())?.next().await });
+    assert_send(node.authenticate(Default::default()));
+    assert_send(node.user_add(Default::default()));
+    assert_send(node.user_change_password(Default::default()));
+    assert_send(node.member_list(Default::default()));
+    assert_send(node.member_add(Default::default()));
+    assert_send(node.member_remove(Default::default()));
+    assert_send(node.member_update(Default::default()));
+    assert_send(node.member_promote(Default::default()));
+    assert_send(node.defragment());
+    assert_send(node.move_leader(Default::default()));
+    assert_send(node.downgrade(Default::default()));
+    assert_send(node.status());
+    assert_send(node.alarm(Default::default()));
+    assert_send(node.hash_kv(Default::default()));
+    assert_send(node.hash());
+    assert_send(async { Some(node.snapshot().await.ok()?.next_piece()) });
+    assert_send(node.serve_peer_call(crate::PeerCall::Version));
+    assert_send(node.health(&[], false));
+    assert_send(node.probe(crate::HealthProbe::NonLearner));
+    assert_send(node.ready());
+    assert_send(node.stop());
 }

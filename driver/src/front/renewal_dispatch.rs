@@ -2,8 +2,8 @@
 //!
 //! The core confirms all pending renewals with one ReadIndex round. Renewals are idempotent, so a failed renewal is
 //! retried, and a leader change abandons every call in flight. Timeouts are enforced by each renewal's stream.
-use super::lease::RETRY_PAUSE;
-use crate::{CallFailed, Net, Node, PeerAnswer, PeerCall, Runtime, node::renewals::Renewal};
+use super::lease::RETRY_BACKOFF;
+use crate::{CallFailed, Net, Node, PeerCall, PeerResponse, Runtime, node::renewals::Renewal};
 use detcd_core::{Input, MemberId, Moment, Reply, SeededBug, Span};
 use detcd_proto::etcdserverpb::LeaseKeepAliveRequest;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
@@ -23,74 +23,74 @@ pub(crate) async fn run<R: Runtime>(node: Node<R>) {
                 continue;
             };
             let mut dispatcher = Dispatcher::new(&node, leader);
-            leadership.changed.or_open(dispatcher.run()).await;
+            leadership.changed.run_until_open(dispatcher.run()).await;
             if node.config().bugs.has(SeededBug::RenewalWaitsForOldLeader) {
                 while let Some(done) = dispatcher.calls.next().await {
-                    dispatcher.finish(done);
+                    dispatcher.finish_call(done);
                 }
             }
             node.inner.renewals.retry_all();
         }
     };
-    node.inner.stopping.or_open(dispatch).await;
+    node.inner.stopping.run_until_open(dispatch).await;
 }
 
 /// Limits the calls in flight. A call stops counting at `age_max`, so that stuck calls do not block new calls.
-struct Window {
+struct InFlightWindow {
     size: usize,
     age_max: Span,
     /// The time at which each call in flight stops counting against the limit, by call number.
-    counted: BTreeMap<u64, Moment>,
+    expiry_by_call: BTreeMap<u64, Moment>,
 }
 
-impl Window {
-    fn new(size: usize, age_max: Span) -> Window {
-        Window { size, age_max, counted: BTreeMap::new() }
+impl InFlightWindow {
+    fn new(size: usize, age_max: Span) -> InFlightWindow {
+        InFlightWindow { size, age_max, expiry_by_call: BTreeMap::new() }
     }
 
     fn expire(&mut self, now: Moment) {
-        while let Some(oldest) = self.counted.first_entry().filter(|oldest| *oldest.get() <= now) {
+        while let Some(oldest) = self.expiry_by_call.first_entry().filter(|oldest| *oldest.get() <= now) {
             oldest.remove();
         }
     }
 
-    fn room(&self) -> usize {
-        self.size - self.counted.len()
+    fn free_slots(&self) -> usize {
+        self.size - self.expiry_by_call.len()
     }
 
     /// The latest time at which a full window frees a slot. `None` if it is not full.
-    fn opens(&self) -> Option<Moment> {
-        self.counted.values().next().copied().filter(|_| self.room() == 0)
+    fn next_slot_at(&self) -> Option<Moment> {
+        self.expiry_by_call.values().next().copied().filter(|_| self.free_slots() == 0)
     }
 }
 
-enum Call {
-    Core(Renewal),
+enum RenewalCall {
+    Local(Renewal),
     /// One renewal, forwarded with etcd's `POST /leases`.
     Single(Renewal),
     Batch(Vec<Renewal>),
 }
 
-enum Outcome {
+enum RenewalOutcome {
     /// The TTL, or `None` after a failure.
-    One(Renewal, Option<i64>),
-    Batch(Vec<Renewal>, Result<PeerAnswer, CallFailed>),
+    Single(Renewal, Option<i64>),
+    Batch(Vec<Renewal>, Result<PeerResponse, CallFailed>),
 }
 
 /// Sends renewals to one leader. It is replaced when the leader changes.
 struct Dispatcher<'a, R: Runtime> {
     node: &'a Node<R>,
     leader: MemberId,
-    calls: FuturesUnordered<BoxFuture<'a, (u64, Outcome)>>,
-    last_call: u64,
+    calls: FuturesUnordered<BoxFuture<'a, (u64, RenewalOutcome)>>,
+    last_call_number: u64,
     /// Limits the calls in flight that carry a single renewal.
-    singles: Window,
-    batches: Window,
+    single_call_window: InFlightWindow,
+    batch_window: InFlightWindow,
     /// Whether renewals are forwarded in batches. False if the leader is this member, etcd, or an older detcd.
     is_batching: bool,
     /// Renewals that a batch returned without a result. Each is retried in a separate call.
-    slow: VecDeque<Renewal>,
-    failed: Vec<Renewal>,
+    slow_renewals: VecDeque<Renewal>,
+    failed_renewals: Vec<Renewal>,
     retry_at: Option<Moment>,
 }
 
@@ -98,24 +98,24 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
     fn new(node: &'a Node<R>, leader: MemberId) -> Self {
         let (config, limits) = (node.config(), node.config().limits);
         let is_local = leader == config.me.id;
-        let singles = if is_local {
+        let single_call_window = if is_local {
             // Renewals may fill only half of the core's queues. A renewal older than an election timeout no longer
             // counts: it is waiting for a revocation, outside the queues.
             let size = limits.lease_renewals_in_flight.min(limits.inbox.min(limits.requests_waiting) / 2);
-            Window::new(size, config.election_timeout)
+            InFlightWindow::new(size, config.election_timeout)
         } else {
-            Window::new(limits.lease_renewal_calls, config.request_timeout())
+            InFlightWindow::new(limits.lease_renewal_calls, config.request_timeout())
         };
         Dispatcher {
             node,
             leader,
             calls: FuturesUnordered::new(),
-            last_call: 0,
-            singles,
-            batches: Window::new(limits.lease_renewal_batches, config.heartbeat_interval),
+            last_call_number: 0,
+            single_call_window,
+            batch_window: InFlightWindow::new(limits.lease_renewal_batches, config.heartbeat_interval),
             is_batching: !is_local,
-            slow: VecDeque::new(),
-            failed: Vec::new(),
+            slow_renewals: VecDeque::new(),
+            failed_renewals: Vec::new(),
             retry_at: None,
         }
     }
@@ -127,7 +127,11 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
         poll_fn(|cx| {
             // Start new calls before polling `calls`, because a new call makes no progress until it is polled.
             let is_busy = self.start_calls(cx) | self.finish_calls(cx);
-            let at = [self.retry_at, self.singles.opens(), self.batches.opens()].into_iter().flatten().min();
+            let at =
+                [self.retry_at, self.single_call_window.next_slot_at(), self.batch_window.next_slot_at()]
+                    .into_iter()
+                    .flatten()
+                    .min();
             if at != timer_at {
                 timer_at = at;
                 timer.set(at.map(|at| rt.sleep_until(at)));
@@ -149,48 +153,58 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
     fn start_calls(&mut self, cx: &Context<'_>) -> bool {
         let node = self.node;
         let (renewals, now) = (&node.inner.renewals, node.inner.rt.now());
-        let slice = node.config().limits.lease_renewals_forwarded;
+        let batch_len_max = node.config().limits.lease_renewals_forwarded;
         if self.retry_at.take_if(|at| *at <= now).is_some() {
-            renewals.retry(std::mem::take(&mut self.failed));
+            renewals.retry(std::mem::take(&mut self.failed_renewals));
         }
         let is_local = self.leader == node.config().me.id;
-        self.singles.expire(now);
-        self.batches.expire(now);
+        self.single_call_window.expire(now);
+        self.batch_window.expire(now);
         // Send nothing during the backoff: a peer that failed one call would fail the next calls too.
         if self.retry_at.is_some() && !is_local {
             return false;
         }
-        while self.singles.room() > 0
-            && let Some(renewal) = self.slow.pop_front()
+        while self.single_call_window.free_slots() > 0
+            && let Some(renewal) = self.slow_renewals.pop_front()
         {
-            if renewals.is_wanted(renewal) {
-                self.start(now, Call::Single(renewal));
+            if renewals.has_stream(renewal) {
+                self.start_call(now, RenewalCall::Single(renewal));
             }
         }
-        let room = match self.is_batching {
-            true => slice * usize::from(self.batches.room() > 0),
-            false => slice.min(self.singles.room()),
+        let free_slots = match self.is_batching {
+            true => batch_len_max * usize::from(self.batch_window.free_slots() > 0),
+            false => batch_len_max.min(self.single_call_window.free_slots()),
         };
-        let taken = renewals.take(cx, room);
-        let is_busy = taken.len() == slice;
+        let batch = renewals.take_unsent(cx, free_slots);
+        let is_busy = batch.len() == batch_len_max;
         if !self.is_batching {
-            let call = if is_local { Call::Core } else { Call::Single };
-            taken.into_iter().for_each(|renewal| self.start(now, call(renewal)));
-        } else if !taken.is_empty() {
-            self.start(now, Call::Batch(taken));
+            let call = if is_local { RenewalCall::Local } else { RenewalCall::Single };
+            batch.into_iter().for_each(|renewal| self.start_call(now, call(renewal)));
+        } else if !batch.is_empty() {
+            self.start_call(now, RenewalCall::Batch(batch));
         }
         is_busy
     }
 
-    fn start(&mut self, now: Moment, call: Call) {
-        self.last_call += 1;
-        let (node, leader, number) = (self.node, self.leader, self.last_call);
-        let window = if matches!(call, Call::Batch(_)) { &mut self.batches } else { &mut self.singles };
-        window.counted.insert(number, now + window.age_max);
+    fn start_call(&mut self, now: Moment, call: RenewalCall) {
+        self.last_call_number += 1;
+        let (node, leader, number) = (self.node, self.leader, self.last_call_number);
+        let window = if matches!(call, RenewalCall::Batch(_)) {
+            &mut self.batch_window
+        } else {
+            &mut self.single_call_window
+        };
+        window.expiry_by_call.insert(number, now + window.age_max);
         self.calls.push(match call {
-            Call::Core(renewal) => Box::pin(async move { (number, ask_core(node, renewal).await) }),
-            Call::Single(renewal) => Box::pin(async move { (number, forward(node, leader, renewal).await) }),
-            Call::Batch(batch) => Box::pin(async move { (number, forward_all(node, leader, batch).await) }),
+            RenewalCall::Local(renewal) => {
+                Box::pin(async move { (number, renew_locally(node, renewal).await) })
+            }
+            RenewalCall::Single(renewal) => {
+                Box::pin(async move { (number, forward(node, leader, renewal).await) })
+            }
+            RenewalCall::Batch(batch) => {
+                Box::pin(async move { (number, forward_batch(node, leader, batch).await) })
+            }
         });
     }
 
@@ -200,65 +214,70 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
         while finished < self.node.config().limits.lease_renewals_forwarded
             && let Poll::Ready(Some(done)) = self.calls.poll_next_unpin(cx)
         {
-            self.finish(done);
+            self.finish_call(done);
             finished += 1;
         }
         finished > 0
     }
 
-    fn finish(&mut self, (number, outcome): (u64, Outcome)) {
-        self.singles.counted.remove(&number);
-        self.batches.counted.remove(&number);
+    fn finish_call(&mut self, (number, outcome): (u64, RenewalOutcome)) {
+        self.single_call_window.expiry_by_call.remove(&number);
+        self.batch_window.expiry_by_call.remove(&number);
         let renewals = &self.node.inner.renewals;
         match outcome {
-            Outcome::One(renewal, Some(ttl)) => renewals.answer(renewal, ttl),
-            Outcome::One(renewal, None) => self.failed.push(renewal),
-            Outcome::Batch(batch, Ok(PeerAnswer::Renewed(ttls))) if ttls.len() == batch.len() => {
+            RenewalOutcome::Single(renewal, Some(ttl)) => renewals.complete(renewal, ttl),
+            RenewalOutcome::Single(renewal, None) => self.failed_renewals.push(renewal),
+            RenewalOutcome::Batch(batch, Ok(PeerResponse::Renewed(ttls))) if ttls.len() == batch.len() => {
                 for (renewal, ttl) in batch.into_iter().zip(ttls) {
                     match ttl {
-                        Some(ttl) => renewals.answer(renewal, ttl),
-                        None => self.slow.push_back(renewal),
+                        Some(ttl) => renewals.complete(renewal, ttl),
+                        None => self.slow_renewals.push_back(renewal),
                     }
                 }
             }
-            Outcome::Batch(batch, Err(CallFailed::NotFound)) => {
+            RenewalOutcome::Batch(batch, Err(CallFailed::NotFound)) => {
                 self.is_batching = false;
                 renewals.retry(batch);
             }
-            Outcome::Batch(batch, _) => self.failed.extend(batch),
+            RenewalOutcome::Batch(batch, _) => self.failed_renewals.extend(batch),
         }
-        if !self.failed.is_empty() && self.retry_at.is_none() {
-            self.retry_at = Some(self.node.inner.rt.now() + RETRY_PAUSE);
+        if !self.failed_renewals.is_empty() && self.retry_at.is_none() {
+            self.retry_at = Some(self.node.inner.rt.now() + RETRY_BACKOFF);
         }
     }
 }
 
-async fn ask_core<R: Runtime>(node: &Node<R>, renewal: Renewal) -> Outcome {
-    let ttl = match node.inner.pending.ask(|ticket| Input::KeepAlive { ticket, lease: renewal.lease }).await {
+async fn renew_locally<R: Runtime>(node: &Node<R>, renewal: Renewal) -> RenewalOutcome {
+    let ttl = match node
+        .inner
+        .pending_requests
+        .request(|ticket| Input::KeepAlive { ticket, lease: renewal.lease })
+        .await
+    {
         Ok(Reply::KeepAlive(response)) => Some(response.ttl),
         Ok(other) => unreachable!("a renewal was answered with {other:?}"),
         Err(_) => None,
     };
     node.inner.meters.leases_renewed.add(u64::from(ttl > Some(0)));
-    Outcome::One(renewal, ttl)
+    RenewalOutcome::Single(renewal, ttl)
 }
 
-async fn forward<R: Runtime>(node: &Node<R>, leader: MemberId, renewal: Renewal) -> Outcome {
+async fn forward<R: Runtime>(node: &Node<R>, leader: MemberId, renewal: Renewal) -> RenewalOutcome {
     let call = PeerCall::KeepAlive(LeaseKeepAliveRequest { id: renewal.lease });
     let ttl = match node.inner.rt.net().call(leader, call).await {
-        Ok(PeerAnswer::KeepAlive(response)) => Some(response.ttl),
+        Ok(PeerResponse::KeepAlive(response)) => Some(response.ttl),
         Err(CallFailed::NotFound) => Some(0),
         Ok(_) | Err(_) => None,
     };
-    Outcome::One(renewal, ttl)
+    RenewalOutcome::Single(renewal, ttl)
 }
 
-async fn forward_all<R: Runtime>(node: &Node<R>, leader: MemberId, batch: Vec<Renewal>) -> Outcome {
+async fn forward_batch<R: Runtime>(node: &Node<R>, leader: MemberId, batch: Vec<Renewal>) -> RenewalOutcome {
     // Send a batch of one through the single-renewal endpoint, which every leader supports.
     if let [renewal] = batch[..] {
         return forward(node, leader, renewal).await;
     }
     let call = PeerCall::Renew(batch.iter().map(|renewal| renewal.lease).collect());
-    let answer = node.inner.rt.net().call(leader, call).await;
-    Outcome::Batch(batch, answer)
+    let response = node.inner.rt.net().call(leader, call).await;
+    RenewalOutcome::Batch(batch, response)
 }

@@ -3,66 +3,71 @@
 //!
 //! gRPC frames start with the message length. So the events are first measured, without reading values, and then
 //! encoded incrementally as the client reads.
-use crate::{Node, Runtime, node::pool::Job};
+use crate::{Node, Runtime, node::pool::JobOptions};
 use bytes::Bytes;
-use detcd_core::{ClientError, Limits, watch::Draft};
+use detcd_core::{ClientError, Limits, watch::UnencodedEvents};
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
 
 /// A part of an encoded `WatchResponse`.
-pub enum Part {
+pub enum ResponsePart {
     /// The encoded fields that precede the events, and the byte length of the events, which follow in later parts.
-    Head(Vec<u8>, usize),
+    Prefix(Vec<u8>, usize),
     Events(Bytes),
 }
 
-pub type Parts = BoxStream<'static, Result<Part, ClientError>>;
+pub type ResponsePartStream = BoxStream<'static, Result<ResponsePart, ClientError>>;
 
 /// Incrementally encodes one watcher's responses for a large revision.
-pub struct Responses {
-    pub draft: Draft,
+pub struct LargeResponseEncoder {
+    pub draft: UnencodedEvents,
     /// The encoded `WatchResponse` fields that precede the events.
-    pub head: Vec<u8>,
-    pub fragment: [u8; 2],
+    pub prefix: Vec<u8>,
+    pub fragment_field: [u8; 2],
     /// The size at which a response is fragmented. Only a single event may exceed it.
     pub bytes_max: usize,
 }
 
-impl Responses {
+impl LargeResponseEncoder {
     /// Returns a stream that encodes each part on demand, on the worker pool.
-    pub fn into_parts<R: Runtime>(self, node: Node<R>) -> Parts {
-        let next = move |(mut responses, mut missing): (Responses, usize)| {
+    pub fn into_parts<R: Runtime>(self, node: Node<R>) -> ResponsePartStream {
+        let next = move |(mut encoder, mut remaining_bytes): (LargeResponseEncoder, usize)| {
             let node = node.clone();
             let (rt, limits) = (node.inner.rt.clone(), node.config().limits);
             let job = async move {
-                let part = responses.next_part(&rt, &limits, &mut missing).await?;
-                Some((part, (responses, missing)))
+                let part = encoder.next_part(&rt, &limits, &mut remaining_bytes).await?;
+                Some((part, (encoder, remaining_bytes)))
             };
-            async move { node.offload_as(Job { is_brief: true, is_admitted: true }, job).await }
+            async move { node.offload_with(JobOptions { is_brief: true, is_admitted: true }, job).await }
         };
         stream::try_unfold((self, 0), next).boxed()
     }
 
     /// Encodes the next part. `remaining_bytes` counts the event bytes that the current response has announced but not
     /// sent.
-    async fn next_part(&mut self, rt: &impl Runtime, limits: &Limits, missing: &mut usize) -> Option<Part> {
-        if *missing > 0 {
+    async fn next_part(
+        &mut self,
+        rt: &impl Runtime,
+        limits: &Limits,
+        remaining_bytes: &mut usize,
+    ) -> Option<ResponsePart> {
+        if *remaining_bytes > 0 {
             let mut events = Vec::new();
-            self.draft.encode_into(&mut events, limits.watch_slice_bytes.min(*missing), limits);
-            *missing -= events.len();
-            return Some(Part::Events(events.into()));
+            self.draft.encode_into(&mut events, limits.watch_slice_bytes.min(*remaining_bytes), limits);
+            *remaining_bytes -= events.len();
+            return Some(ResponsePart::Events(events.into()));
         }
-        let (mut rest, mut head, mut visited) = (self.draft.clone(), self.head.clone(), 0);
-        while let Some(len) = rest.next_len() {
-            if *missing > 0 && head.len() + *missing + len >= self.bytes_max {
-                head.extend(self.fragment);
+        let (mut rest, mut prefix, mut visited) = (self.draft.clone(), self.prefix.clone(), 0);
+        while let Some(len) = rest.next_event_len() {
+            if *remaining_bytes > 0 && prefix.len() + *remaining_bytes + len >= self.bytes_max {
+                prefix.extend(self.fragment_field);
                 break;
             }
             rest.advance(None);
-            (*missing, visited) = (*missing + len, visited + 1);
+            (*remaining_bytes, visited) = (*remaining_bytes + len, visited + 1);
             if visited % limits.watch_fan_out_changes == 0 {
                 rt.yield_now().await;
             }
         }
-        (*missing > 0).then_some(Part::Head(head, *missing))
+        (*remaining_bytes > 0).then_some(ResponsePart::Prefix(prefix, *remaining_bytes))
     }
 }

@@ -1,62 +1,62 @@
 //! Starts the effects of a turn without waiting for them. Results come back as inputs.
 use crate::{
     Fault, Level, Net, Runtime,
-    node::{archiver::Feeder, credentials::Credentials},
+    node::{archiver::FeedWriter, credentials::Credentials},
     observe::{
         meters::Meters,
-        telemetry::{self, LastTurn},
+        telemetry::{self, TurnStats},
     },
     peer::{
         incarnations::Incarnations,
-        snapshot_transfer::{Decision, Outgoing},
+        snapshot_transfer::{SenderCommand, SnapshotDecision},
     },
-    storage::{checkpoint_writer::Order, wal_writer::Write},
+    storage::{checkpoint_writer::CheckpointCommand, wal_writer::WalWrite},
     sync::{
         latch::Latch,
         latest_state::LatestState,
         mailbox::Mailbox,
-        pending_requests::{PendingRequests, Resolved, Turn},
-        retired::Retired,
+        pending_requests::{PendingRequests, ReplyDelivery, TurnTimes},
+        retired::RetiredUpdates,
     },
     watch::hubs::WatchHubs,
 };
 use detcd_core::{
     ClientError, Effect, MemberId, Moment, Note, Span, View, checkpoint::LogPosition,
-    raft::UNSENT_ACKNOWLEDGED, store::Keyspace,
+    raft::ACK_BEYOND_LOG_REASON, store::Keyspace,
 };
 use std::{sync::Arc, task::Waker};
 
 pub struct EffectExecutor<R: Runtime> {
     pub rt: R,
     pub me: MemberId,
-    pub log: Mailbox<Write>,
-    pub checkpoints: Mailbox<Order>,
+    pub wal_writes: Mailbox<WalWrite>,
+    pub checkpoints: Mailbox<CheckpointCommand>,
     pub spills: Mailbox<Box<Keyspace>>,
     /// Snapshots to send to peers.
-    pub outgoing: Mailbox<Outgoing>,
-    pub decisions: Mailbox<Decision>,
+    pub outgoing_snapshots: Mailbox<SenderCommand>,
+    pub snapshot_decisions: Mailbox<SnapshotDecision>,
     /// Receives the final state after the member's last turn, for `member/snap/db`.
     pub final_state: Mailbox<(View, LogPosition)>,
     pub incarnations: Arc<Incarnations<R>>,
     pub latest_state: LatestState,
     pub watch_hubs: WatchHubs,
-    pub pending: PendingRequests,
+    pub pending_requests: PendingRequests,
     pub meters: Arc<Meters>,
     pub heartbeat_interval: Span,
     /// An apply that takes longer than this per entry logs a warning.
-    pub slow_apply: Span,
-    pub retired: Retired,
+    pub slow_apply_threshold: Span,
+    pub retired_states: RetiredUpdates,
     pub credentials: Arc<Credentials>,
     /// Opened when this member has been removed from the cluster.
-    pub expelled: Latch,
-    pub released: Latch,
+    pub removed_from_cluster: Latch,
+    pub removal_acknowledged: Latch,
     /// Wakes the version check when this member becomes leader.
-    pub versions: Mailbox<()>,
+    pub version_check_wakeup: Mailbox<()>,
     /// The last term in which this member led.
-    pub led: u64,
-    pub feeder: Option<Feeder>,
+    pub last_term_as_leader: u64,
+    pub archive_feeder: Option<FeedWriter>,
     /// The start and end time of the turn whose effects are being executed.
-    pub turn: Turn,
+    pub turn: TurnTimes,
     /// Wakers of the watch hubs and requests that got results in this turn. They are woken in one batch after the last
     /// effect.
     pub wakers: Vec<Waker>,
@@ -66,63 +66,68 @@ impl<R: Runtime> EffectExecutor<R> {
     pub fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::Persist { segment, upto, bytes } => {
-                self.log.push(Write { segment, upto, bytes }).expect("the core keeps one write in flight");
+                self.wal_writes
+                    .push(WalWrite { segment, upto, bytes })
+                    .expect("the core keeps one write in flight");
             }
             Effect::WriteCheckpoint { view, log_position } => {
-                self.checkpoint(Order::Write { view, log_position })
+                self.queue_checkpoint_work(CheckpointCommand::Write { view, log_position })
             }
             Effect::Spill { keyspace } => self.spills.push_completion(keyspace),
-            Effect::Forget { checkpoints_below, log_upto } => {
-                self.checkpoint(Order::Forget { checkpoints_below, log_upto });
+            Effect::Forget { checkpoints_below, log_upto: wal_upto } => {
+                self.queue_checkpoint_work(CheckpointCommand::Purge { checkpoints_below, wal_upto });
             }
             // These queues are bounded by the core: at most one snapshot is in flight to each peer, and one is
             // incoming.
             Effect::SendCheckpoint { to, message } => {
-                self.outgoing.push_completion(Outgoing::Send { to, message })
+                self.outgoing_snapshots.push_completion(SenderCommand::Send { to, message })
             }
             Effect::StageCheckpoint { draft, snapshot } => {
-                self.decisions.push_completion(Decision::Install { number: draft, snapshot });
+                self.snapshot_decisions
+                    .push_completion(SnapshotDecision::Install { transfer_id: draft, snapshot });
             }
             Effect::DropCheckpoint { draft } => {
-                self.decisions.push_completion(Decision::Discard { number: draft })
+                self.snapshot_decisions.push_completion(SnapshotDecision::Discard { transfer_id: draft })
             }
             Effect::Send { to: _, message } => self.incarnations.send(message),
             Effect::Tokens(change) => self.credentials.apply(change, self.rt.now()),
             Effect::Publish(update) => {
                 let raft_status = update.raft_status;
-                if let Some(feeder) = &mut self.feeder {
-                    feeder.publish(&self.rt, &update, self.turn.begun);
+                if let Some(archive_feeder) = &mut self.archive_feeder {
+                    archive_feeder.publish(&self.rt, &update, self.turn.started_at);
                 }
                 let before = self
                     .latest_state
                     .publish(update.clone(), |update| self.watch_hubs.publish(update, &mut self.wakers));
-                self.retired.add(&self.rt, before, &update);
+                self.retired_states.add(&self.rt, before, &update);
                 // Wake the version task only after publishing: it runs on another thread, and must see that this member
                 // is the leader.
-                if raft_status.leader == Some(self.me) && raft_status.term > self.led {
-                    self.led = raft_status.term;
+                if raft_status.leader == Some(self.me) && raft_status.term > self.last_term_as_leader {
+                    self.last_term_as_leader = raft_status.term;
                     // If the mailbox is full, a wake-up is already pending.
-                    self.versions.push(()).ok();
+                    self.version_check_wakeup.push(()).ok();
                 }
             }
-            Effect::Reply { ticket, outcome } => match self.pending.resolve(ticket, outcome, self.turn) {
-                Resolved::Delivered(waker) => self.wakers.extend(waker),
-                // Drop deferred reads on a worker: they may hold the last reference to the keyspace from before a large
-                // delete.
-                Resolved::Abandoned(Some(deferred)) => {
-                    self.rt.spawn_worker("free-state", async move { drop(deferred) })
+            Effect::Reply { ticket, outcome } => {
+                match self.pending_requests.resolve(ticket, outcome, self.turn) {
+                    ReplyDelivery::Delivered(waker) => self.wakers.extend(waker),
+                    // Drop deferred reads on a worker: they may hold the last reference to the keyspace from before a large
+                    // delete.
+                    ReplyDelivery::Abandoned(Some(deferred)) => {
+                        self.rt.spawn_worker("free-state", async move { drop(deferred) })
+                    }
+                    ReplyDelivery::Abandoned(None) => {}
                 }
-                Resolved::Abandoned(None) => {}
-            },
+            }
             Effect::Peers { peers, removed } => self.rt.net().set_peers(&peers, &removed),
-            Effect::Expelled => self.expelled.open(),
-            Effect::Released => self.released.open(),
-            Effect::Halt { why } => {
+            Effect::Expelled => self.removed_from_cluster.open(),
+            Effect::Released => self.removal_acknowledged.open(),
+            Effect::Halt { why: reason } => {
                 let rt = self.rt.clone();
-                self.rt.spawn("halt", async move { rt.halt(Fault(why)).await });
+                self.rt.spawn("halt", async move { rt.halt(Fault(reason)).await });
             }
-            Effect::Note(Note::MessageRefused { from, reason: UNSENT_ACKNOWLEDGED }) => {
-                self.incarnations.found_ahead(from);
+            Effect::Note(Note::MessageRefused { from, reason: ACK_BEYOND_LOG_REASON }) => {
+                self.incarnations.record_peer_ahead(from);
             }
             Effect::Note(note) => {
                 telemetry::log_note(&self.rt, &self.meters, &note);
@@ -136,19 +141,22 @@ impl<R: Runtime> EffectExecutor<R> {
         }
     }
 
-    fn checkpoint(&self, order: Order) {
+    fn queue_checkpoint_work(&self, order: CheckpointCommand) {
         // The queue stays bounded: the core keeps at most one checkpoint write in flight.
         self.checkpoints.push_completion(order);
     }
 
     /// Counts and logs late heartbeats: the turn that was due at `wake` begins at `now`.
-    pub fn notice_delay(&self, wake: Option<Moment>, now: Moment, last_turn: &LastTurn) {
+    pub fn report_late_heartbeat(&self, wake: Option<Moment>, now: Moment, last_turn: &TurnStats) {
         if let Some(late) =
             wake.map(|wake| now - wake).filter(|late| *late > self.heartbeat_interval.times(2))
             && self.latest_state.latest().raft_status.leader == Some(self.me)
         {
             self.meters.late_heartbeats.add(1);
-            self.rt.log(Level::Warn, telemetry::late_heartbeat(self.heartbeat_interval, late, last_turn));
+            self.rt.log(
+                Level::Warn,
+                telemetry::late_heartbeat_warning(self.heartbeat_interval, late, last_turn),
+            );
         }
     }
 
@@ -156,13 +164,13 @@ impl<R: Runtime> EffectExecutor<R> {
     pub fn stop(self, final_state: Option<(View, LogPosition)>) {
         final_state.into_iter().for_each(|state| self.final_state.push_completion(state));
         self.final_state.close();
-        self.pending.stop(&ClientError::Timeout);
+        self.pending_requests.stop(&ClientError::Timeout);
         self.watch_hubs.stop();
-        self.log.close();
+        self.wal_writes.close();
         self.checkpoints.close();
         self.spills.close();
-        self.outgoing.close();
-        self.decisions.close();
-        self.versions.close();
+        self.outgoing_snapshots.close();
+        self.snapshot_decisions.close();
+        self.version_check_wakeup.close();
     }
 }

@@ -4,18 +4,18 @@
 //! shortage is handled locally: the member frees space, holds back new entries meanwhile, and transfers leadership if
 //! that takes long. The decisions reach the core as inputs ([`Pressure`]), so a recording replays without the
 //! measurements.
-use super::intake::{Allowance, Intake};
+use super::intake::{AppendAllowance, InputThrottle};
 use crate::{
     Level, Runtime,
-    budget::{Budgets, Sample, lock},
+    budget::{Budgets, DiskSample, lock},
     observe::meters::Meters,
 };
 use detcd_core::{
     ClientError, Config, DiskBudget, Effects, Input, Line, MemoryBudget, Moment, Pacer, Pressure, Replica,
     SeededBug, Span,
-    budget::{DiskDemand, DiskPlan, Fill},
+    budget::{DiskDemand, DiskPlan, FillLevel},
     quota,
-    replica::Demand,
+    replica::ResourceDemand,
 };
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -23,39 +23,39 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 /// tombstone.
 const DISK_PER_LOG_BYTE: u64 = 4;
 /// The interval between turns while inputs are held back.
-const RETRY: Span = Span::millis(5);
+const HELD_INPUT_RETRY_INTERVAL: Span = Span::millis(5);
 /// Minimum time between leadership transfers, in election timeouts. If this member is re-elected sooner, its peers are
 /// short of space too.
-const HANDOVER_TIMEOUTS: u64 = 30;
+const TRANSFER_COOLDOWN_ELECTION_TIMEOUTS: u64 = 30;
 /// Election timeouts after which unlinked files that are still pinned count as lost capacity. Stalled streams, which
 /// may pin them, are cancelled after one.
-const PINNED_TIMEOUTS: u64 = 4;
+const PINNED_FILE_ELECTION_TIMEOUTS: u64 = 4;
 
 pub struct Governor<R> {
     rt: R,
     config: Arc<Config>,
     budgets: Arc<Budgets>,
     meters: Arc<Meters>,
-    intake: Intake,
+    intake: InputThrottle,
     /// The last `Pressure` sent to the core, without its one-shot requests.
-    told: Pressure,
+    last_pressure: Pressure,
     disk: Option<DiskState>,
     /// The peak disk capacity in the current and the previous window, and the end of the current window. Peaks are used
     /// because file systems report the space of a removed file late.
-    capacities: (u64, u64, Moment),
-    puts: u64,
-    leases: usize,
+    peak_capacities: (u64, u64, Moment),
+    last_put_count: u64,
+    last_lease_count: usize,
     /// The state has grown since the last sample of the disk.
     has_grown: bool,
-    /// [`Demand::removed_heads`] at the start of the running checkpoint, and at the start of the last completed
+    /// [`Demand::compacted_metadata_bytes`] at the start of the running checkpoint, and at the start of the last completed
     /// checkpoint.
-    removed_heads: (Option<u64>, u64),
+    compacted_metadata_at_checkpoint: (Option<u64>, u64),
     /// When writes began to wait for the space of unlinked files that are still open or mmapped.
-    pinned_since: Option<Moment>,
-    next_alarm: Moment,
-    handed_over: Option<Moment>,
+    files_pinned_since: Option<Moment>,
+    next_alarm_at: Moment,
+    last_transfer_at: Option<Moment>,
     was_full: bool,
-    led: bool,
+    was_leader: bool,
 }
 
 /// The disk plan and measurements from the latest disk sample.
@@ -63,7 +63,7 @@ pub struct Governor<R> {
 struct DiskState {
     plan: DiskPlan,
     capacity: u64,
-    wal_written: u64,
+    wal_bytes_written: u64,
     /// Other programs' files take much of the disk, so the peers' disks may have room.
     is_shared: bool,
 }
@@ -81,25 +81,25 @@ impl<R: Runtime> Governor<R> {
             config: config.clone(),
             budgets: budgets.clone(),
             meters: meters.clone(),
-            intake: Intake::new(config),
-            told: Pressure::default(),
+            intake: InputThrottle::new(config),
+            last_pressure: Pressure::default(),
             disk: None,
-            capacities: (0, 0, Moment(0)),
-            puts: 0,
-            leases: usize::MAX,
+            peak_capacities: (0, 0, Moment(0)),
+            last_put_count: 0,
+            last_lease_count: usize::MAX,
             has_grown: false,
-            removed_heads: (None, 0),
-            pinned_since: None,
-            next_alarm: Moment(0),
-            handed_over: None,
+            compacted_metadata_at_checkpoint: (None, 0),
+            files_pinned_since: None,
+            next_alarm_at: Moment(0),
+            last_transfer_at: None,
             was_full: false,
-            led: false,
+            was_leader: false,
         })
     }
 
     /// The deadline for retrying held inputs, if there are any. `now` is the start of the last turn.
-    pub fn wake(&self, now: Moment) -> Option<Moment> {
-        self.intake.waits_since().map(|_| now + RETRY)
+    pub fn retry_deadline(&self, now: Moment) -> Option<Moment> {
+        self.intake.oldest_arrival().map(|_| now + HELD_INPUT_RETRY_INTERVAL)
     }
 
     /// Holds back the inputs in `batch` that exceed a budget, and prepends an `Input::Pressure` if the pressure has
@@ -112,54 +112,59 @@ impl<R: Runtime> Governor<R> {
         batch: &mut Vec<Input>,
         effects: &mut Effects,
     ) {
-        let (demand, mut pressure) = (replica.demand(), Pressure::default());
-        let grows = demand.puts > self.puts || demand.leases > self.leases;
-        (self.puts, self.leases, self.has_grown) = (demand.puts, demand.leases, self.has_grown || grows);
-        let need = self.need(&demand);
-        let sample = lock(&self.budgets.sample).take();
+        let (demand, mut pressure) = (replica.resource_demand(), Pressure::default());
+        let grows = demand.puts > self.last_put_count || demand.leases > self.last_lease_count;
+        (self.last_put_count, self.last_lease_count, self.has_grown) =
+            (demand.puts, demand.leases, self.has_grown || grows);
+        let memory_needed = self.memory_needed(&demand);
+        let sample = lock(&self.budgets.disk_sample).take();
         if let (Some(budget), Some(sample)) = (self.config.disk, &sample) {
-            let plan = self.plan_disk(now, budget, sample, (&demand, need), replica.applied().0);
-            (pressure.drops_older, pressure.cuts_segment) = (plan.drops_older, plan.cuts_segment);
+            let plan = self.plan_disk(now, budget, sample, (&demand, memory_needed), replica.applied().0);
+            (pressure.drops_older, pressure.cuts_segment) = (plan.drops_older_checkpoints, plan.cuts_segment);
             pressure.checkpoint = plan.wants_checkpoint;
             // Do not spill during a checkpoint: the spill file would duplicate its values on disk until the next
             // checkpoint.
-            pacer.lacks_spill_room =
-                demand.disk.is_checkpointing || plan.is_urgent || plan.allowance < 2 * demand.heap.values;
+            pacer.lacks_spill_room = demand.disk.is_checkpointing
+                || plan.is_urgent
+                || plan.growth_allowance < 2 * demand.heap.value_bytes;
         }
         if let Some(DiskState { plan, .. }) = &mut self.disk {
             // The disk sample does not include the running checkpoint, so it does not prove that another one fits.
-            plan.checkpoint_fits &= !demand.disk.is_checkpointing || plan.allowance > plan.needed;
+            plan.checkpoint_fits &=
+                !demand.disk.is_checkpointing || plan.growth_allowance > plan.required_capacity;
             pressure.lacks_checkpoint_room = !plan.checkpoint_fits;
         }
-        let (memory, for_memory) = self.plan_memory(replica, &demand, need, &mut pressure);
-        pacer.spills_early = memory != Fill::Roomy;
+        let (memory, for_memory) = self.plan_memory(replica, &demand, memory_needed, &mut pressure);
+        pacer.spills_early = memory != FillLevel::HasRoom;
         pressure.checkpoint &= demand.disk.may_checkpoint && !pressure.lacks_checkpoint_room;
-        self.judge_state(now, replica, &demand, memory, &mut pressure);
+        self.raise_nospace_if_full(now, replica, &demand, memory, &mut pressure);
         self.has_grown &= sample.is_none() && self.disk.is_some();
 
         let for_disk = self.disk_allowance(&demand);
-        let allowance: Allowance = if for_disk < for_memory {
+        let allowance: AppendAllowance = if for_disk < for_memory {
             (for_disk, ClientError::DiskBusy)
         } else {
             (for_memory, ClientError::MemoryBusy)
         };
-        self.intake.filter(now, allowance, self.config.limits.inputs_per_turn, batch, effects);
+        self.intake.throttle(now, allowance, self.config.limits.inputs_per_turn, batch, effects);
         // Release held proposals that cannot grow this log: a former leader forwards them, and a leader with a full WAL
         // disk rejects its clients' proposals.
-        let (leads, is_wal_full) = (replica.raft().is_leader(), self.meters.wal_full.get() > 0);
-        if std::mem::replace(&mut self.led, leads) && !leads || leads && is_wal_full {
-            self.intake.release_proposals(!leads, batch);
+        let (is_leader, is_wal_full) = (replica.raft().is_leader(), self.meters.wal_full.get() > 0);
+        if std::mem::replace(&mut self.was_leader, is_leader) && !is_leader || is_leader && is_wal_full {
+            self.intake.release_proposals(!is_leader, batch);
         }
-        let waited = self.intake.waits_since().map(|since| now - since);
+        let waited = self.intake.oldest_arrival().map(|since| now - since);
         if sample.is_some() {
             let is_starved = for_disk == 0 && waited.is_some();
-            self.budgets.releases_below.store(if is_starved { demand.checkpoint } else { 0 }, Relaxed);
+            self.budgets
+                .release_checkpoints_below
+                .store(if is_starved { demand.checkpoint_index } else { 0 }, Relaxed);
         }
         if is_wal_full || waited.is_some_and(|waited| waited > self.config.election_timeout.times(2)) {
-            self.hand_over(now, replica, &mut pressure);
+            self.try_transfer_leadership(now, replica, &mut pressure);
         }
-        if pressure != self.told {
-            self.told = Pressure {
+        if pressure != self.last_pressure {
+            self.last_pressure = Pressure {
                 lacks_room: pressure.lacks_room,
                 lacks_checkpoint_room: pressure.lacks_checkpoint_room,
                 log_bytes: pressure.log_bytes,
@@ -171,96 +176,95 @@ impl<R: Runtime> Governor<R> {
     }
 
     /// The worst-case memory demand of the state, in bytes.
-    fn need(&self, Demand { heap, has_peers, cannot_spill, .. }: &Demand) -> u64 {
+    fn memory_needed(&self, ResourceDemand { heap, has_peers, cannot_spill, .. }: &ResourceDemand) -> u64 {
         if self.config.bugs.has(SeededBug::DeletionNotAdmitted) {
-            return heap.index;
+            return heap.index_bytes;
         }
         let hot = self.config.memory.map_or(0, |budget| budget.hot);
-        let stuck = if *cannot_spill { heap.values.saturating_sub(hot) } else { 0 };
-        MemoryBudget::need(*heap, *has_peers) + stuck * (1 + u64::from(*has_peers))
+        let unspillable_bytes = if *cannot_spill { heap.value_bytes.saturating_sub(hot) } else { 0 };
+        MemoryBudget::peak_state_bytes(*heap, *has_peers) + unspillable_bytes * (1 + u64::from(*has_peers))
     }
 
     /// Returns how full the state's memory budget is, and how many bytes of entries may be appended.
     fn plan_memory(
         &mut self,
         replica: &Replica,
-        demand: &Demand,
-        need: u64,
+        demand: &ResourceDemand,
+        memory_needed: u64,
         pressure: &mut Pressure,
-    ) -> (Fill, u64) {
-        self.meters.memory_needed.set(need);
-        let Some(budget) = self.config.memory else { return (Fill::Roomy, u64::MAX) };
+    ) -> (FillLevel, u64) {
+        self.meters.memory_needed.set(memory_needed);
+        let Some(budget) = self.config.memory else { return (FillLevel::HasRoom, u64::MAX) };
         let (heap, raft) = (demand.heap, replica.raft());
         self.meters
-            .memory_counted
-            .set(heap.index + heap.values + raft.log_bytes() + self.intake.message_bytes());
+            .memory_accounted
+            .set(heap.index_bytes + heap.value_bytes + raft.log_bytes() + self.intake.message_bytes());
 
         // The metadata of compacted records stays allocated until a checkpoint repacks the live records of their
         // blocks.
         let is_packing = demand.disk.is_checkpointing || demand.is_relocating;
-        let (begun, freed) = &mut self.removed_heads;
+        let (at_checkpoint_start, freed) = &mut self.compacted_metadata_at_checkpoint;
         if is_packing {
-            begun.get_or_insert(demand.removed_heads);
+            at_checkpoint_start.get_or_insert(demand.compacted_metadata_bytes);
         } else {
-            *freed = begun.take().unwrap_or(*freed).min(demand.removed_heads);
+            *freed = at_checkpoint_start.take().unwrap_or(*freed).min(demand.compacted_metadata_bytes);
         }
-        let stranded = demand.removed_heads.saturating_sub(*freed);
-        let spare = budget.state.saturating_sub(need + self.budgets.files_in_memory.load(Relaxed));
-        pressure.checkpoint |= stranded > budget.hot.max(spare / 4);
+        let reclaimable_bytes = demand.compacted_metadata_bytes.saturating_sub(*freed);
+        let spare = budget.state.saturating_sub(memory_needed + self.budgets.tmpfs_bytes.load(Relaxed));
+        pressure.checkpoint |= reclaimable_bytes > budget.hot.max(spare / 4);
 
         // Round the log's memory limit down to a coarse step, so that few turns need a new `Input::Pressure`.
         let log_bytes = budget.log + spare / 4 - spare / 4 % budget.log.max(budget.hot / 4).max(1);
         pressure.log_bytes = (!self.config.bugs.has(SeededBug::LogWaitsForSlowFollower)).then_some(log_bytes);
         let must_wait = demand.is_spilling
-            && heap.values > budget.hot + (spare / 4).clamp(budget.hot / 2, 3 * budget.hot)
-            || is_packing && stranded > budget.hot + spare / 2;
+            && heap.value_bytes > budget.hot + (spare / 4).clamp(budget.hot / 2, 3 * budget.hot)
+            || is_packing && reclaimable_bytes > budget.hot + spare / 2;
         let allowance = if must_wait { 0 } else { budget.writes.saturating_sub(raft.pending_bytes()) };
         // Do not count tombstones that can be compacted only after another write: NOSPACE would block that write.
-        let lasting = if demand.is_fully_compacted { heap.tombstones } else { 0 };
-        (Fill::of(need.saturating_sub(lasting), budget.state), allowance)
+        let uncompactable_bytes = if demand.is_fully_compacted { heap.tombstone_bytes } else { 0 };
+        (FillLevel::from_usage(memory_needed.saturating_sub(uncompactable_bytes), budget.state), allowance)
     }
 
     fn plan_disk(
         &mut self,
         now: Moment,
         budget: DiskBudget,
-        sample: &Sample,
-        (demand, need): (&Demand, u64),
+        sample: &DiskSample,
+        (demand, memory_needed): (&ResourceDemand, u64),
         applied: u64,
     ) -> DiskPlan {
-        let mut usage = sample.usage(demand.checkpoint, applied);
-        let (this, last, end) = self.capacities;
-        self.capacities = match now < end {
+        let mut usage = sample.usage(demand.checkpoint_index, applied);
+        let (this, last, end) = self.peak_capacities;
+        self.peak_capacities = match now < end {
             true => (this.max(usage.capacity), last, end),
             false => (usage.capacity, this, now + self.config.election_timeout),
         };
-        let own = usage.capacity - usage.free;
-        usage.capacity = self.capacities.0.max(self.capacities.1);
+        let used_bytes = usage.capacity - usage.free;
+        usage.capacity = self.peak_capacities.0.max(self.peak_capacities.1);
         // Unlinked files that stay pinned even after stalled streams were cancelled count as lost capacity, like
         // another program's files.
-        let pinned = usage.unlinked.saturating_sub(demand.disk.spilled);
+        let pinned = usage.unlinked_bytes.saturating_sub(demand.disk.spilled_bytes);
         let is_settled = !demand.disk.is_checkpointing && !demand.is_relocating && !demand.is_spilling;
-        let is_starved = self.budgets.releases_below.load(Relaxed) > 0;
-        self.pinned_since = self
-            .pinned_since
+        let is_starved = self.budgets.release_checkpoints_below.load(Relaxed) > 0;
+        self.files_pinned_since = self
+            .files_pinned_since
             .or((is_starved && is_settled).then_some(now))
-            .filter(|_| pinned > budget.reserve.min(own / 16) / 2);
-        let is_lagging = usage.capacity > own + usage.free + budget.reserve.min(own / 16);
-        if self
-            .pinned_since
-            .is_some_and(|since| now - since > self.config.election_timeout.times(PINNED_TIMEOUTS))
-            && is_settled
+            .filter(|_| pinned > budget.reserve.min(used_bytes / 16) / 2);
+        let is_lagging = usage.capacity > used_bytes + usage.free + budget.reserve.min(used_bytes / 16);
+        if self.files_pinned_since.is_some_and(|since| {
+            now - since > self.config.election_timeout.times(PINNED_FILE_ELECTION_TIMEOUTS)
+        }) && is_settled
         {
-            (usage.unlinked, usage.capacity) = (usage.unlinked - pinned, usage.capacity - pinned);
+            (usage.unlinked_bytes, usage.capacity) = (usage.unlinked_bytes - pinned, usage.capacity - pinned);
         }
         let mut is_shared = usage.capacity < sample.snap.total / 4 * 3;
         // Files on a tmpfs use memory, so its capacity is the memory that the state does not need.
         if let Some(memory) = self.config.memory {
             // Unlike the headroom for deletes, tmpfs files occupy memory permanently, so leave room for large requests
             // as well.
-            let for_files =
-                (memory.state / 3 * 2).saturating_sub(need + 4 * self.config.max_request_bytes as u64);
-            let free = for_files.saturating_sub(sample.bytes_in_memory());
+            let for_files = (memory.state / 3 * 2)
+                .saturating_sub(memory_needed + 4 * self.config.max_request_bytes as u64);
+            let free = for_files.saturating_sub(sample.tmpfs_bytes());
             usage.wal_free =
                 usage.wal_free.map(|real| if sample.wal.is_in_memory { real.min(free) } else { real });
             if sample.snap.is_in_memory && for_files < usage.capacity {
@@ -268,108 +272,119 @@ impl<R: Runtime> Governor<R> {
             }
         }
         // The core counts spilled values by their heap size, so cap that by the measured file size.
-        let spilled = demand.disk.spilled.min(usage.unlinked);
-        let plan =
-            budget.plan(&usage, &DiskDemand { spilled, ..demand.disk }, demand.is_relocating || is_lagging);
+        let spilled_bytes = demand.disk.spilled_bytes.min(usage.unlinked_bytes);
+        let plan = budget.plan(
+            &usage,
+            &DiskDemand { spilled_bytes, ..demand.disk },
+            demand.is_relocating || is_lagging,
+        );
         if self.disk.is_none() {
             self.warn_of_small_disk(budget, usage.capacity);
         }
-        self.disk =
-            Some(DiskState { plan, capacity: usage.capacity, wal_written: sample.wal_written, is_shared });
+        self.disk = Some(DiskState {
+            plan,
+            capacity: usage.capacity,
+            wal_bytes_written: sample.wal_bytes_written,
+            is_shared,
+        });
         self.budgets.is_checkpoint_urgent.store(plan.is_urgent, Relaxed);
-        let is_busy = self.has_grown || self.intake.waits_since().is_some();
-        self.budgets.is_disk_tight.store(is_busy && plan.allowance < budget.floor, Relaxed);
+        let is_busy = self.has_grown || self.intake.oldest_arrival().is_some();
+        self.budgets.is_disk_tight.store(is_busy && plan.growth_allowance < budget.floor, Relaxed);
         self.meters.disk_capacity.set(usage.capacity);
-        self.meters.disk_needed.set(plan.needed);
-        self.meters.disk_used.set(own);
+        self.meters.disk_needed.set(plan.required_capacity);
+        self.meters.disk_used.set(used_bytes);
         plan
     }
 
     fn warn_of_small_disk(&self, budget: DiskBudget, capacity: u64) {
-        let quota = u64::try_from(quota::effective(self.config.quota_backend_bytes)).unwrap_or(0);
-        if quota > 0 && capacity < budget.advised(quota) {
+        let quota = u64::try_from(quota::effective_bytes(self.config.quota_backend_bytes)).unwrap_or(0);
+        if quota > 0 && capacity < budget.recommended_capacity(quota) {
             let line = Line::new("the quota does not fit the disk; NOSPACE may come earlier")
                 .with("quota-size-bytes", quota);
             self.rt.log(
                 Level::Warn,
-                line.with("disk-capacity-bytes", capacity).with("advised-disk-bytes", budget.advised(quota)),
+                line.with("disk-capacity-bytes", capacity)
+                    .with("advised-disk-bytes", budget.recommended_capacity(quota)),
             );
         }
     }
 
     /// The bytes of entries that the disk budget still admits. If no space is about to be freed, a minimum is granted:
     /// waiting would only keep deletes out of the log.
-    fn disk_allowance(&self, demand: &Demand) -> u64 {
-        let Some(DiskState { plan, wal_written, capacity, .. }) = self.disk else { return u64::MAX };
+    fn disk_allowance(&self, demand: &ResourceDemand) -> u64 {
+        let Some(DiskState { plan, wal_bytes_written, capacity, .. }) = self.disk else { return u64::MAX };
         if self.config.bugs.has(SeededBug::WalTakesCheckpointRoom) {
             return u64::MAX;
         }
-        let least = if plan.expects_relief { 0 } else { capacity / 256 + 1 };
-        (plan.allowance / DISK_PER_LOG_BYTE)
-            .max(least)
-            .saturating_sub(demand.wal_bytes.saturating_sub(wal_written))
+        let allowance_min = if plan.expects_free_space { 0 } else { capacity / 256 + 1 };
+        (plan.growth_allowance / DISK_PER_LOG_BYTE)
+            .max(allowance_min)
+            .saturating_sub(demand.wal_bytes.saturating_sub(wal_bytes_written))
     }
 
     /// Raises NOSPACE for a state that has grown beyond a budget.
-    fn judge_state(
+    fn raise_nospace_if_full(
         &mut self,
         now: Moment,
         replica: &Replica,
-        demand: &Demand,
-        memory: Fill,
+        demand: &ResourceDemand,
+        memory: FillLevel,
         pressure: &mut Pressure,
     ) {
         // Ignore a learner's disk: if it fills up, the learner merely lags.
         let disk = self.disk.filter(|_| !demand.is_learner);
         let fill = disk.map_or(memory, |disk| disk.plan.fill.max(memory));
-        let is_full = fill == Fill::Full;
-        pressure.lacks_room = fill != Fill::Roomy
+        let is_full = fill == FillLevel::Full;
+        pressure.lacks_room = fill != FillLevel::HasRoom
             || self.config.memory.is_some() && self.config.bugs.has(SeededBug::MemoryAlarmStays);
         if is_full != self.budgets.is_full.load(Relaxed) {
             self.budgets.is_full.store(is_full, Relaxed);
         }
         if is_full && !self.was_full {
-            self.explain(memory);
+            self.warn_of_full_budget(memory);
         }
-        self.was_full = is_full || self.was_full && fill != Fill::Roomy;
-        if !is_full || !self.has_grown || demand.has_alarm || now < self.next_alarm {
+        self.was_full = is_full || self.was_full && fill != FillLevel::HasRoom;
+        if !is_full || !self.has_grown || demand.has_alarm || now < self.next_alarm_at {
             return;
         }
-        let is_local = memory != Fill::Full && disk.is_some_and(|disk| disk.is_shared);
-        if is_local && (!replica.raft().is_leader() || self.hand_over(now, replica, pressure)) {
+        let is_local = memory != FillLevel::Full && disk.is_some_and(|disk| disk.is_shared);
+        if is_local && (!replica.raft().is_leader() || self.try_transfer_leadership(now, replica, pressure)) {
             return;
         }
-        (pressure.raises_alarm, self.next_alarm) = (true, now + self.config.heartbeat_interval);
+        (pressure.raises_alarm, self.next_alarm_at) = (true, now + self.config.heartbeat_interval);
     }
 
-    fn explain(&self, memory: Fill) {
-        let line = match self.config.memory.filter(|_| memory == Fill::Full) {
+    fn warn_of_full_budget(&self, memory: FillLevel) {
+        let line = match self.config.memory.filter(|_| memory == FillLevel::Full) {
             Some(budget) => Line::new("keys and revisions fill their part of the memory limit; compact, delete keys, or raise the limit")
                 .with("index-bytes", self.meters.memory_needed.get())
                 .with("memory-limit-bytes", budget.limit),
             None => Line::new("the disk has no room for more data and its next checkpoint; compact, delete keys, or enlarge the disk")
                 .with("disk-needed-bytes", self.meters.disk_needed.get())
                 .with("disk-capacity-bytes", self.meters.disk_capacity.get())
-                .with("tmpfs-bytes", self.budgets.files_in_memory.load(Relaxed)),
+                .with("tmpfs-bytes", self.budgets.tmpfs_bytes.load(Relaxed)),
         };
         self.rt.log(Level::Warn, line);
     }
 
     /// Transfers leadership to another voter, unless that was tried recently. Returns whether a transfer is in
     /// progress.
-    fn hand_over(&mut self, now: Moment, replica: &Replica, pressure: &mut Pressure) -> bool {
+    fn try_transfer_leadership(&mut self, now: Moment, replica: &Replica, pressure: &mut Pressure) -> bool {
         let timeout = self.config.election_timeout;
         if replica.raft().transfer_target(|_| true).is_none() {
             return false;
         }
-        if let Some(last) = self.handed_over.filter(|last| now - *last < timeout.times(HANDOVER_TIMEOUTS)) {
+        if let Some(last) = self
+            .last_transfer_at
+            .filter(|last| now - *last < timeout.times(TRANSFER_COOLDOWN_ELECTION_TIMEOUTS))
+        {
             return now - last < self.config.heartbeat_interval;
         }
         self.rt.log(
             Level::Warn,
             Line::new("transferring the leadership: this member is short of memory or disk space"),
         );
-        (self.handed_over, pressure.transfers_leadership) = (Some(now), true);
+        (self.last_transfer_at, pressure.transfers_leadership) = (Some(now), true);
         true
     }
 }

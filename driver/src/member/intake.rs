@@ -7,19 +7,19 @@ use detcd_proto::raftpb::MessageType;
 use std::{collections::VecDeque, mem};
 
 /// The overhead of a log entry in addition to its data.
-const ENTRY_BYTES: u64 = 64;
+const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
 /// The bytes of entries that a turn may append, and the error for a held write that times out.
-pub type Allowance = (u64, ClientError);
+pub type AppendAllowance = (u64, ClientError);
 
-pub struct Intake {
+pub struct InputThrottle {
     /// The held inputs in FIFO order, each with its arrival time and its cost in bytes.
-    held: VecDeque<(Moment, u64, Input)>,
+    held_inputs: VecDeque<(Moment, u64, Input)>,
     /// The total cost of the held Raft messages. Beyond `message_bytes_max`, new messages are dropped, as on a
     /// congested link.
     message_bytes: u64,
     message_bytes_max: u64,
-    patience: Span,
+    hold_timeout: Span,
 }
 
 /// The bytes that an input adds to the log. `None` for an input that is never held back.
@@ -29,7 +29,7 @@ fn cost(input: &Input) -> Option<u64> {
             let cost = None
                 .or(request.put.as_ref().map(quota::put_cost))
                 .or(request.txn.as_ref().map(quota::txn_cost))
-                .or(request.lease_grant.as_ref().map(|_| quota::GRANT_COST));
+                .or(request.lease_grant.as_ref().map(|_| quota::LEASE_GRANT_COST));
             cost.filter(|cost| *cost > 0).map(i64::unsigned_abs)
         }
         Input::Receive { message, .. }
@@ -37,25 +37,25 @@ fn cost(input: &Input) -> Option<u64> {
         {
             let lens =
                 message.entries.iter().map(|entry| entry.data.as_ref().map_or(0, |data| data.len() as u64));
-            Some(lens.map(|len| len + ENTRY_BYTES).sum::<u64>() + ENTRY_BYTES)
+            Some(lens.map(|len| len + ENTRY_OVERHEAD_BYTES).sum::<u64>() + ENTRY_OVERHEAD_BYTES)
         }
         _ => None,
     }
 }
 
-impl Intake {
-    pub fn new(config: &Config) -> Intake {
-        Intake {
-            held: VecDeque::new(),
+impl InputThrottle {
+    pub fn new(config: &Config) -> InputThrottle {
+        InputThrottle {
+            held_inputs: VecDeque::new(),
             message_bytes: 0,
             message_bytes_max: config.memory.map_or(config.segment_bytes, |budget| 2 * budget.writes),
-            patience: config.request_timeout(),
+            hold_timeout: config.request_timeout(),
         }
     }
 
     /// The arrival time of the oldest held input.
-    pub fn waits_since(&self) -> Option<Moment> {
-        self.held.front().map(|(arrival, ..)| *arrival)
+    pub fn oldest_arrival(&self) -> Option<Moment> {
+        self.held_inputs.front().map(|(arrival, ..)| *arrival)
     }
 
     pub fn message_bytes(&self) -> u64 {
@@ -64,25 +64,27 @@ impl Intake {
 
     /// Rewrites `batch` to the inputs that fit the allowance: at most `inputs_max` held inputs, then new inputs. Holds
     /// back the rest.
-    pub fn filter(
+    pub fn throttle(
         &mut self,
         now: Moment,
-        (mut left, error): Allowance,
-        most: usize,
+        (mut bytes_left, error): AppendAllowance,
+        inputs_max: usize,
         batch: &mut Vec<Input>,
         effects: &mut Effects,
     ) {
-        if self.held.is_empty() && (left == u64::MAX || batch.iter().filter_map(cost).sum::<u64>() <= left) {
+        if self.held_inputs.is_empty()
+            && (bytes_left == u64::MAX || batch.iter().filter_map(cost).sum::<u64>() <= bytes_left)
+        {
             return;
         }
         let arrived = mem::take(batch);
-        while batch.len() < most
-            && self.waits_since().is_some_and(|since| left > 0 || now - since >= self.patience)
-            && let Some((since, cost, input)) = self.held.pop_front()
+        while batch.len() < inputs_max
+            && self.oldest_arrival().is_some_and(|since| bytes_left > 0 || now - since >= self.hold_timeout)
+            && let Some((since, cost, input)) = self.held_inputs.pop_front()
         {
             self.message_bytes -= if matches!(input, Input::Receive { .. }) { cost } else { 0 };
-            if now - since < self.patience {
-                left = left.saturating_sub(cost);
+            if now - since < self.hold_timeout {
+                bytes_left = bytes_left.saturating_sub(cost);
                 batch.push(input);
             } else if let Input::Propose { ticket, .. } = input {
                 effects.reply(ticket, Err(error.clone()));
@@ -90,9 +92,9 @@ impl Intake {
         }
         for input in arrived {
             match cost(&input) {
-                Some(cost) if left == 0 || !self.held.is_empty() => self.hold(now, cost, input),
+                Some(cost) if bytes_left == 0 || !self.held_inputs.is_empty() => self.hold(now, cost, input),
                 cost => {
-                    left = left.saturating_sub(cost.unwrap_or(0));
+                    bytes_left = bytes_left.saturating_sub(cost.unwrap_or(0));
                     batch.push(input);
                 }
             }
@@ -101,14 +103,14 @@ impl Intake {
 
     /// Moves held proposals to `batch`: peers' `MsgProp` messages if `forwarded`, otherwise local clients' proposals.
     pub fn release_proposals(&mut self, forwarded: bool, batch: &mut Vec<Input>) {
-        for (since, cost, input) in mem::take(&mut self.held) {
+        for (since, cost, input) in mem::take(&mut self.held_inputs) {
             match &input {
                 Input::Receive { message, .. } if forwarded && message.r#type() == MessageType::MsgProp => {
                     self.message_bytes -= cost
                 }
                 Input::Propose { .. } if !forwarded => {}
                 _ => {
-                    self.held.push_back((since, cost, input));
+                    self.held_inputs.push_back((since, cost, input));
                     continue;
                 }
             }
@@ -123,6 +125,6 @@ impl Intake {
             }
             self.message_bytes += cost;
         }
-        self.held.push_back((now, cost, input));
+        self.held_inputs.push_back((now, cost, input));
     }
 }

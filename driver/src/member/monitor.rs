@@ -1,7 +1,7 @@
 //! Samples a member's memory and disk usage, and cancels stalled streams when either runs short.
 use crate::{
-    Disk, Level, Node, Runtime, Usage,
-    budget::{Sample, lock},
+    DirUsage, Disk, Level, Node, Runtime,
+    budget::{DiskSample, lock},
     storage::{
         checkpoint_files::{self as files, FileKind},
         wal_writer,
@@ -15,84 +15,96 @@ use detcd_core::{
 };
 use std::sync::atomic::Ordering::Relaxed;
 
-const INTERVAL: Span = Span::millis(50);
+const SAMPLE_INTERVAL: Span = Span::millis(50);
 /// The sampling interval while writes could fill the disk within a few normal intervals.
-const TIGHT_INTERVAL: Span = Span::millis(10);
+const LOW_SPACE_SAMPLE_INTERVAL: Span = Span::millis(10);
 
-fn bytes_of(usage: &Usage, wanted: impl Fn(&str) -> bool) -> u64 {
-    usage.files.iter().filter(|(name, _)| wanted(name)).map(|(_, bytes)| bytes).sum()
+fn total_file_bytes(usage: &DirUsage, is_included: impl Fn(&str) -> bool) -> u64 {
+    usage.files.iter().filter(|(name, _)| is_included(name)).map(|(_, bytes)| bytes).sum()
 }
 
-impl Sample {
+impl DiskSample {
     /// Breaks the sample down by kind of file. `newest` is the index of the newest checkpoint.
     pub fn usage(&self, newest: u64, applied: u64) -> DiskUsage {
-        let Sample { snap, wal, .. } = self;
+        let DiskSample { snap, wal, .. } = self;
         let mut segments: Vec<SegmentName> =
             wal.files.iter().filter_map(|(name, _)| SegmentName::parse(name)).collect();
         segments.sort();
-        let of_segments = |some: &[SegmentName]| {
-            bytes_of(wal, |name| {
-                SegmentName::parse(name).is_some_and(|name| some.binary_search(&name).is_ok())
+        let segment_bytes = |subset: &[SegmentName]| {
+            total_file_bytes(wal, |name| {
+                SegmentName::parse(name).is_some_and(|name| subset.binary_search(&name).is_ok())
             })
         };
         let mut usage = DiskUsage {
             free: snap.free,
             wal_free: (wal.device != snap.device).then_some(wal.free),
-            unlinked: snap.unlinked,
-            wal: of_segments(&segments),
-            wal_older: of_segments(obsolete_segments(&segments, newest)),
-            wal_open: of_segments(segments.last().copied().as_slice()),
+            unlinked_bytes: snap.unlinked_bytes,
+            wal: segment_bytes(&segments),
+            wal_older: segment_bytes(obsolete_segments(&segments, newest)),
+            wal_open: segment_bytes(segments.last().copied().as_slice()),
             ..DiskUsage::default()
         };
-        usage.wal_closed = of_segments(obsolete_segments(&segments, applied)).saturating_sub(usage.wal_older);
+        usage.wal_closed =
+            segment_bytes(obsolete_segments(&segments, applied)).saturating_sub(usage.wal_older);
         for (name, bytes) in &snap.files {
             *match FileKind::parse(name) {
-                Some(FileKind::Checkpoint(index)) if index < newest => &mut usage.older,
-                Some(FileKind::Checkpoint(index)) if index == newest => &mut usage.newest,
-                Some(FileKind::Draft) if files::spill().ends_with(name) => &mut usage.unlinked,
-                Some(_) => &mut usage.draft,
+                Some(FileKind::Checkpoint(index)) if index < newest => &mut usage.older_checkpoints,
+                Some(FileKind::Checkpoint(index)) if index == newest => &mut usage.newest_checkpoint,
+                Some(FileKind::Temporary) if files::spill_path().ends_with(name) => &mut usage.unlinked_bytes,
+                Some(_) => &mut usage.partial_checkpoint,
                 None => continue,
             } += bytes;
         }
         let wal = if usage.wal_free.is_none() { usage.wal } else { 0 };
         DiskUsage {
-            capacity: usage.free + usage.older + usage.newest + usage.draft + usage.unlinked + wal,
+            capacity: usage.free
+                + usage.older_checkpoints
+                + usage.newest_checkpoint
+                + usage.partial_checkpoint
+                + usage.unlinked_bytes
+                + wal,
             ..usage
         }
     }
 
     /// The total size of the member's files that are on a tmpfs.
-    pub fn bytes_in_memory(&self) -> u64 {
+    pub fn tmpfs_bytes(&self) -> u64 {
         let in_memory = [&self.snap, &self.wal].into_iter().filter(|usage| usage.is_in_memory);
-        in_memory.map(|usage| bytes_of(usage, |_| true) + usage.unlinked).sum()
+        in_memory.map(|usage| total_file_bytes(usage, |_| true) + usage.unlinked_bytes).sum()
     }
 }
 
 /// Samples the disk usage periodically. It is a separate task, so that a hung disk stalls nothing else.
-pub async fn watch_disk<R: Runtime>(node: Node<R>) {
+pub async fn monitor_disk<R: Runtime>(node: Node<R>) {
     let (rt, budgets) = (&node.inner.rt, &node.inner.budgets);
     loop {
-        let wal_written = node.inner.meters.wal_durable_bytes.get();
-        if let (Ok(snap), Ok(wal)) = (rt.disk().usage(files::FOLDER), rt.disk().usage(wal_writer::FOLDER)) {
-            let sample = Sample { snap, wal, wal_written };
-            budgets.files_in_memory.store(sample.bytes_in_memory(), Relaxed);
-            *lock(&budgets.sample) = Some(sample);
+        let wal_bytes_written = node.inner.meters.wal_durable_bytes.get();
+        if let (Ok(snap), Ok(wal)) = (rt.disk().usage(files::SNAP_DIR), rt.disk().usage(wal_writer::WAL_DIR))
+        {
+            let sample = DiskSample { snap, wal, wal_bytes_written };
+            budgets.tmpfs_bytes.store(sample.tmpfs_bytes(), Relaxed);
+            *lock(&budgets.disk_sample) = Some(sample);
         }
-        if budgets.releases_below.load(Relaxed) > 0 {
-            sweep(&node, true);
+        if budgets.release_checkpoints_below.load(Relaxed) > 0 {
+            cancel_stalled_streams(&node, true);
         }
-        if !pause(&node, if budgets.is_disk_tight.load(Relaxed) { TIGHT_INTERVAL } else { INTERVAL }).await {
+        if !sleep_unless_stopping(
+            &node,
+            if budgets.is_disk_tight.load(Relaxed) { LOW_SPACE_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL },
+        )
+        .await
+        {
             return;
         }
     }
 }
 
-pub async fn watch_memory<R: Runtime>(node: Node<R>, inbox: Mailbox<Input>) {
+pub async fn monitor_memory<R: Runtime>(node: Node<R>, inbox: Mailbox<Input>) {
     let (Some(budget), mut is_tight) = (node.config().memory, false) else { return };
     loop {
         let used = node
             .memory_used()
-            .unwrap_or_else(|| node.inner.meters.memory_counted.get() + node.unread().bytes());
+            .unwrap_or_else(|| node.inner.meters.memory_accounted.get() + node.unread_budget().used_bytes());
         node.inner.budgets.memory_used.store(used, Relaxed);
         if budget.is_tight(used, is_tight) != is_tight {
             is_tight = !is_tight;
@@ -109,15 +121,15 @@ pub async fn watch_memory<R: Runtime>(node: Node<R>, inbox: Mailbox<Input>) {
             );
             inbox.push_completion(Input::MemoryTight { is_tight });
         }
-        sweep(&node, is_tight);
-        if !pause(&node, INTERVAL).await {
+        cancel_stalled_streams(&node, is_tight);
+        if !sleep_unless_stopping(&node, SAMPLE_INTERVAL).await {
             return;
         }
     }
 }
 
-fn sweep<R: Runtime>(node: &Node<R>, cancels_all: bool) {
-    let cancelled = node.unread().sweep(node.inner.rt.now(), cancels_all);
+fn cancel_stalled_streams<R: Runtime>(node: &Node<R>, cancels_all: bool) {
+    let cancelled = node.unread_budget().sweep(node.inner.rt.now(), cancels_all);
     if cancelled > 0 {
         node.inner.meters.streams_cancelled.add(cancelled);
         let line = Line::new("cancelled streams whose clients do not read").with("streams", cancelled);
@@ -129,6 +141,6 @@ fn sweep<R: Runtime>(node: &Node<R>, cancels_all: bool) {
 }
 
 /// Sleeps for `span`. Returns false if the member is stopping.
-async fn pause<R: Runtime>(node: &Node<R>, span: Span) -> bool {
-    node.inner.stopping.or_open(node.inner.rt.sleep_until(node.inner.rt.now() + span)).await.is_some()
+async fn sleep_unless_stopping<R: Runtime>(node: &Node<R>, span: Span) -> bool {
+    node.inner.stopping.run_until_open(node.inner.rt.sleep_until(node.inner.rt.now() + span)).await.is_some()
 }

@@ -1,19 +1,19 @@
 //! Graceful shutdown: client connections are drained before the member stops, so that each call in flight gets its real
 //! result.
-use crate::{Node, Runtime, runtime::within};
+use crate::{Node, Runtime, runtime::with_timeout};
 use detcd_core::Span;
 
 /// How long connections get to flush their last responses after the member has stopped.
-const LAST_RESPONSES: Span = Span::secs(1);
+const FINAL_FLUSH_TIMEOUT: Span = Span::secs(1);
 
 /// The connections of a server.
 pub trait Connections: Send {
     /// Stops accepting connections and calls. Each client connection closes after its last response.
     fn drain(&mut self);
     /// Waits until all client connections have closed. Cancel safe.
-    fn ended(&mut self) -> impl Future<Output = ()> + Send;
+    fn wait_until_drained(&mut self) -> impl Future<Output = ()> + Send;
     /// Closes every connection, including peer connections.
-    fn cut(&mut self);
+    fn close_all(&mut self);
 }
 
 /// Finishes pending calls, stops the member, and closes the connections.
@@ -21,11 +21,12 @@ pub async fn shut_down<R: Runtime>(node: &Node<R>, connections: &mut impl Connec
     let rt = &node.inner.rt;
     connections.drain();
     // A watch stream would keep its connection from ever draining.
-    node.end_watches();
-    let has_drained = within(rt, node.config().request_timeout(), connections.ended()).await.is_some();
+    node.close_watch_streams();
+    let has_drained =
+        with_timeout(rt, node.config().request_timeout(), connections.wait_until_drained()).await.is_some();
     node.stop().await;
     if !has_drained {
-        within(rt, LAST_RESPONSES, connections.ended()).await;
+        with_timeout(rt, FINAL_FLUSH_TIMEOUT, connections.wait_until_drained()).await;
     }
-    connections.cut();
+    connections.close_all();
 }

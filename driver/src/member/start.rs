@@ -9,20 +9,20 @@ use crate::{
         governor::Governor,
         monitor,
         polled::PolledNode,
-        turn::{self, Turns},
+        turn::{self, EventLoop},
         versions,
     },
     node::{
-        Inner, Node,
-        archiver::{self, Archiver, Feeder},
-        credentials::{Authentication, Caller, Credentials},
-        pool::Pool,
+        Node, NodeInner,
+        archiver::{self, Archiver, FeedWriter},
+        credentials::{AuthSettings, Caller, Credentials},
+        pool::WorkerPool,
         renewals::Renewals,
     },
     observe::{meters::Meters, size_probe::SizeProbe},
     peer::{
         arrivals,
-        incarnations::{self, Incarnations, Known},
+        incarnations::{self, Incarnations, KnownIncarnations},
         snapshot_transfer as transfer,
     },
     recorder::Recorder,
@@ -30,16 +30,16 @@ use crate::{
         checkpoint_writer::{self, CheckpointWriter},
         recovery,
         spill_writer::SpillWriter,
-        wal_writer::{self, LogWriter},
+        wal_writer::{self, WalWriter},
     },
     sync::{
         latch::Latch,
         latest_state::LatestState,
         mailbox::Mailbox,
-        pending_requests::{PendingRequests, Turn},
-        retired::Retired,
+        pending_requests::{PendingRequests, TurnTimes},
+        retired::RetiredUpdates,
     },
-    watch::hubs::{self, HubTurns, WatchHubs},
+    watch::hubs::{self, HubLoop, WatchHubs},
 };
 use detcd_core::{Config, Effect, Effects, Replica, Rng, SeededBug, watch::HubConfig};
 use std::sync::Arc;
@@ -49,14 +49,14 @@ use std::sync::Arc;
 /// Returns when the WAL has been replayed. Fails if the WAL is damaged or belongs to another member, or on a disk
 /// error.
 pub async fn start<R: Runtime>(rt: R, config: Config) -> Result<Node<R>, Fault> {
-    start_with(rt, config, Authentication::default()).await
+    start_with(rt, config, AuthSettings::default()).await
 }
 
 /// Like [`start`], with custom authentication settings.
 pub async fn start_with<R: Runtime>(
     rt: R,
     config: Config,
-    authentication: Authentication,
+    authentication: AuthSettings,
 ) -> Result<Node<R>, Fault> {
     let (node, turns, hubs) = assemble(&rt, config, authentication).await?;
     for hub in hubs {
@@ -76,14 +76,14 @@ pub async fn start_with<R: Runtime>(
 
 /// Like [`start`], for a host that polls the member instead of running its loops as tasks.
 pub async fn start_polled<R: Runtime>(rt: R, config: Config) -> Result<(Node<R>, PolledNode<R>), Fault> {
-    start_polled_with(rt, config, Authentication::default()).await
+    start_polled_with(rt, config, AuthSettings::default()).await
 }
 
 /// Like [`start_polled`], with custom authentication settings.
 pub async fn start_polled_with<R: Runtime>(
     rt: R,
     config: Config,
-    authentication: Authentication,
+    authentication: AuthSettings,
 ) -> Result<(Node<R>, PolledNode<R>), Fault> {
     let (node, turns, hubs) = assemble(&rt, config, authentication).await?;
     let polled = PolledNode::new(rt, node.inner.incarnations.clone(), turns, hubs);
@@ -91,21 +91,21 @@ pub async fn start_polled_with<R: Runtime>(
 }
 
 /// A member with its event loop and watch hubs, which are not spawned yet. Its disk writers are already running.
-type Assembled<R> = (Node<R>, Turns<R>, Vec<HubTurns<R>>);
+type AssembledMember<R> = (Node<R>, EventLoop<R>, Vec<HubLoop<R>>);
 
 async fn assemble<R: Runtime>(
     rt: &R,
     config: Config,
-    authentication: Authentication,
-) -> Result<Assembled<R>, Fault> {
+    authentication: AuthSettings,
+) -> Result<AssembledMember<R>, Fault> {
     let limits = config.limits;
     limits.check().map_err(Fault)?;
     let (config, meters, stopping) = (Arc::new(config), Arc::new(Meters::default()), Latch::default());
     let budgets = Arc::new(Budgets::new(&config));
     let found = recovery::recover(rt, &config).await?;
-    let (recovered, open) = match found {
-        Some((recovered, open)) => {
-            let metadata = &recovered.log.metadata;
+    let (recovered, open_segment) = match found {
+        Some((recovered, open_segment)) => {
+            let metadata = &recovered.wal.metadata;
             let id = (metadata.node_id, metadata.cluster_id);
             if id != (config.me.id.0, config.cluster_id.0) {
                 return Err(Fault(format!(
@@ -113,12 +113,15 @@ async fn assemble<R: Runtime>(
                     id.0, id.1, config.me.id, config.cluster_id
                 )));
             }
-            (Some(recovered), Some(open))
+            (Some(recovered), Some(open_segment))
         }
         None => (None, None),
     };
-    let log = recovered.as_ref().map(|recovered| &recovered.log);
-    let known = (Known::open(rt, config.me.id, log).await?, incarnations::is_blank(log));
+    let replayed_wal = recovered.as_ref().map(|recovered| &recovered.wal);
+    let known_incarnations = (
+        KnownIncarnations::open(rt, config.me.id, replayed_wal).await?,
+        incarnations::is_blank(replayed_wal),
+    );
     let mut effects = Effects::default();
     let spills = SpillWriter {
         rt: rt.clone(),
@@ -129,52 +132,57 @@ async fn assemble<R: Runtime>(
     let now = rt.now();
     let mut replica = Replica::begin_boot(Config::clone(&config), recovered, rt.entropy(), now, &mut effects);
     while let Some(keyspace) = replica.replay(now, &mut effects) {
-        replica.replayed_spill(now, spills.spill(keyspace).await);
+        replica.finish_replay_spill(now, spills.spill(keyspace).await);
     }
     if rt.traces_raft() {
         replica.trace_raft();
     }
 
-    if let Some(why) = effects.iter().find_map(|effect| match effect {
-        Effect::Halt { why } => Some(why.clone()),
+    if let Some(reason) = effects.iter().find_map(|effect| match effect {
+        Effect::Halt { why: reason } => Some(reason.clone()),
         _ => None,
     }) {
-        return Err(Fault(why));
+        return Err(Fault(reason));
     }
-    let first = replica.update();
-    versions::check(rt, config.me.id, &first.view).await?;
-    let (feeder, archiver) = rt
+    let initial_state = replica.last_update();
+    versions::check_compatibility(rt, config.me.id, &initial_state.view).await?;
+    let (archive_feeder, archiver) = rt
         .archiving()
         .map(|archiving| {
-            let feeder = Feeder::new(rt, &mut replica, archiving.settings);
-            let archiver = Arc::new(Archiver::new(archiving, feeder.feed()));
-            (feeder, archiver)
+            let archive_feeder = FeedWriter::new(rt, &mut replica, archiving.settings);
+            let archiver = Arc::new(Archiver::new(archiving, archive_feeder.feed()));
+            (archive_feeder, archiver)
         })
         .unzip();
     let hub_config = HubConfig {
         progress_interval: config.watch_progress_interval,
         election_timeout: config.election_timeout,
-        slice_changes_max: config.watch_slice_changes,
+        catch_up_changes_max: config.watch_slice_changes,
         limits,
         bugs: config.bugs,
     };
     let replies_max = config.watch_replies_max;
     // The core emits no `Note::ClusterVersion` for a version loaded from a checkpoint, so record the metric here.
-    if let Some(version) = &first.view.cluster_version {
-        meters.cluster_versions.note(version.to_string());
+    if let Some(version) = &initial_state.view.cluster_version {
+        meters.cluster_versions.record(version.to_string());
     }
     let rng = &mut Rng::from_seed(rt.entropy());
     let (watch_hubs, hubs) =
-        WatchHubs::new(rt, &first, hub_config, replies_max, &meters, &budgets.unread, rng);
+        WatchHubs::new(rt, &initial_state, hub_config, replies_max, &meters, &budgets.unread, rng);
     let inbox = Mailbox::bounded(limits.inbox);
-    let latest_state = LatestState::new(first);
-    let incarnations =
-        Arc::new(Incarnations::new(rt.clone(), config.clone(), known, latest_state.clone(), inbox.clone()));
-    rt.spawn_pinned("incarnations", incarnations.clone().keep_saved(stopping.clone()));
-    let inner = Arc::new(Inner {
+    let latest_state = LatestState::new(initial_state);
+    let incarnations = Arc::new(Incarnations::new(
+        rt.clone(),
+        config.clone(),
+        known_incarnations,
+        latest_state.clone(),
+        inbox.clone(),
+    ));
+    rt.spawn_pinned("incarnations", incarnations.clone().save_on_change(stopping.clone()));
+    let inner = Arc::new(NodeInner {
         rt: rt.clone(),
         config,
-        pending: PendingRequests::new(inbox.clone(), R::wake_after_batch),
+        pending_requests: PendingRequests::new(inbox.clone(), R::wake_after_batch),
         latest_state,
         incarnations,
         final_state: Mailbox::bounded(1),
@@ -184,44 +192,44 @@ async fn assemble<R: Runtime>(
         inbox: inbox.clone(),
         stopping,
         stopped: Latch::default(),
-        expelled: Latch::default(),
-        released: Latch::default(),
-        trusted: Latch::default(),
+        removed_from_cluster: Latch::default(),
+        removal_acknowledged: Latch::default(),
+        initial_check_done: Latch::default(),
         inbound_streams: transfer::InboundStreams::default(),
         size_probe: SizeProbe::default(),
         budgets: budgets.clone(),
         archiver,
-        pool: Pool::new(&limits),
+        pool: WorkerPool::new(&limits),
         renewals: Renewals::default(),
     });
     let node = Node { inner, caller: Caller::default() };
     let executor = EffectExecutor {
         rt: rt.clone(),
         me: node.inner.config.me.id,
-        log: Mailbox::bounded(1),
+        wal_writes: Mailbox::bounded(1),
         checkpoints: Mailbox::bounded(1),
         spills: Mailbox::bounded(1),
-        outgoing: Mailbox::bounded(1),
-        decisions: Mailbox::bounded(1),
+        outgoing_snapshots: Mailbox::bounded(1),
+        snapshot_decisions: Mailbox::bounded(1),
         final_state: node.inner.final_state.clone(),
         incarnations: node.inner.incarnations.clone(),
         latest_state: node.inner.latest_state.clone(),
         watch_hubs: node.inner.watch_hubs.clone(),
-        pending: node.inner.pending.clone(),
+        pending_requests: node.inner.pending_requests.clone(),
         meters: meters.clone(),
         heartbeat_interval: node.inner.config.heartbeat_interval,
-        slow_apply: node.inner.config.slow_apply,
-        retired: Retired::new(&limits),
+        slow_apply_threshold: node.inner.config.slow_apply,
+        retired_states: RetiredUpdates::new(&limits),
         credentials: node.inner.credentials.clone(),
-        expelled: node.inner.expelled.clone(),
-        released: node.inner.released.clone(),
-        versions: Mailbox::bounded(1),
-        led: 0,
-        feeder,
-        turn: Turn::default(),
+        removed_from_cluster: node.inner.removed_from_cluster.clone(),
+        removal_acknowledged: node.inner.removal_acknowledged.clone(),
+        version_check_wakeup: Mailbox::bounded(1),
+        last_term_as_leader: 0,
+        archive_feeder,
+        turn: TurnTimes::default(),
         wakers: Vec::new(),
     };
-    let ended = node.inner.stopped.clone();
+    let exited = node.inner.stopped.clone();
     let bugs = node.inner.config.bugs;
     let checkpoints = CheckpointWriter {
         rt: rt.clone(),
@@ -236,28 +244,28 @@ async fn assemble<R: Runtime>(
     rt.spawn_background("checkpoint-writer", checkpoint_writer::run(checkpoints));
     rt.spawn_pinned("spill-writer", spills.run(executor.spills.clone(), inbox.clone()));
     if node.config().memory.is_some() {
-        rt.spawn_pinned("memory-watch", monitor::watch_memory(node.clone(), inbox.clone()));
+        rt.spawn_pinned("memory-watch", monitor::monitor_memory(node.clone(), inbox.clone()));
     }
     if node.config().disk.is_some() {
-        rt.spawn_pinned("disk-watch", monitor::watch_disk(node.clone()));
+        rt.spawn_pinned("disk-watch", monitor::monitor_disk(node.clone()));
     }
     let governor = Governor::new(rt, &node.inner.config, &budgets, &meters);
     let stopping = node.inner.stopping.clone();
-    let (work, inbox_of_log) = (executor.log.clone(), inbox.clone());
-    let writer = LogWriter { rt: rt.clone(), work, inbox: inbox_of_log, stopping, ended, meters, bugs };
-    rt.spawn_wal_writer(wal_writer::run(writer, open));
+    let (work, wal_inbox) = (executor.wal_writes.clone(), inbox.clone());
+    let writer = WalWriter { rt: rt.clone(), work, inbox: wal_inbox, stopping, exited, meters, bugs };
+    rt.spawn_wal_writer(wal_writer::run(writer, open_segment));
     rt.spawn("renewals", renewal_dispatch::run(node.clone()));
-    rt.spawn("versions", versions::run(node.clone(), executor.versions.clone()));
-    if corruption::is_wanted(node.config()) {
+    rt.spawn("versions", versions::run(node.clone(), executor.version_check_wakeup.clone()));
+    if corruption::is_enabled(node.config()) {
         rt.spawn("corruption", corruption::run(node.clone()));
     } else {
-        node.inner.trusted.open();
+        node.inner.initial_check_done.open();
     }
     archiver::start(&node);
     let recorder = rt.recording().map(|recording| Box::new(Recorder::new(recording, rt.wall_nanos())));
     node.inner.meters.recording.set(u64::from(recorder.is_some()));
     let size_probe = node.inner.size_probe.clone();
-    let turns = Turns::new(replica, effects, inbox, governor, executor, recorder, size_probe);
+    let turns = EventLoop::new(replica, effects, inbox, governor, executor, recorder, size_probe);
     Ok((node, turns, hubs))
 }
 
@@ -271,7 +279,7 @@ fn start_snapshot_transfer<R: Runtime>(
         (rt.clone(), transfer::ReceivedSnapshots::default(), node.config());
     let sender = transfer::Sender {
         rt: rt.clone(),
-        work: executor.outgoing.clone(),
+        work: executor.outgoing_snapshots.clone(),
         inbox: inbox.clone(),
         stopping: stopping.clone(),
         meters: meters.clone(),
@@ -286,12 +294,12 @@ fn start_snapshot_transfer<R: Runtime>(
         received_snapshots: received_snapshots.clone(),
         me: config.me.id,
         bytes_max: transfer::bytes_max(config.quota_backend_bytes),
-        synced_bytes: config.limits.snapshot_synced_bytes as u64,
+        sync_interval_bytes: config.limits.snapshot_synced_bytes as u64,
         inbound_streams: node.inner.inbound_streams.clone(),
     };
-    let installer = transfer::Installer {
+    let installer = transfer::SnapshotInstaller {
         rt: rt.clone(),
-        work: executor.decisions.clone(),
+        decisions: executor.snapshot_decisions.clone(),
         inbox: inbox.clone(),
         received_snapshots,
         latest_state: node.inner.latest_state.clone(),

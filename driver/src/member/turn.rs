@@ -4,14 +4,15 @@ use crate::{
     member::{effect_executor::EffectExecutor, governor::Governor},
     observe::{
         size_probe::SizeProbe,
-        telemetry::{self, LastTurn},
+        telemetry::{self, TurnStats},
     },
     recorder::Recorder,
     runtime::milestones,
-    sync::{mailbox::Mailbox, pending_requests::Turn},
+    sync::{mailbox::Mailbox, pending_requests::TurnTimes},
 };
 use detcd_core::{
-    Effects, Input, Line, Moment, Pacer, Replica, Ticket, meter, saved::sizes_of, state::Tally,
+    Effects, Input, Line, Moment, Pacer, Replica, Ticket, meter, saved::collection_sizes,
+    state::ApplyCounters,
 };
 use std::{
     iter, mem,
@@ -19,7 +20,7 @@ use std::{
     task::{Context, Poll},
 };
 
-pub struct Turns<R: Runtime> {
+pub struct EventLoop<R: Runtime> {
     replica: Replica,
     pacer: Pacer,
     governor: Option<Box<Governor<R>>>,
@@ -30,20 +31,20 @@ pub struct Turns<R: Runtime> {
     inputs_max: usize,
     executor: EffectExecutor<R>,
     /// The core's apply counters after the last turn.
-    tally: Arc<Tally>,
+    apply_counters: Arc<ApplyCounters>,
     /// The next deadline of the core or the pacer.
-    wake: Option<Moment>,
-    last_turn: LastTurn,
+    next_deadline: Option<Moment>,
+    last_turn: TurnStats,
     /// How many proposals may queue in the inbox without waking the loop, while a WAL write is in flight.
-    patience: usize,
+    deferred_proposals_max: usize,
     /// A compaction has finished, but is not logged yet because no published view shows it.
-    is_compacted: bool,
+    has_unlogged_compaction: bool,
     recorder: Option<Box<Recorder>>,
-    repeats: bool,
+    checks_empty_turns: bool,
     size_probe: SizeProbe,
 }
 
-impl<R: Runtime> Turns<R> {
+impl<R: Runtime> EventLoop<R> {
     pub fn new(
         replica: Replica,
         effects: Effects,
@@ -52,12 +53,12 @@ impl<R: Runtime> Turns<R> {
         executor: EffectExecutor<R>,
         recorder: Option<Box<Recorder>>,
         size_probe: SizeProbe,
-    ) -> Turns<R> {
-        let (tally, wake) = (replica.tally().clone(), Some(Moment(0)));
+    ) -> EventLoop<R> {
+        let (apply_counters, next_deadline) = (replica.counters().clone(), Some(Moment(0)));
         let (batch, inputs_max) = (Vec::new(), replica.config().limits.inputs_per_turn);
         // The simulator's extra empty turns cannot be represented in a recording.
-        let repeats = recorder.is_none() && executor.rt.repeats_turns();
-        Turns {
+        let checks_empty_turns = recorder.is_none() && executor.rt.checks_empty_turns();
+        EventLoop {
             replica,
             pacer: Pacer::default(),
             governor: governor.map(Box::new),
@@ -66,85 +67,99 @@ impl<R: Runtime> Turns<R> {
             inbox,
             inputs_max,
             executor,
-            tally,
-            wake,
-            last_turn: LastTurn::default(),
-            patience: 0,
-            is_compacted: false,
+            apply_counters,
+            next_deadline,
+            last_turn: TurnStats::default(),
+            deferred_proposals_max: 0,
+            has_unlogged_compaction: false,
             recorder,
-            repeats,
+            checks_empty_turns,
             size_probe,
         }
     }
 
-    fn take_turn(&mut self, begun: Moment) {
-        self.executor.notice_delay(self.wake.filter(|wake| *wake > Moment(0)), begun, &self.last_turn);
+    fn run_turn(&mut self, started_at: Moment) {
+        self.executor.report_late_heartbeat(
+            self.next_deadline.filter(|wake| *wake > Moment(0)),
+            started_at,
+            &self.last_turn,
+        );
         if let Some(governor) = &mut self.governor {
-            governor.before_turn(begun, &self.replica, &mut self.pacer, &mut self.batch, &mut self.effects);
+            governor.before_turn(
+                started_at,
+                &self.replica,
+                &mut self.pacer,
+                &mut self.batch,
+                &mut self.effects,
+            );
         }
-        let pace = self.pacer.before_turn(begun, &self.replica);
+        let pace = self.pacer.before_turn(started_at, &self.replica);
         let (inputs, applied_before) = (self.batch.len(), self.replica.applied().0);
         self.batch.extend(pace.map(Input::Pace));
-        self.executor.pending.taken(self.batch.iter().filter_map(timed), begun);
+        self.executor.pending_requests.mark_dequeued(self.batch.iter().filter_map(traced_ticket), started_at);
         if let Some(recorder) = &mut self.recorder {
             let rt = &self.executor.rt;
-            if !meter::exempt(|| recorder.begin_turn(begun, &self.batch, &self.replica, || rt.wall_nanos())) {
+            if !meter::unmetered(|| {
+                recorder.begin_turn(started_at, &self.batch, &self.replica, || rt.wall_nanos())
+            }) {
                 self.recorder = None;
                 self.executor.meters.recording.set(0);
                 self.executor.meters.recordings_failed.add(1);
             }
         }
-        let changes = milestones::before_turn(&self.executor.rt, &self.replica, &self.batch, begun);
+        let changes = milestones::before_turn(&self.executor.rt, &self.replica, &self.batch, started_at);
         let before = self.effects.len();
-        let wake = self.replica.turn(begun, self.batch.drain(..), &mut self.effects);
+        let wake = self.replica.turn(started_at, self.batch.drain(..), &mut self.effects);
         if let Some(recorder) = &mut self.recorder {
-            meter::exempt(|| recorder.end_turn(&self.effects, before, wake, &self.replica));
+            meter::unmetered(|| recorder.end_turn(&self.effects, before, wake, &self.replica));
         }
-        let retry = self.governor.as_ref().and_then(|governor| governor.wake(begun));
-        self.wake = wake.into_iter().chain(retry).chain(self.pacer.after_turn(begun, &self.replica)).min();
-        if self.repeats {
-            meter::exempt(|| self.repeat_turn(begun, wake));
+        let retry = self.governor.as_ref().and_then(|governor| governor.retry_deadline(started_at));
+        self.next_deadline =
+            wake.into_iter().chain(retry).chain(self.pacer.after_turn(started_at, &self.replica)).min();
+        if self.checks_empty_turns {
+            meter::unmetered(|| self.assert_no_work_left(started_at, wake));
         }
-        if let Some(feeder) = &mut self.executor.feeder {
+        if let Some(feeder) = &mut self.executor.archive_feeder {
             feeder.after_turn(&self.executor.rt, &self.replica);
         }
-        self.size_probe.answer(|| meter::exempt(|| sizes_of(&self.replica)));
+        self.size_probe.measure_if_requested(|| meter::unmetered(|| collection_sizes(&self.replica)));
         let steps = self.replica.take_raft_steps();
         if !steps.is_empty() {
-            self.executor.rt.raft_stepped(&steps);
+            self.executor.rt.on_raft_steps(&steps);
         }
         milestones::after_turn(&self.executor.rt, &self.replica, &self.effects, &changes);
-        self.executor.turn = Turn { begun, ended: begun };
+        self.executor.turn = TurnTimes { started_at, ended_at: started_at };
         // Compare pointers first: most turns apply nothing and leave the counters untouched.
-        self.is_compacted |= !Arc::ptr_eq(self.replica.tally(), &self.tally) && self.count_applied(begun);
+        self.has_unlogged_compaction |=
+            !Arc::ptr_eq(self.replica.counters(), &self.apply_counters) && self.count_applied(started_at);
         for effect in self.effects.drain() {
             self.executor.execute(effect);
         }
-        let patience = if self.replica.proposals_await_wal() { self.inputs_max } else { 0 };
-        if mem::replace(&mut self.patience, patience) != patience {
-            self.inbox.set_patience(patience);
+        let deferred_proposals_max = if self.replica.proposals_await_wal() { self.inputs_max } else { 0 };
+        if mem::replace(&mut self.deferred_proposals_max, deferred_proposals_max) != deferred_proposals_max {
+            self.inbox.set_wake_threshold(deferred_proposals_max);
         }
-        self.executor.rt.wake_together(&mut self.executor.wakers);
-        self.executor.retired.free_unused();
-        self.last_turn = LastTurn {
-            took: self.executor.rt.now() - begun,
+        self.executor.rt.wake_batch(&mut self.executor.wakers);
+        self.executor.retired_states.free_unused();
+        self.last_turn = TurnStats {
+            took: self.executor.rt.now() - started_at,
             inputs,
-            entries: self.replica.applied().0.saturating_sub(applied_before),
-            is_mid_entry: self.replica.is_mid_entry(),
+            applied_entries: self.replica.applied().0.saturating_sub(applied_before),
+            is_mid_entry: self.replica.is_entry_partly_applied(),
             pace: pace.unwrap_or_default(),
         };
-        if self.is_compacted {
-            self.announce_compaction();
+        if self.has_unlogged_compaction {
+            self.log_finished_compaction();
         }
     }
 
     /// Logs a finished compaction once a published view shows it. Views lag while a large entry is partly applied.
-    fn announce_compaction(&mut self) {
+    fn log_finished_compaction(&mut self) {
         let keyspace = &self.executor.latest_state.latest().view.keyspace;
-        if self.replica.is_mid_entry() && keyspace.pending_compactions() > 0 {
+        if self.replica.is_entry_partly_applied() && keyspace.pending_compactions() > 0 {
             return;
         }
-        self.is_compacted = false;
+        self.has_unlogged_compaction = false;
         if let Some(done) = keyspace.compaction_hashes().last() {
             let line = Line::new("finished scheduled compaction");
             let line = line.with("compact-revision", done.hash_revision).with("hash", u64::from(done.hash));
@@ -154,28 +169,29 @@ impl<R: Runtime> Turns<R> {
 
     /// Simulator only: runs an empty turn and asserts that it emits nothing, to catch work that the core deferred
     /// without setting a deadline.
-    fn repeat_turn(&mut self, now: Moment, asked: Option<Moment>) {
-        if asked.is_some_and(|wake| wake <= now) {
+    fn assert_no_work_left(&mut self, now: Moment, requested_deadline: Option<Moment>) {
+        if requested_deadline.is_some_and(|wake| wake <= now) {
             return;
         }
         let before = self.effects.len();
         let wake = self.replica.turn(now, iter::empty(), &mut self.effects);
         let late = self.effects.iter().nth(before);
         assert!(late.is_none(), "left for the next input: {late:?}");
-        assert_eq!(wake, asked, "another turn changes the deadline");
+        assert_eq!(wake, requested_deadline, "another turn changes the deadline");
     }
 
     /// Records a turn's applied entries in the metrics. Returns whether a compaction has finished.
-    fn count_applied(&mut self, begun: Moment) -> bool {
-        let after = self.replica.tally();
-        let before = mem::replace(&mut self.tally, after.clone());
+    fn count_applied(&mut self, started_at: Moment) -> bool {
+        let after = self.replica.counters();
+        let before = mem::replace(&mut self.apply_counters, after.clone());
         if after.applied != before.applied {
             let ended = self.executor.rt.now();
-            self.executor.turn.ended = ended;
-            let took = ended - begun;
-            let expected = self.executor.slow_apply;
-            if let Some(share) = self.executor.meters.applied(&before, after, took, expected) {
-                telemetry::warn_of_slow_apply(&self.executor.rt, share, expected);
+            self.executor.turn.ended_at = ended;
+            let took = ended - started_at;
+            let expected = self.executor.slow_apply_threshold;
+            if let Some(time_per_entry) = self.executor.meters.record_applied(&before, after, took, expected)
+            {
+                telemetry::warn_of_slow_apply(&self.executor.rt, time_per_entry, expected);
             }
         }
         let is_compacted = after.compactions != before.compactions;
@@ -191,13 +207,13 @@ impl<R: Runtime> Turns<R> {
         match self.inbox.poll_batch(cx, &mut self.batch, self.inputs_max) {
             Poll::Ready(false) => return Poll::Ready(None),
             Poll::Ready(true) => {}
-            Poll::Pending => match self.wake {
+            Poll::Pending => match self.next_deadline {
                 // Read the clock again: time passes while timer-driven turns run back to back.
                 Some(wake) if wake <= now => now = self.executor.rt.now(),
                 wake => return Poll::Ready(Some(wake.unwrap_or(Moment(u64::MAX)))),
             },
         }
-        self.take_turn(now);
+        self.run_turn(now);
         Poll::Pending
     }
 
@@ -207,23 +223,31 @@ impl<R: Runtime> Turns<R> {
 }
 
 /// The ticket of a request whose latency is traced: a proposal or a linearizable read.
-fn timed(input: &Input) -> Option<Ticket> {
+fn traced_ticket(input: &Input) -> Option<Ticket> {
     match input {
         Input::Propose { ticket, .. } | Input::ReadPoint { ticket } => Some(*ticket),
         _ => None,
     }
 }
 
-pub async fn run<R: Runtime>(mut turns: Turns<R>) {
-    turns.take_turn(turns.executor.rt.now());
-    let inbox = turns.inbox.clone();
-    while inbox.recv_until(&turns.executor.rt, turns.wake, &mut turns.batch, turns.inputs_max).await {
-        let now = turns.executor.rt.now();
-        turns.take_turn(now);
+pub async fn run<R: Runtime>(mut event_loop: EventLoop<R>) {
+    event_loop.run_turn(event_loop.executor.rt.now());
+    let inbox = event_loop.inbox.clone();
+    while inbox
+        .recv_until(
+            &event_loop.executor.rt,
+            event_loop.next_deadline,
+            &mut event_loop.batch,
+            event_loop.inputs_max,
+        )
+        .await
+    {
+        let now = event_loop.executor.rt.now();
+        event_loop.run_turn(now);
         // Yield between back-to-back turns: the peer links share this thread, and must get to send and receive.
-        if turns.wake.is_some_and(|wake| wake <= now) || inbox.len() > 0 {
-            turns.executor.rt.yield_now().await;
+        if event_loop.next_deadline.is_some_and(|wake| wake <= now) || inbox.len() > 0 {
+            event_loop.executor.rt.yield_now().await;
         }
     }
-    turns.stop();
+    event_loop.stop();
 }

@@ -6,7 +6,7 @@ pub mod pool;
 pub mod renewals;
 
 use crate::{
-    Level, Runtime, Step,
+    Level, RequestStep, Runtime,
     budget::Budgets,
     observe::{meters::Meters, size_probe::SizeProbe},
     peer::{incarnations::Incarnations, snapshot_transfer as transfer},
@@ -17,28 +17,28 @@ use crate::{
 use archiver::Archiver;
 use credentials::{Caller, Credentials};
 use detcd_core::{
-    ClientError, Config, Input, Line, MemberId, Moment, Order, Outcome, Reply, SeededBug, Span, StateUpdate,
-    View, auth::Principal, checkpoint::LogPosition, saved::Sizes, state::tally,
+    AdminRequest, ClientError, Config, Input, Line, MemberId, Moment, Outcome, Reply, SeededBug, Span,
+    StateUpdate, View, auth::Principal, checkpoint::LogPosition, saved::CollectionSizes, state::tally,
 };
 use detcd_proto::etcdserverpb as pb;
-use pool::Pool;
+use pool::WorkerPool;
 use renewals::Renewals;
 use std::sync::Arc;
 
 /// How long a removed member keeps running (at least two election timeouts), unless its peers confirm the removal
 /// sooner. They may still need its vote.
-const EXPELLED_DELAY: Span = Span::secs(1);
+const REMOVAL_GRACE_PERIOD: Span = Span::secs(1);
 
 /// A cheap handle to a running member, on behalf of one caller. The methods in `front/` are the calls of etcd's API.
 pub struct Node<R: Runtime> {
-    pub(crate) inner: Arc<Inner<R>>,
+    pub(crate) inner: Arc<NodeInner<R>>,
     pub(crate) caller: Caller,
 }
 
-pub(crate) struct Inner<R: Runtime> {
+pub(crate) struct NodeInner<R: Runtime> {
     pub rt: R,
     pub config: Arc<Config>,
-    pub pending: PendingRequests,
+    pub pending_requests: PendingRequests,
     pub latest_state: LatestState,
     pub watch_hubs: WatchHubs,
     pub meters: Arc<Meters>,
@@ -48,24 +48,24 @@ pub(crate) struct Inner<R: Runtime> {
     pub final_state: Mailbox<(View, LogPosition)>,
     pub stopping: Latch,
     pub stopped: Latch,
-    pub expelled: Latch,
-    pub released: Latch,
+    pub removed_from_cluster: Latch,
+    pub removal_acknowledged: Latch,
     /// Opens when the initial corruption check has passed or has taken too long.
-    pub trusted: Latch,
+    pub initial_check_done: Latch,
     pub inbound_streams: transfer::InboundStreams,
     pub size_probe: SizeProbe,
     pub budgets: Arc<Budgets>,
     pub archiver: Option<Arc<Archiver>>,
-    pub pool: Pool,
+    pub pool: WorkerPool,
     pub renewals: Renewals,
 }
 
 /// The lengths of a member's queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Loads {
+pub struct QueueLengths {
     pub inbox: usize,
     /// The high-water mark of requests waiting for the core.
-    pub pending: usize,
+    pub pending_requests_peak: usize,
     /// Messages in the longest inbox of a watch hub.
     pub hub_inbox: usize,
 }
@@ -92,10 +92,10 @@ impl<R: Runtime> Node<R> {
 
     /// The elapsed time of the WAL write in flight, or zero if there is none. A write that waits for disk space
     /// restarts every second.
-    pub fn log_write_time(&self) -> Span {
-        match self.inner.meters.wal_begun_ns.get() {
+    pub fn wal_write_elapsed(&self) -> Span {
+        match self.inner.meters.wal_write_started_ns.get() {
             0 => Span::ZERO,
-            begun => self.inner.rt.now() - Moment(begun),
+            started_at => self.inner.rt.now() - Moment(started_at),
         }
     }
 
@@ -105,26 +105,26 @@ impl<R: Runtime> Node<R> {
     }
 
     /// The lengths of this member's queues.
-    pub fn loads(&self) -> Loads {
-        Loads {
+    pub fn queue_lengths(&self) -> QueueLengths {
+        QueueLengths {
             inbox: self.inner.inbox.len(),
-            pending: self.inner.pending.slots(),
+            pending_requests_peak: self.inner.pending_requests.slots(),
             hub_inbox: self.inner.watch_hubs.longest_inbox(),
         }
     }
 
     /// Asks the core and the watch hubs to measure their collections after their next turn. That visits the whole
     /// state, so only tests do it.
-    pub fn ask_for_sizes(&self) {
-        self.inner.size_probe.ask();
-        self.inner.watch_hubs.ask_for_sizes();
+    pub fn request_sizes(&self) {
+        self.inner.size_probe.request();
+        self.inner.watch_hubs.request_sizes();
     }
 
     /// The result of the last [`Node::request_sizes`], once the core and all watch hubs have reported.
-    pub fn sizes(&self) -> Option<Sizes> {
+    pub fn collection_sizes(&self) -> Option<CollectionSizes> {
         let mut sizes = self.inner.size_probe.sizes()?;
         sizes.extend(self.inner.watch_hubs.sizes()?);
-        sizes.insert("pending_requests".into(), self.inner.pending.waiting());
+        sizes.insert("pending_requests".into(), self.inner.pending_requests.in_flight());
         Some(sizes)
     }
 
@@ -132,27 +132,27 @@ impl<R: Runtime> Node<R> {
     /// corruption check, if that is enabled.
     pub async fn ready(&self) {
         self.inner.latest_state.wait_for(|update| update.raft_status.is_published).await;
-        self.inner.trusted.wait().await;
+        self.inner.initial_check_done.wait().await;
     }
 
     /// Waits until this member has been removed from the cluster, and its peers know that or had time to learn it. The
     /// caller should then stop the member.
-    pub async fn expelled(&self) {
-        self.inner.expelled.wait().await;
-        let delay = self.inner.config.election_timeout.times(2).max(EXPELLED_DELAY);
+    pub async fn wait_for_removal(&self) {
+        self.inner.removed_from_cluster.wait().await;
+        let delay = self.inner.config.election_timeout.times(2).max(REMOVAL_GRACE_PERIOD);
         let until = self.inner.rt.now() + delay;
-        let others_had_time = async {
+        let grace_period = async {
             self.inner.rt.sleep_until(until).await;
             // Keep running while there is a leader: this member is then still in the cluster, whatever a single peer
             // claims.
             self.inner.latest_state.wait_for(|update| update.raft_status.leader.is_none()).await;
         };
-        self.inner.released.or_open(others_had_time).await;
+        self.inner.removal_acknowledged.run_until_open(grace_period).await;
     }
 
     /// Closes all watch streams after the events published so far, so that their clients resume on another member. Lets
     /// a server drain its connections before it stops the member.
-    pub fn end_watches(&self) {
+    pub fn close_watch_streams(&self) {
         self.inner.watch_hubs.stop();
     }
 
@@ -161,18 +161,18 @@ impl<R: Runtime> Node<R> {
     ///
     /// A request that does not complete within the request timeout fails with an error that leaves its outcome unknown.
     pub async fn stop(&self) {
-        let (rt, pending) = (&self.inner.rt, &self.inner.pending);
+        let (rt, pending) = (&self.inner.rt, &self.inner.pending_requests);
         pending.close();
         let refuses_proposed = self.config().bugs.has(SeededBug::StopRefusesProposed);
         if !refuses_proposed {
             let timeout = rt.sleep_until(rt.now() + self.config().request_timeout());
             // A removed member does not wait for its requests: its peers no longer respond to it.
-            self.inner.expelled.or_open(pending.drained().or_open(timeout)).await;
+            self.inner.removed_from_cluster.run_until_open(pending.drained().run_until_open(timeout)).await;
         }
         self.inner.archiver.iter().for_each(|archiver| archiver.close());
         self.transfer_leadership_at_stop().await;
         if let Some(archiver) = &self.inner.archiver {
-            archiver.wait_for_end(rt).await;
+            archiver.wait_for_exit(rt).await;
         }
         pending.stop(if refuses_proposed { &ClientError::Stopped } else { &ClientError::Timeout });
         self.inner.stopping.open();
@@ -181,24 +181,29 @@ impl<R: Runtime> Node<R> {
         let mut states = Vec::new();
         self.inner.final_state.recv_batch(&mut states, 1).await;
         if let Some((view, position)) = states.pop() {
-            backend_file::write_at_stop(rt, &self.inner.config, view, position).await;
+            backend_file::write_at_shutdown(rt, &self.inner.config, view, position).await;
         }
     }
 
     async fn transfer_leadership_at_stop(&self) {
         let (rt, update, me) = (&self.inner.rt, self.latest(), self.inner.config.me.id);
-        let others = update.view.members.iter().any(|member| !member.is_learner && member.id != me);
+        let has_other_voters = update.view.members.iter().any(|member| !member.is_learner && member.id != me);
         if update.raft_status.leader != Some(me) {
             rt.announce(Line::new("skipped leadership transfer; local server is not leader"));
-        } else if !others {
+        } else if !has_other_voters {
             rt.announce(Line::new("skipped leadership transfer for single voting member cluster"));
-        } else if !self.inner.expelled.is_open() {
+        } else if !self.inner.removed_from_cluster.is_open() {
             // A removed member skips the transfer, because its peers would ignore it.
-            let order = Order::TransferLeadership { to: None };
-            match self.inner.pending.ask_closed(|ticket| Input::Admin { ticket, order }).await {
+            let order = AdminRequest::TransferLeadership { to: None };
+            match self
+                .inner
+                .pending_requests
+                .request_during_shutdown(|ticket| Input::Admin { ticket, order })
+                .await
+            {
                 Ok(_) => rt.announce(Line::new("leadership transfer finished")),
                 Err(error) => {
-                    rt.log(Level::Warn, Line::new("leadership transfer failed").text("error", error))
+                    rt.log(Level::Warn, Line::new("leadership transfer failed").with_text("error", error))
                 }
             }
         }
@@ -207,8 +212,8 @@ impl<R: Runtime> Node<R> {
     /// Transfers leadership to `to`, or to the most up-to-date voter. Returns when another member leads. Fails if this
     /// member does not lead, or after a timeout.
     pub async fn transfer_leadership(&self, to: Option<MemberId>) -> Result<(), ClientError> {
-        let order = Order::TransferLeadership { to };
-        self.inner.pending.ask(|ticket| Input::Admin { ticket, order }).await.map(|_| ())
+        let order = AdminRequest::TransferLeadership { to };
+        self.inner.pending_requests.request(|ticket| Input::Admin { ticket, order }).await.map(|_| ())
     }
 
     /// Proposes a request on behalf of the caller. Returns when this member has applied it.
@@ -219,9 +224,9 @@ impl<R: Runtime> Node<R> {
         // Box the request outside the future, which would otherwise reserve space for several copies of it.
         let mut request = Box::new(request);
         async move {
-            let (who, _) = self.principal().await?;
-            if !who.is_anonymous() {
-                let Principal { name, revision } = who;
+            let (principal, _) = self.principal().await?;
+            if !principal.is_anonymous() {
+                let Principal { name, revision } = principal;
                 request.header = Some(pb::RequestHeader { id: 0, username: name, auth_revision: revision });
             }
             self.propose_boxed(request).await
@@ -239,10 +244,10 @@ impl<R: Runtime> Node<R> {
 
     async fn propose_boxed(&self, request: Box<pb::InternalRaftRequest>) -> Outcome {
         let (meters, rt, operation) = (&self.inner.meters, &self.inner.rt, tally::operation(&request));
-        let begun = rt.now();
-        let pending = meters.proposal();
+        let started_at = rt.now();
+        let pending = meters.track_pending_proposal();
         let (outcome, timing) =
-            self.inner.pending.ask_timed(|ticket| Input::Propose { ticket, request }).await;
+            self.inner.pending_requests.request_timed(|ticket| Input::Propose { ticket, request }).await;
         drop(pending);
         let outcome = match outcome {
             // Boxed to keep the futures of writes small.
@@ -250,20 +255,24 @@ impl<R: Runtime> Node<R> {
             outcome => outcome,
         };
         rt.note_steps(&[
-            (Step::Receive, begun),
-            (Step::Queue, timing.taken),
-            (Step::Replicate, timing.answered.begun),
-            (Step::Apply, timing.answered.ended),
+            (RequestStep::Receive, started_at),
+            (RequestStep::Queue, timing.dequeued_at),
+            (RequestStep::Replicate, timing.response_turn.started_at),
+            (RequestStep::Apply, timing.response_turn.ended_at),
         ]);
-        meters.answered(operation, outcome.as_ref().map(|_| ()), rt.now() - begun);
+        meters.record_proposal_outcome(operation, outcome.as_ref().map(|_| ()), rt.now() - started_at);
         outcome
     }
 
     /// Waits until [`Node::latest`] is linearizable: it reflects every request that completed before this call.
-    pub(crate) async fn read_point(&self) -> Result<(), ClientError> {
-        let (outcome, timing) = self.inner.pending.ask_timed(|ticket| Input::ReadPoint { ticket }).await;
-        self.inner.rt.note_steps(&[(Step::Queue, timing.taken), (Step::Confirm, timing.answered.begun)]);
-        match outcome.inspect_err(|error| self.inner.meters.read_failed(error))? {
+    pub(crate) async fn wait_for_read_index(&self) -> Result<(), ClientError> {
+        let (outcome, timing) =
+            self.inner.pending_requests.request_timed(|ticket| Input::ReadPoint { ticket }).await;
+        self.inner.rt.note_steps(&[
+            (RequestStep::Queue, timing.dequeued_at),
+            (RequestStep::Confirm, timing.response_turn.started_at),
+        ]);
+        match outcome.inspect_err(|error| self.inner.meters.record_failed_read(error))? {
             Reply::ReadPoint => Ok(()),
             other => unreachable!("a read point was answered with {other:?}"),
         }

@@ -12,24 +12,24 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-pub struct Pool {
-    long: Slots,
+pub struct WorkerPool {
+    long_job_slots: SlotSemaphore,
     /// Brief jobs have separate slots, so that a get of an on-disk value does not wait for long scans.
-    brief: Slots,
+    brief_job_slots: SlotSemaphore,
     /// How many more reads must check that values are in the page cache. Reset after each cache miss.
-    pub wary_reads: AtomicUsize,
+    pub page_cache_checks_left: AtomicUsize,
 }
 
-impl Pool {
-    pub fn new(limits: &Limits) -> Pool {
-        let [long, brief] = [limits.pool_jobs; 2].map(Slots::new);
-        Pool { long, brief, wary_reads: AtomicUsize::new(0) }
+impl WorkerPool {
+    pub fn new(limits: &Limits) -> WorkerPool {
+        let [long_job_slots, brief_job_slots] = [limits.pool_jobs; 2].map(SlotSemaphore::new);
+        WorkerPool { long_job_slots, brief_job_slots, page_cache_checks_left: AtomicUsize::new(0) }
     }
 }
 
 /// How a job is queued.
 #[derive(Clone, Copy)]
-pub struct Job {
+pub struct JobOptions {
     /// Whether the job is expected to finish within a few time slices.
     pub is_brief: bool,
     /// Whether the job bypasses the queue limit, because its write has taken effect or its response has begun. The
@@ -39,51 +39,55 @@ pub struct Job {
 
 /// A FIFO semaphore.
 #[derive(Clone)]
-struct Slots(Arc<Mutex<Queue>>);
+struct SlotSemaphore(Arc<Mutex<SlotQueue>>);
 
-struct Queue {
+struct SlotQueue {
     /// The number of free slots. Zero whenever `waiters` is not empty.
-    free: usize,
+    free_slots: usize,
     /// The queued claims, in FIFO order. A claim that is not listed holds a slot.
-    waiting: BTreeMap<u64, Waker>,
-    claims: u64,
+    waiters: BTreeMap<u64, Waker>,
+    last_claim_id: u64,
 }
 
 /// A slot, or a place in the queue for one. Released on drop.
-struct Claim {
-    slots: Slots,
-    number: u64,
+struct SlotClaim {
+    slots: SlotSemaphore,
+    id: u64,
 }
 
-impl Slots {
-    fn new(free: usize) -> Slots {
-        Slots(Arc::new(Mutex::new(Queue { free, waiting: BTreeMap::new(), claims: 0 })))
+impl SlotSemaphore {
+    fn new(free_slots: usize) -> SlotSemaphore {
+        SlotSemaphore(Arc::new(Mutex::new(SlotQueue {
+            free_slots,
+            waiters: BTreeMap::new(),
+            last_claim_id: 0,
+        })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queue> {
+    fn lock(&self) -> MutexGuard<'_, SlotQueue> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 
     /// Takes a slot or joins the queue. Returns `None` if `waiting_max` claims are already queued.
-    fn claim(&self, waiting_max: usize) -> Option<Claim> {
+    fn claim(&self, waiting_max: usize) -> Option<SlotClaim> {
         let mut queue = self.lock();
-        queue.claims += 1;
-        let number = queue.claims;
-        if queue.free > 0 {
-            queue.free -= 1;
-        } else if queue.waiting.len() < waiting_max {
-            queue.waiting.insert(number, Waker::noop().clone());
+        queue.last_claim_id += 1;
+        let id = queue.last_claim_id;
+        if queue.free_slots > 0 {
+            queue.free_slots -= 1;
+        } else if queue.waiters.len() < waiting_max {
+            queue.waiters.insert(id, Waker::noop().clone());
         } else {
             return None;
         }
-        Some(Claim { slots: self.clone(), number })
+        Some(SlotClaim { slots: self.clone(), id })
     }
 }
 
-impl Claim {
+impl SlotClaim {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut queue = self.slots.lock();
-        let Some(waker) = queue.waiting.get_mut(&self.number) else { return Poll::Ready(()) };
+        let Some(waker) = queue.waiters.get_mut(&self.id) else { return Poll::Ready(()) };
         let previous = std::mem::replace(waker, cx.waker().clone());
         drop(queue);
         // Drop the waker outside the lock: it may own the last reference to a task with a claim, whose drop takes the
@@ -93,14 +97,14 @@ impl Claim {
     }
 }
 
-impl Drop for Claim {
+impl Drop for SlotClaim {
     fn drop(&mut self) {
         let mut queue = self.slots.lock();
-        if let Some(waker) = queue.waiting.remove(&self.number) {
+        if let Some(waker) = queue.waiters.remove(&self.id) {
             drop(queue);
             return drop(waker);
         }
-        let Some((_, next)) = queue.waiting.pop_first() else { return queue.free += 1 };
+        let Some((_, next)) = queue.waiters.pop_first() else { return queue.free_slots += 1 };
         drop(queue);
         next.wake();
     }
@@ -123,30 +127,30 @@ impl<R: Runtime> Node<R> {
         &self,
         job: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ClientError> {
-        self.offload_as(Job { is_brief: false, is_admitted: false }, job).await
+        self.offload_with(JobOptions { is_brief: false, is_admitted: false }, job).await
     }
 
-    pub(crate) async fn offload_as<T: Send + 'static>(
+    pub(crate) async fn offload_with<T: Send + 'static>(
         &self,
-        Job { is_brief, is_admitted }: Job,
+        JobOptions { is_brief, is_admitted }: JobOptions,
         job: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ClientError> {
-        let slots = if is_brief { &self.inner.pool.brief } else { &self.inner.pool.long };
+        let slots = if is_brief { &self.inner.pool.brief_job_slots } else { &self.inner.pool.long_job_slots };
         let waiting_max = if is_admitted { usize::MAX } else { self.config().limits.pool_jobs_waiting };
         let claim = slots.claim(waiting_max).ok_or(ClientError::TooManyRequests)?;
         poll_fn(|cx| claim.poll(cx)).await;
-        let (caller_left, job_ended) = (Latch::default(), Latch::default());
+        let (cancelled, job_ended) = (Latch::default(), Latch::default());
         let outlives_caller = self.config().bugs.has(SeededBug::ReadOutlivesCaller);
-        let _cancel = (!outlives_caller).then(|| OpenOnDrop(caller_left.clone()));
+        let _cancel = (!outlives_caller).then(|| OpenOnDrop(cancelled.clone()));
         let output = Arc::new(Mutex::new(None));
-        let (sent, ended) = (output.clone(), OpenOnDrop(job_ended.clone()));
+        let (job_output, ended) = (output.clone(), OpenOnDrop(job_ended.clone()));
         self.inner.rt.spawn_worker("pool-job", async move {
             let _held = (claim, ended);
             let mut job = pin!(job);
-            let unless_left =
-                poll_fn(|cx| if caller_left.is_open() { Poll::Pending } else { job.as_mut().poll(cx) });
-            let done = caller_left.or_open(unless_left).await;
-            *sent.lock().expect("nothing panics while it holds this lock") = done;
+            let unless_cancelled =
+                poll_fn(|cx| if cancelled.is_open() { Poll::Pending } else { job.as_mut().poll(cx) });
+            let done = cancelled.run_until_open(unless_cancelled).await;
+            *job_output.lock().expect("nothing panics while it holds this lock") = done;
         });
         job_ended.wait().await;
         let done = output.lock().expect("nothing panics while it holds this lock").take();
@@ -158,28 +162,28 @@ impl<R: Runtime> Node<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sync::woken::Woken;
+    use crate::sync::woken::CountingWaker;
     use std::sync::atomic::Ordering::Relaxed;
 
-    fn holds(claim: &Claim) -> bool {
+    fn holds_slot(claim: &SlotClaim) -> bool {
         claim.poll(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
     #[test]
     fn slots_are_granted_in_order_of_arrival() {
-        let slots = Slots::new(1);
+        let slots = SlotSemaphore::new(1);
         let [first, second, third, fourth] = [(); 4].map(|()| slots.claim(3).unwrap());
         assert!(slots.claim(3).is_none(), "the queue is full");
-        assert_eq!([&first, &second, &third, &fourth].map(holds), [true, false, false, false]);
-        let woken = Arc::<Woken>::default();
+        assert_eq!([&first, &second, &third, &fourth].map(holds_slot), [true, false, false, false]);
+        let woken = Arc::<CountingWaker>::default();
         assert!(third.poll(&mut Context::from_waker(&woken.clone().into())).is_pending());
         drop(second);
         assert_eq!(woken.0.load(Relaxed), 0, "a claim that waited frees no slot");
         drop(first);
         assert_eq!(woken.0.load(Relaxed), 1);
         let fifth = slots.claim(3).unwrap();
-        assert_eq!([&third, &fourth, &fifth].map(holds), [true, false, false]);
+        assert_eq!([&third, &fourth, &fifth].map(holds_slot), [true, false, false]);
         drop((third, fourth, fifth));
-        assert_eq!(slots.lock().free, 1);
+        assert_eq!(slots.lock().free_slots, 1);
     }
 }

@@ -2,7 +2,7 @@
 //! such as `wal_full`.
 use detcd_core::{
     ClientError, MemberId, Span,
-    state::{Tally, tally::OPERATIONS},
+    state::{ApplyCounters, tally::OPERATIONS},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -52,7 +52,7 @@ pub struct LinkMeters {
     /// Streams from the peer that broke.
     pub received_failures: Count,
     /// How often the last open stream to the peer was lost.
-    pub disconnected: Count,
+    pub disconnects: Count,
     pub round_trip: Histogram,
 }
 
@@ -65,7 +65,7 @@ impl Default for LinkMeters {
             received_appends: Count::default(),
             sent_failures: Count::default(),
             received_failures: Count::default(),
-            disconnected: Count::default(),
+            disconnects: Count::default(),
             round_trip: Histogram::new(Span(100_000), 16),
         }
     }
@@ -82,32 +82,32 @@ impl<T> Default for SeenValues<T> {
 }
 
 impl<T: Ord + Clone> SeenValues<T> {
-    pub fn note(&self, what: T) {
-        self.0.lock().expect("nothing panics while it holds this lock").insert(what);
+    pub fn record(&self, value: T) {
+        self.0.lock().expect("nothing panics while it holds this lock").insert(value);
     }
 
     /// All values ever seen, sorted, each with whether it is in `current`.
-    pub fn beside(&self, now: impl IntoIterator<Item = T>) -> Vec<(T, bool)> {
-        let now: BTreeSet<T> = now.into_iter().collect();
-        let mut ever = self.0.lock().expect("nothing panics while it holds this lock");
-        ever.extend(now.iter().cloned());
-        ever.iter().map(|one| (one.clone(), now.contains(one))).collect()
+    pub fn merge_current(&self, current: impl IntoIterator<Item = T>) -> Vec<(T, bool)> {
+        let current: BTreeSet<T> = current.into_iter().collect();
+        let mut all_values = self.0.lock().expect("nothing panics while it holds this lock");
+        all_values.extend(current.iter().cloned());
+        all_values.iter().map(|one| (one.clone(), current.contains(one))).collect()
     }
 }
 
 /// A histogram of durations. Each upper bound is twice the one before.
 #[derive(Debug)]
 pub struct Histogram {
-    first: Span,
-    bounds: usize,
+    first_bound: Span,
+    bound_count: usize,
     /// One counter per bound, plus the overflow bucket. Allocated lazily, because most histograms stay empty.
     buckets: OnceLock<Vec<AtomicU64>>,
-    nanos: AtomicU64,
+    sum_nanos: AtomicU64,
 }
 
 impl Histogram {
-    pub fn new(first: Span, bounds: usize) -> Histogram {
-        Histogram { first, bounds, buckets: OnceLock::new(), nanos: AtomicU64::default() }
+    pub fn new(first_bound: Span, bound_count: usize) -> Histogram {
+        Histogram { first_bound, bound_count, buckets: OnceLock::new(), sum_nanos: AtomicU64::default() }
     }
 
     pub fn observe(&self, time: Span) {
@@ -116,32 +116,32 @@ impl Histogram {
 
     /// Counts the same duration several times.
     pub fn observe_many(&self, time: Span, times: u64) {
-        let at = (0..self.bounds).position(|at| time.0 <= self.bound(at).0).unwrap_or(self.bounds);
-        let new = || iter::repeat_with(AtomicU64::default).take(self.bounds + 1).collect();
+        let at = (0..self.bound_count).position(|at| time.0 <= self.bound(at).0).unwrap_or(self.bound_count);
+        let new = || iter::repeat_with(AtomicU64::default).take(self.bound_count + 1).collect();
         if let Some(bucket) = self.buckets.get_or_init(new).get(at) {
             bucket.fetch_add(times, Ordering::Relaxed);
         }
-        self.nanos.fetch_add(time.0.saturating_mul(times), Ordering::Relaxed);
+        self.sum_nanos.fetch_add(time.0.saturating_mul(times), Ordering::Relaxed);
     }
 
     fn bound(&self, at: usize) -> Span {
-        Span(self.first.0.saturating_mul(1 << at.min(63)))
+        Span(self.first_bound.0.saturating_mul(1 << at.min(63)))
     }
 
     /// The upper bound in seconds and the count of each bucket. The last bound is infinite.
     pub fn buckets(&self) -> Vec<(f64, u64)> {
         let counts = self.buckets.get();
         let bucket = |at| {
-            let bound = if at == self.bounds { f64::INFINITY } else { seconds(self.bound(at).0) };
+            let bound = if at == self.bound_count { f64::INFINITY } else { seconds(self.bound(at).0) };
             let count =
                 counts.and_then(|counts| counts.get(at)).map_or(0, |count| count.load(Ordering::Relaxed));
             (bound, count)
         };
-        (0..=self.bounds).map(bucket).collect()
+        (0..=self.bound_count).map(bucket).collect()
     }
 
     pub fn sum_seconds(&self) -> f64 {
-        seconds(self.nanos.load(Ordering::Relaxed))
+        seconds(self.sum_nanos.load(Ordering::Relaxed))
     }
 }
 
@@ -150,17 +150,20 @@ fn seconds(nanos: u64) -> f64 {
 }
 
 #[derive(Debug)]
-pub struct ByOutcome {
+pub struct OutcomeHistograms {
     pub failed: Histogram,
     pub succeeded: Histogram,
 }
 
-impl ByOutcome {
-    fn new(first: Span, bounds: usize) -> ByOutcome {
-        ByOutcome { failed: Histogram::new(first, bounds), succeeded: Histogram::new(first, bounds) }
+impl OutcomeHistograms {
+    fn new(first_bound: Span, bound_count: usize) -> OutcomeHistograms {
+        OutcomeHistograms {
+            failed: Histogram::new(first_bound, bound_count),
+            succeeded: Histogram::new(first_bound, bound_count),
+        }
     }
 
-    pub fn of(&self, is_ok: bool) -> &Histogram {
+    pub fn for_outcome(&self, is_ok: bool) -> &Histogram {
         if is_ok { &self.succeeded } else { &self.failed }
     }
 }
@@ -168,8 +171,8 @@ impl ByOutcome {
 /// The direction of a snapshot, as seen by this member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Direction {
-    To,
-    From,
+    Outgoing,
+    Incoming,
 }
 
 /// Snapshots between this member and one peer, in one direction.
@@ -190,7 +193,7 @@ pub struct Meters {
     pub wal_write: Histogram,
     pub wal_bytes: Count,
     /// The monotonic start time of the WAL write in flight, or 0 if there is none.
-    pub wal_begun_ns: Count,
+    pub wal_write_started_ns: Count,
     /// 1 while a WAL write waits for disk space. A gauge.
     pub wal_full: Count,
     /// The time to save a checkpoint's bbolt file, from its first byte to its rename.
@@ -215,7 +218,7 @@ pub struct Meters {
     /// Gauges in bytes. `memory_needed` is the state's worst-case demand; `memory_accounted` is the tracked size of the
     /// state, the log and held messages.
     pub memory_needed: Count,
-    pub memory_counted: Count,
+    pub memory_accounted: Count,
     /// Gauges in bytes. `disk_used` is the size of the member's files, `disk_capacity` adds the free space, and
     /// `disk_needed` is the capacity that the state requires.
     pub disk_used: Count,
@@ -224,7 +227,7 @@ pub struct Meters {
     pub wal_durable_bytes: Count,
     pub leader_changes: Count,
     /// When this member heard of the leader, in nanoseconds since 1970. A gauge.
-    pub leader_since: Count,
+    pub leader_since_ns: Count,
     /// Heartbeats that this leader sent too late.
     pub late_heartbeats: Count,
     /// The alarms seen, by member and number of the alarm type.
@@ -240,52 +243,52 @@ pub struct Meters {
     /// Read-only transactions with more than one range.
     pub txns: Count,
     /// The time to evaluate a range, excluding the wait for ReadIndex.
-    pub range: ByOutcome,
+    pub range_duration: OutcomeHistograms,
     /// The total latency of a Range request.
-    pub range_requests: ByOutcome,
-    pub read_only_txns: ByOutcome,
+    pub range_requests: OutcomeHistograms,
+    pub read_only_txns: OutcomeHistograms,
     /// Apply time per entry, indexed like [`OPERATIONS`]: a turn's duration divided by the entries that it applied.
-    pub apply: Vec<ByOutcome>,
+    pub apply_durations: Vec<OutcomeHistograms>,
     pub applies_slow: Count,
     /// Latency from proposal to response, indexed like [`OPERATIONS`].
-    pub requests: Vec<ByOutcome>,
+    pub request_durations: Vec<OutcomeHistograms>,
     pub leases_renewed: Count,
     /// The end of the last compaction, in nanoseconds since 1970; 0 if there was none since the start.
     pub compacted_at_ns: Count,
     /// Learners that this member has promoted.
     pub promotions: Count,
     promotions_refused: Mutex<BTreeMap<String, u64>>,
-    pub hash_kv: Histogram,
-    pub hash: Histogram,
+    pub hash_kv_duration: Histogram,
+    pub hash_duration: Histogram,
     /// The time to stream a snapshot to a client.
-    pub snapshot: Histogram,
-    pub health_good: Count,
-    pub health_bad: Count,
+    pub client_snapshot_duration: Histogram,
+    pub health_successes: Count,
+    pub health_failures: Count,
     /// Open watch streams. A gauge, like `watchers` and `watchers_slow`.
     pub watch_streams: Count,
     pub watchers: Count,
     pub watchers_slow: Count,
     /// Watch events queued for clients. A gauge.
     pub events_pending: Count,
-    pub events: Count,
+    pub events_sent: Count,
 }
 
 impl Default for Meters {
     fn default() -> Meters {
-        let of_disk = || Histogram::new(Span::millis(1), 14);
-        let of_work = || ByOutcome::new(Span(100_000), 20);
-        let of_requests = || ByOutcome::new(Span::millis(1), 14);
+        let disk_histogram = || Histogram::new(Span::millis(1), 14);
+        let work_histograms = || OutcomeHistograms::new(Span(100_000), 20);
+        let request_histograms = || OutcomeHistograms::new(Span::millis(1), 14);
         Meters {
-            wal_fsync: of_disk(),
-            wal_write: of_disk(),
+            wal_fsync: disk_histogram(),
+            wal_write: disk_histogram(),
             wal_bytes: Count::default(),
-            wal_begun_ns: Count::default(),
+            wal_write_started_ns: Count::default(),
             wal_full: Count::default(),
             snap_db_save: Histogram::new(Span::millis(100), 10),
-            snap_db_fsync: of_disk(),
-            snap_save: of_disk(),
-            snap_marshalling: of_disk(),
-            snap_fsync: of_disk(),
+            snap_db_fsync: disk_histogram(),
+            snap_save: disk_histogram(),
+            snap_marshalling: disk_histogram(),
+            snap_fsync: disk_histogram(),
             snapshots_applying: Count::default(),
             snapshots: Mutex::default(),
             recording: Count::default(),
@@ -293,14 +296,14 @@ impl Default for Meters {
             spilled_bytes: Count::default(),
             streams_cancelled: Count::default(),
             memory_needed: Count::default(),
-            memory_counted: Count::default(),
+            memory_accounted: Count::default(),
             disk_used: Count::default(),
             disk_capacity: Count::default(),
             disk_needed: Count::default(),
             wal_durable_bytes: Count::default(),
             memory_refusals: Count::default(),
             leader_changes: Count::default(),
-            leader_since: Count::default(),
+            leader_since_ns: Count::default(),
             late_heartbeats: Count::default(),
             alarms: SeenValues::default(),
             cluster_versions: SeenValues::default(),
@@ -310,26 +313,26 @@ impl Default for Meters {
             reads_slow: Count::default(),
             ranges: Count::default(),
             txns: Count::default(),
-            range: of_work(),
-            range_requests: of_requests(),
-            read_only_txns: of_requests(),
-            apply: OPERATIONS.iter().map(|_| of_work()).collect(),
+            range_duration: work_histograms(),
+            range_requests: request_histograms(),
+            read_only_txns: request_histograms(),
+            apply_durations: OPERATIONS.iter().map(|_| work_histograms()).collect(),
             applies_slow: Count::default(),
-            requests: OPERATIONS.iter().map(|_| of_requests()).collect(),
+            request_durations: OPERATIONS.iter().map(|_| request_histograms()).collect(),
             leases_renewed: Count::default(),
             compacted_at_ns: Count::default(),
             promotions: Count::default(),
             promotions_refused: Mutex::default(),
-            hash_kv: Histogram::new(Span::millis(10), 15),
-            hash: Histogram::new(Span::millis(10), 15),
-            snapshot: Histogram::new(Span::millis(10), 17),
-            health_good: Count::default(),
-            health_bad: Count::default(),
+            hash_kv_duration: Histogram::new(Span::millis(10), 15),
+            hash_duration: Histogram::new(Span::millis(10), 15),
+            client_snapshot_duration: Histogram::new(Span::millis(10), 17),
+            health_successes: Count::default(),
+            health_failures: Count::default(),
             watch_streams: Count::default(),
             watchers: Count::default(),
             watchers_slow: Count::default(),
             events_pending: Count::default(),
-            events: Count::default(),
+            events_sent: Count::default(),
         }
     }
 }
@@ -337,11 +340,17 @@ impl Default for Meters {
 impl Meters {
     /// Records the entries applied between `before` and `after`, in a turn of duration `took`. Returns the time per
     /// entry if it exceeds `slow_after`.
-    pub fn applied(&self, before: &Tally, after: &Tally, took: Span, slow_after: Span) -> Option<Span> {
-        let counts = |tally: &Tally| tally.applied.iter().flatten().sum::<u64>();
+    pub fn record_applied(
+        &self,
+        before: &ApplyCounters,
+        after: &ApplyCounters,
+        took: Span,
+        slow_after: Span,
+    ) -> Option<Span> {
+        let counts = |tally: &ApplyCounters| tally.applied.iter().flatten().sum::<u64>();
         let entries = counts(after).saturating_sub(counts(before));
-        let share = took.0.checked_div(entries).map(Span)?;
-        for ((meter, before), after) in self.apply.iter().zip(&before.applied).zip(&after.applied) {
+        let time_per_entry = took.0.checked_div(entries).map(Span)?;
+        for ((meter, before), after) in self.apply_durations.iter().zip(&before.applied).zip(&after.applied) {
             // Skip unchanged operations: a batch has only a few kinds of requests.
             if before == after {
                 continue;
@@ -349,15 +358,15 @@ impl Meters {
             for ((is_ok, before), after) in [false, true].iter().zip(before).zip(after) {
                 let times = after.saturating_sub(*before);
                 if times > 0 {
-                    meter.of(*is_ok).observe_many(share, times);
+                    meter.for_outcome(*is_ok).observe_many(time_per_entry, times);
                 }
             }
         }
-        let is_slow = share > slow_after;
+        let is_slow = time_per_entry > slow_after;
         if is_slow {
             self.applies_slow.add(entries);
         }
-        is_slow.then_some(share)
+        is_slow.then_some(time_per_entry)
     }
 
     /// The meters of the snapshots to or from a peer, created on first use.
@@ -383,14 +392,14 @@ impl Meters {
     }
 
     /// Counts a promotion that this member decided, as the leader.
-    pub fn promoted(&self, outcome: Result<(), &ClientError>) {
+    pub fn record_promotion(&self, outcome: Result<(), &ClientError>) {
         match outcome {
             Ok(()) => self.promotions.add(1),
             Err(ClientError::NotLeader) => {}
-            Err(why) => {
+            Err(reason) => {
                 let mut refused =
                     self.promotions_refused.lock().expect("nothing panics while it holds this lock");
-                *refused.entry(words(why)).or_default() += 1;
+                *refused.entry(promotion_failure_label(reason)).or_default() += 1;
             }
         }
     }
@@ -401,19 +410,24 @@ impl Meters {
     }
 
     /// Counts a proposal as pending until the returned guard is dropped, because its caller may go away.
-    pub fn proposal(&self) -> Pending<'_> {
+    pub fn track_pending_proposal(&self) -> PendingProposalGuard<'_> {
         self.proposals_pending.add(1);
-        Pending(&self.proposals_pending)
+        PendingProposalGuard(&self.proposals_pending)
     }
 
     /// Records the outcome of a proposal. `operation` indexes [`OPERATIONS`]. An applied proposal does not count as
     /// failed, even if the client gets an error.
-    pub fn answered(&self, operation: Option<usize>, outcome: Result<(), &ClientError>, took: Span) {
+    pub fn record_proposal_outcome(
+        &self,
+        operation: Option<usize>,
+        outcome: Result<(), &ClientError>,
+        took: Span,
+    ) {
         let has_failed = outcome.is_err_and(|error| {
             is_timeout(error) || matches!(error, ClientError::ProposalDropped | ClientError::Stopped)
         });
-        if let Some(meter) = operation.and_then(|operation| self.requests.get(operation)) {
-            meter.of(!has_failed).observe(took);
+        if let Some(meter) = operation.and_then(|operation| self.request_durations.get(operation)) {
+            meter.for_outcome(!has_failed).observe(took);
         }
         if has_failed {
             self.proposals_failed.add(1);
@@ -421,7 +435,7 @@ impl Meters {
     }
 
     /// Counts a read that got no read index.
-    pub fn read_failed(&self, error: &ClientError) {
+    pub fn record_failed_read(&self, error: &ClientError) {
         if is_timeout(error) {
             self.reads_slow.add(1);
         }
@@ -430,7 +444,7 @@ impl Meters {
 }
 
 /// The reason label of a failed promotion, as in etcd's metric.
-fn words(error: &ClientError) -> String {
+fn promotion_failure_label(error: &ClientError) -> String {
     match error {
         ClientError::MemberNotFound => "membership: ID not found".to_string(),
         ClientError::MemberNotLearner => "membership: can only promote a learner member".to_string(),
@@ -438,9 +452,9 @@ fn words(error: &ClientError) -> String {
     }
 }
 
-pub struct Pending<'a>(&'a Count);
+pub struct PendingProposalGuard<'a>(&'a Count);
 
-impl Drop for Pending<'_> {
+impl Drop for PendingProposalGuard<'_> {
     fn drop(&mut self) {
         self.0.sub(1);
     }
@@ -471,19 +485,22 @@ mod tests {
     #[test]
     fn a_seen_value_stays_and_is_no_longer_current() {
         let seen = SeenValues::default();
-        seen.note(2);
-        assert_eq!(seen.beside([1]), [(1, true), (2, false)]);
-        assert_eq!(seen.beside([2]), [(1, false), (2, true)]);
+        seen.record(2);
+        assert_eq!(seen.merge_current([1]), [(1, true), (2, false)]);
+        assert_eq!(seen.merge_current([2]), [(1, false), (2, true)]);
     }
 
     #[test]
     fn a_proposal_fails_only_if_it_is_never_applied() {
         let meters = Meters::default();
         for outcome in [Ok(()), Err(&ClientError::NoSpace), Err(&ClientError::Timeout)] {
-            meters.answered(Some(0), outcome, Span::millis(1));
+            meters.record_proposal_outcome(Some(0), outcome, Span::millis(1));
         }
         let count = |histogram: &Histogram| histogram.buckets().iter().map(|(_, count)| count).sum::<u64>();
-        assert_eq!((count(&meters.requests[0].succeeded), count(&meters.requests[0].failed)), (2, 1));
+        assert_eq!(
+            (count(&meters.request_durations[0].succeeded), count(&meters.request_durations[0].failed)),
+            (2, 1)
+        );
         assert_eq!(meters.proposals_failed.get(), 1);
     }
 
@@ -491,7 +508,7 @@ mod tests {
     fn a_member_counts_only_the_promotions_that_it_decides() {
         let meters = Meters::default();
         for outcome in [Ok(()), Err(&ClientError::NotLeader), Err(&ClientError::MemberNotFound)] {
-            meters.promoted(outcome);
+            meters.record_promotion(outcome);
         }
         assert_eq!(meters.promotions.get(), 1);
         assert_eq!(meters.promotions_refused(), [("membership: ID not found".to_string(), 1)].into());
@@ -500,17 +517,20 @@ mod tests {
     #[test]
     fn the_time_of_a_turn_is_divided_among_its_entries() {
         let meters = Meters::default();
-        let before = Tally::default();
+        let before = ApplyCounters::default();
         let mut after = before;
         after.applied[0] = [1, 3];
         let limit = Span::millis(2);
-        assert_eq!(meters.applied(&before, &after, Span::millis(8), limit), None);
-        assert!((meters.apply[0].succeeded.sum_seconds() - 0.006).abs() < 1e-9);
-        assert!((meters.apply[0].failed.sum_seconds() - 0.002).abs() < 1e-9);
-        assert_eq!(meters.applied(&after, &after, Span::millis(8), limit), None);
-        assert_eq!(meters.apply[1].succeeded.buckets().iter().map(|(_, count)| count).sum::<u64>(), 0);
+        assert_eq!(meters.record_applied(&before, &after, Span::millis(8), limit), None);
+        assert!((meters.apply_durations[0].succeeded.sum_seconds() - 0.006).abs() < 1e-9);
+        assert!((meters.apply_durations[0].failed.sum_seconds() - 0.002).abs() < 1e-9);
+        assert_eq!(meters.record_applied(&after, &after, Span::millis(8), limit), None);
+        assert_eq!(
+            meters.apply_durations[1].succeeded.buckets().iter().map(|(_, count)| count).sum::<u64>(),
+            0
+        );
         assert_eq!(meters.applies_slow.get(), 0);
-        assert_eq!(meters.applied(&before, &after, Span::millis(12), limit), Some(Span::millis(3)));
+        assert_eq!(meters.record_applied(&before, &after, Span::millis(12), limit), Some(Span::millis(3)));
         assert_eq!(meters.applies_slow.get(), 4);
     }
 }

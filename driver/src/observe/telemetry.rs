@@ -1,19 +1,19 @@
 //! Logs the core's `Note` events, and updates the metrics that derive from them.
 use crate::{Level, Runtime, observe::meters::Meters};
-use detcd_core::{Line, MemberId, Note, Pace, Span, View, version::SERVER};
+use detcd_core::{Line, MemberId, Note, Pace, Span, View, version::SERVER_VERSION};
 
 pub fn log_note<R: Runtime>(rt: &R, meters: &Meters, note: &Note) {
     if let Note::LeaderChanged { leader: Some(_), .. } = note {
         meters.leader_changes.add(1);
-        meters.leader_since.set(rt.wall_nanos());
+        meters.leader_since_ns.set(rt.wall_nanos());
     }
     if let Note::AlarmRaised { member, alarm } | Note::AlarmCleared { member, alarm } = note {
-        meters.alarms.note((*member, *alarm));
+        meters.alarms.record((*member, *alarm));
     }
     if let Note::ClusterVersion { version } = note {
-        meters.cluster_versions.note(version.clone());
+        meters.cluster_versions.record(version.clone());
     }
-    rt.log(level(note), note.line());
+    rt.log(log_level(note), note.line());
 }
 
 /// Logs a new leader with the exact message of etcd's Raft library, because scripts wait for it.
@@ -32,55 +32,58 @@ pub fn announce_version<R: Runtime>(rt: &R, version: &str, view: &View) {
     }
     if view.downgrade.as_ref().is_some_and(|target| *target.as_str() == *version) {
         let line = Line::new("The server is ready to downgrade");
-        rt.announce(line.with("target-version", version).with("server-version", SERVER.to_string()));
+        rt.announce(line.with("target-version", version).with("server-version", SERVER_VERSION.to_string()));
     }
 }
 
 /// Logs a slow apply with etcd's message.
 pub fn warn_of_slow_apply<R: Runtime>(rt: &R, took: Span, expected: Span) {
     let line = Line::new("apply request took too long");
-    rt.log(Level::Warn, line.with("took", millis(took)).with("expected-duration", millis(expected)));
+    rt.log(
+        Level::Warn,
+        line.with("took", format_millis(took)).with("expected-duration", format_millis(expected)),
+    );
 }
 
 /// Statistics of the previous turn, used to explain a late heartbeat.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct LastTurn {
+pub struct TurnStats {
     pub took: Span,
     pub inputs: usize,
     /// The number of entries that the turn finished applying.
-    pub entries: u64,
+    pub applied_entries: u64,
     pub is_mid_entry: bool,
     pub pace: Pace,
 }
 
 /// The late-heartbeat warning: etcd's message, which alerts match on, plus the real cause. The WAL has a dedicated
 /// thread, so a slow disk is never the cause.
-pub fn late_heartbeat(interval: Span, late: Span, last_turn: &LastTurn) -> Line {
+pub fn late_heartbeat_warning(interval: Span, late: Span, last_turn: &TurnStats) -> Line {
     let line = Line::new(
         "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk",
     )
-    .with("heartbeat-interval", millis(interval))
-    .with("expected-duration", millis(interval.times(2)))
-    .with("exceeded-duration", millis(Span(late.0 - interval.0)));
+    .with("heartbeat-interval", format_millis(interval))
+    .with("expected-duration", format_millis(interval.times(2)))
+    .with("exceeded-duration", format_millis(Span(late.0 - interval.0)));
     if last_turn.took.times(2) < late {
         let cause = "the consensus thread did not run: CPU starvation or throttling, swapping, a paused process, \
                      or a flood on the peer port";
         return line.with("cause", cause);
     }
     line.with("cause", "the previous turn of the consensus thread was slow")
-        .with("turn-took", millis(last_turn.took))
+        .with("turn-took", format_millis(last_turn.took))
         .with("turn-inputs", last_turn.inputs as u64)
-        .with("turn-applied-entries", last_turn.entries)
+        .with("turn-applied-entries", last_turn.applied_entries)
         .with("turn-in-large-entry", last_turn.is_mid_entry)
         .with("turn-compaction-records", last_turn.pace.compaction_visits as u64)
         .with("turn-relocation-records", last_turn.pace.relocation_visits as u64)
 }
 
-fn millis(span: Span) -> String {
+fn format_millis(span: Span) -> String {
     format!("{}ms", span.as_millis())
 }
 
-fn level(note: &Note) -> Level {
+fn log_level(note: &Note) -> Level {
     match note {
         Note::Booted { .. }
         | Note::BecameFollower { .. }
@@ -128,8 +131,9 @@ mod tests {
     #[test]
     fn a_late_heartbeat_names_the_slow_turn_or_the_starved_thread() {
         let line = |took| {
-            let last_turn = LastTurn { took: Span::millis(took), entries: 7, ..LastTurn::default() };
-            late_heartbeat(Span::millis(100), Span::millis(500), &last_turn).to_string()
+            let last_turn =
+                TurnStats { took: Span::millis(took), applied_entries: 7, ..TurnStats::default() };
+            late_heartbeat_warning(Span::millis(100), Span::millis(500), &last_turn).to_string()
         };
         assert!(line(450).contains("previous turn") && line(450).contains("450ms"), "{}", line(450));
         assert!(line(1).contains("did not run") && !line(1).contains("turn-took"), "{}", line(1));

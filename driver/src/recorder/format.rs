@@ -1,30 +1,30 @@
 //! The record format of a recording file; see `docs/reference/formats/recording.md`.
 use detcd_core::{
     ClusterId, MemberId, Moment, crc32c,
-    saved::{Damaged, LAYOUT, Reader, Saved, Writer},
+    saved::{LAYOUT_VERSION, Reader, Saved, SavedStateError, Writer},
 };
 
 /// The magic bytes at the start of a recording file.
 pub const MAGIC: [u8; 8] = *b"detcdrec";
 /// The version of the format, which follows [`MAGIC`].
-pub const FORMAT: u32 = 1;
+pub const FORMAT_VERSION: u32 = 1;
 
-pub const HEAD: u8 = 1;
-pub const STATE: u8 = 2;
-pub const STAGED: u8 = 3;
-pub const INPUTS: u8 = 4;
-pub const OUTPUTS: u8 = 5;
-pub const LOG_END: u8 = 6;
-pub const SUM: u8 = 7;
+pub const KIND_HEADER: u8 = 1;
+pub const KIND_STATE: u8 = 2;
+pub const KIND_STAGED_CHECKPOINT: u8 = 3;
+pub const KIND_INPUTS: u8 = 4;
+pub const KIND_OUTPUTS: u8 = 5;
+pub const KIND_WAL_END: u8 = 6;
+pub const KIND_CHECKSUM: u8 = 7;
 
 /// Size of a record's header: its length and checksum. The kind byte follows.
-pub const FRAME: usize = 8;
+pub const RECORD_HEADER_BYTES: usize = 8;
 
 /// The header of a group of turns. Each group is one recording file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct GroupHeader {
     /// The detcd version that made the recording.
-    pub program: String,
+    pub program_version: String,
     pub member: MemberId,
     pub cluster: ClusterId,
     /// The wall-clock time of the member's start, which identifies the recording.
@@ -37,13 +37,13 @@ pub struct Head {
     pub now: Moment,
     pub wall_ns: u64,
     /// Whether clients' values are redacted.
-    pub hides_values: bool,
+    pub is_redacted: bool,
 }
 
-impl Head {
+impl GroupHeader {
     pub fn save(&self, to: &mut Writer<'_>) {
-        LAYOUT.save(to);
-        self.program.save(to);
+        LAYOUT_VERSION.save(to);
+        self.program_version.save(to);
         self.member.save(to);
         self.cluster.save(to);
         for number in [self.started_ns, self.group, self.turn] {
@@ -51,14 +51,14 @@ impl Head {
         }
         self.now.save(to);
         self.wall_ns.save(to);
-        self.hides_values.save(to);
+        self.is_redacted.save(to);
     }
 
     /// Decodes the header. Also returns the layout version of the serialized core state.
-    pub fn load(from: &mut Reader<'_>) -> Result<(Head, u32), Damaged> {
+    pub fn load(from: &mut Reader<'_>) -> Result<(GroupHeader, u32), SavedStateError> {
         let layout = u32::load(from)?;
-        let head = Head {
-            program: Saved::load(from)?,
+        let header = GroupHeader {
+            program_version: Saved::load(from)?,
             member: Saved::load(from)?,
             cluster: Saved::load(from)?,
             started_ns: Saved::load(from)?,
@@ -66,31 +66,31 @@ impl Head {
             turn: Saved::load(from)?,
             now: Saved::load(from)?,
             wall_ns: Saved::load(from)?,
-            hides_values: Saved::load(from)?,
+            is_redacted: Saved::load(from)?,
         };
-        Ok((head, layout))
+        Ok((header, layout))
     }
 }
 
 /// Starts a record with a zeroed header. Returns its offset, for [`end_record`].
 pub fn begin_record(kind: u8, into: &mut Vec<u8>) -> usize {
     let start = into.len();
-    into.extend_from_slice(&[0; FRAME]);
+    into.extend_from_slice(&[0; RECORD_HEADER_BYTES]);
     into.push(kind);
     start
 }
 
 /// Fills in the length and checksum of the record at offset `start`.
 pub fn end_record(start: usize, into: &mut [u8]) {
-    let (frame, record) = into[start..].split_at_mut(FRAME);
+    let (frame, record) = into[start..].split_at_mut(RECORD_HEADER_BYTES);
     let len = u32::try_from(record.len()).expect("a turn has less than 4 GiB of inputs");
     frame[..4].copy_from_slice(&len.to_le_bytes());
-    frame[4..].copy_from_slice(&crc32c::of(record).to_le_bytes());
+    frame[4..].copy_from_slice(&crc32c::checksum(record).to_le_bytes());
 }
 
 /// Encodes a complete record with its header.
 pub fn record(kind: u8, content: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(FRAME + 1 + content.len());
+    let mut bytes = Vec::with_capacity(RECORD_HEADER_BYTES + 1 + content.len());
     let start = begin_record(kind, &mut bytes);
     bytes.extend_from_slice(content);
     end_record(start, &mut bytes);
@@ -99,7 +99,7 @@ pub fn record(kind: u8, content: &[u8]) -> Vec<u8> {
 
 const EXTENSION: &str = ".recording";
 
-impl Head {
+impl GroupHeader {
     /// The name of the group's file. Names sort by time.
     pub fn file_name(&self) -> String {
         format!("{:016x}-{:08x}{EXTENSION}", self.started_ns, self.group)

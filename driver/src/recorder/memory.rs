@@ -1,5 +1,5 @@
 //! A recording in memory, for tests and simulated members.
-use super::{Demand, Sink, Work};
+use super::{DeferredRecords, Sink, SinkDemand};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A recording file's name and contents.
@@ -38,11 +38,11 @@ impl MemorySink {
 }
 
 impl Sink for MemorySink {
-    fn records(&mut self, records: &[u8]) {
+    fn append_records(&mut self, records: &[u8]) {
         self.append(records);
     }
 
-    fn work(&mut self, work: Work) {
+    fn append_deferred(&mut self, work: DeferredRecords) {
         let name = work.file_name();
         let is_group = name.is_some();
         self.lock().extend(name.map(|name| (name, Vec::new())));
@@ -53,8 +53,8 @@ impl Sink for MemorySink {
         }
     }
 
-    fn demand(&self) -> Demand {
+    fn demand(&self) -> SinkDemand {
         let len = self.lock().last().map_or(0, |(_, file)| file.len());
-        if len <= self.state_bytes + self.group_bytes { Demand::Records } else { Demand::Group }
+        if len <= self.state_bytes + self.group_bytes { SinkDemand::Records } else { SinkDemand::NewGroup }
     }
 }

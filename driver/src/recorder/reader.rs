@@ -1,54 +1,57 @@
 //! Reads a recording file, which may be truncated anywhere, for example by a power failure.
-use super::format::{FORMAT, FRAME, HEAD, Head, INPUTS, LOG_END, MAGIC, OUTPUTS, STAGED, STATE, SUM};
+use super::format::{
+    FORMAT_VERSION, GroupHeader, KIND_CHECKSUM, KIND_HEADER, KIND_INPUTS, KIND_OUTPUTS,
+    KIND_STAGED_CHECKPOINT, KIND_STATE, KIND_WAL_END, MAGIC, RECORD_HEADER_BYTES,
+};
 use bytes::Bytes;
 use detcd_core::{
     Input, Moment, Replica, crc32c,
-    saved::{Damaged, LAYOUT, Reader, Saved as _},
-    view::Restored,
+    saved::{LAYOUT_VERSION, Reader, Saved as _, SavedStateError},
+    view::RestoredState,
 };
 use std::fmt;
 
 /// The reason why a file cannot be replayed at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unreadable {
-    NoRecording,
-    Format(u32),
+pub enum UnreadableRecording {
+    NotARecording,
+    UnsupportedFormat(u32),
     /// The recorded state has the layout of a newer version of the core.
-    Layout {
+    UnsupportedLayout {
         layout: u32,
         program: String,
     },
     /// The file ends before its first turn.
-    Short,
+    Truncated,
     Damaged,
 }
 
-impl fmt::Display for Unreadable {
+impl fmt::Display for UnreadableRecording {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Unreadable::NoRecording => f.write_str("this is no recording"),
-            Unreadable::Format(format) => {
-                write!(f, "the recording has format {format}, and only {FORMAT} is known")
+            UnreadableRecording::NotARecording => f.write_str("this is no recording"),
+            UnreadableRecording::UnsupportedFormat(format) => {
+                write!(f, "the recording has format {format}, and only {FORMAT_VERSION} is known")
             }
-            Unreadable::Layout { layout, program } => write!(
+            UnreadableRecording::UnsupportedLayout { layout, program } => write!(
                 f,
-                "the recording has a state of layout {layout}, and this version knows those up to {LAYOUT}: replay it \
+                "the recording has a state of layout {layout}, and this version knows those up to {LAYOUT_VERSION}: replay it \
                  with version {program}"
             ),
-            Unreadable::Short => f.write_str("the recording ends before its first turn"),
-            Unreadable::Damaged => f.write_str("the recording's head or state is damaged"),
+            UnreadableRecording::Truncated => f.write_str("the recording ends before its first turn"),
+            UnreadableRecording::Damaged => f.write_str("the recording's head or state is damaged"),
         }
     }
 }
 
-impl std::error::Error for Unreadable {}
+impl std::error::Error for UnreadableRecording {}
 
 /// An opened recording file: its header, its initial state, and a cursor at its first turn.
-pub struct Group {
-    pub head: Head,
+pub struct TurnGroup {
+    pub header: GroupHeader,
     /// The state of the core before the file's first turn.
     pub replica: Box<Replica>,
-    pub records: Reading,
+    pub records: RecordCursor,
 }
 
 #[derive(Debug)]
@@ -56,16 +59,16 @@ pub enum Record {
     /// The inputs of a turn. If no [`Record::Outputs`] follows, the member died during that turn.
     Inputs { now: Moment, inputs: Vec<Input> },
     /// The turn's wake-up deadline, and the kind and checksum of each effect.
-    Outputs { wake: Option<Moment>, sums: Vec<(u8, u32)> },
-    /// The end of the member's WAL, for [`Replica::load_log_end`]. Only in redacted recordings.
-    LogEnd(Vec<u8>),
+    Outputs { wake: Option<Moment>, checksums: Vec<(u8, u32)> },
+    /// The end of the member's WAL, for [`Replica::load_wal_end`]. Only in redacted recordings.
+    WalEnd(Vec<u8>),
     /// The checksum of the state in the checkpoint at `index`.
-    Sum { index: u64, sum: u32 },
+    StateChecksum { index: u64, checksum: u32 },
 }
 
 /// A cursor over the remaining records of a recording file.
 #[derive(Clone, Debug)]
-pub struct Reading {
+pub struct RecordCursor {
     rest: Bytes,
     /// The layout version in which this file serializes the core's types.
     layout: u32,
@@ -73,9 +76,9 @@ pub struct Reading {
     is_torn: bool,
 }
 
-impl Reading {
+impl RecordCursor {
     /// Reads the next record's kind and content. `None` if the record is missing, truncated or corrupt.
-    fn next_whole(&mut self) -> Option<(u8, Bytes)> {
+    fn next_intact_record(&mut self) -> Option<(u8, Bytes)> {
         let Some((kind, content, rest)) = split_record(&self.rest) else {
             self.is_torn |= !self.rest.is_empty();
             return None;
@@ -91,33 +94,37 @@ impl Reading {
 
     /// If the next record is corrupt, the number of bytes that it makes unreadable. A torn record does not count: it is
     /// the last record, and is truncated or ends with zeros.
-    pub fn damage(&self) -> Option<usize> {
+    pub fn unreadable_bytes(&self) -> Option<usize> {
         let rest = &self.rest;
         if split_record(rest).is_some() {
             return None;
         }
         let len = rest.first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
-        let is_complete = len > 0 && rest.len() >= FRAME + len && rest[FRAME + len - 1] != 0;
-        let is_record =
-            |at: usize| (HEAD..=SUM).contains(&rest[at + FRAME]) && split_record(&rest.slice(at..)).is_some();
-        (is_complete || (1..rest.len().saturating_sub(FRAME)).any(is_record)).then_some(rest.len())
+        let is_complete =
+            len > 0 && rest.len() >= RECORD_HEADER_BYTES + len && rest[RECORD_HEADER_BYTES + len - 1] != 0;
+        let is_record = |at: usize| {
+            (KIND_HEADER..=KIND_CHECKSUM).contains(&rest[at + RECORD_HEADER_BYTES])
+                && split_record(&rest.slice(at..)).is_some()
+        };
+        (is_complete || (1..rest.len().saturating_sub(RECORD_HEADER_BYTES)).any(is_record))
+            .then_some(rest.len())
     }
 
     /// A decoder for `content` that uses this file's layout version.
     pub fn reader<'a>(&self, content: &'a [u8]) -> Reader<'a> {
-        Reader::of_layout(self.layout, content)
+        Reader::with_layout(self.layout, content)
     }
 
     /// The error for a file whose readable records end before the first turn.
-    fn cut_off(&self) -> Unreadable {
-        self.damage().map_or(Unreadable::Short, |_| Unreadable::Damaged)
+    fn early_end_error(&self) -> UnreadableRecording {
+        self.unreadable_bytes().map_or(UnreadableRecording::Truncated, |_| UnreadableRecording::Damaged)
     }
 
-    fn collect(&mut self, kind: u8) -> Vec<u8> {
+    fn concat_records(&mut self, kind: u8) -> Vec<u8> {
         let mut bytes = Vec::new();
         loop {
             let before = self.clone();
-            match self.next_whole() {
+            match self.next_intact_record() {
                 Some((found, content)) if found == kind => bytes.extend_from_slice(&content),
                 _ => {
                     *self = before;
@@ -128,19 +135,19 @@ impl Reading {
     }
 
     /// The next record, or `None` at the end of the file. Skips unknown kinds, for forward compatibility.
-    pub fn next_record(&mut self) -> Result<Option<Record>, Damaged> {
+    pub fn next_record(&mut self) -> Result<Option<Record>, SavedStateError> {
         let mut staged = None;
         loop {
             let before = self.clone();
-            let Some((kind, content)) = self.next_whole() else { return Ok(None) };
+            let Some((kind, content)) = self.next_intact_record() else { return Ok(None) };
             let mut from = self.reader(&content);
             let record = match kind {
-                STAGED => {
+                KIND_STAGED_CHECKPOINT => {
                     *self = before;
-                    let bytes = self.collect(STAGED);
-                    let Ok(restored) = Restored::load(&mut self.reader(&bytes)) else {
+                    let bytes = self.concat_records(KIND_STAGED_CHECKPOINT);
+                    let Ok(restored) = RestoredState::load(&mut self.reader(&bytes)) else {
                         if split_record(&self.rest).is_some() {
-                            return Err(Damaged);
+                            return Err(SavedStateError);
                         }
                         // The staged checkpoint is truncated, or one of its records is corrupt.
                         self.is_torn = true;
@@ -149,22 +156,24 @@ impl Reading {
                     staged = Some(Box::new(restored));
                     continue;
                 }
-                INPUTS => {
-                    from.staged = staged.take();
+                KIND_INPUTS => {
+                    from.staged_checkpoint = staged.take();
                     let now = Moment::load(&mut from)?;
-                    let number = from.number()?;
+                    let number = from.read_varint()?;
                     let inputs = (0..number).map(|_| Input::load(&mut from)).collect::<Result<_, _>>()?;
                     Record::Inputs { now, inputs }
                 }
-                OUTPUTS => {
-                    let (wake, mut sums) = (Option::load(&mut from)?, Vec::new());
+                KIND_OUTPUTS => {
+                    let (wake, mut checksums) = (Option::load(&mut from)?, Vec::new());
                     while !from.is_at_end() {
-                        sums.push((from.byte()?, from.fixed()?));
+                        checksums.push((from.read_byte()?, from.read_fixed32()?));
                     }
-                    Record::Outputs { wake, sums }
+                    Record::Outputs { wake, checksums }
                 }
-                LOG_END => Record::LogEnd(content.to_vec()),
-                SUM => Record::Sum { index: from.number()?, sum: from.fixed()? },
+                KIND_WAL_END => Record::WalEnd(content.to_vec()),
+                KIND_CHECKSUM => {
+                    Record::StateChecksum { index: from.read_varint()?, checksum: from.read_fixed32()? }
+                }
                 _ => continue,
             };
             return Ok(Some(record));
@@ -175,46 +184,57 @@ impl Reading {
 /// Splits off the first record: returns its kind, its content and the remaining bytes. `None` if the record is
 /// truncated or fails its checksum.
 fn split_record(bytes: &Bytes) -> Option<(u8, Bytes, Bytes)> {
-    let (len, crc) = bytes.get(..FRAME)?.split_at(4);
+    let (len, crc) = bytes.get(..RECORD_HEADER_BYTES)?.split_at(4);
     let len = usize::try_from(u32::from_le_bytes(len.try_into().ok()?)).ok()?;
-    let end = FRAME.checked_add(len)?;
-    let record = bytes.get(FRAME..end)?;
+    let end = RECORD_HEADER_BYTES.checked_add(len)?;
+    let record = bytes.get(RECORD_HEADER_BYTES..end)?;
     let kind = *record.first()?;
-    let is_whole = crc32c::of(record).to_le_bytes() == crc;
-    is_whole.then(|| (kind, bytes.slice(FRAME + 1..end), bytes.slice(end..)))
+    let is_intact = crc32c::checksum(record).to_le_bytes() == crc;
+    is_intact.then(|| (kind, bytes.slice(RECORD_HEADER_BYTES + 1..end), bytes.slice(end..)))
 }
 
 /// Reads only the file's header. Also returns a cursor at the next record.
-pub fn read_head(file: &Bytes) -> Result<(Head, Reading), Unreadable> {
+pub fn read_header(file: &Bytes) -> Result<(GroupHeader, RecordCursor), UnreadableRecording> {
     let Some((magic, rest)) = file.split_at_checked(MAGIC.len()) else {
         // A full disk or a power failure can leave an empty file.
-        return Err(if MAGIC.starts_with(file) { Unreadable::Short } else { Unreadable::NoRecording });
+        return Err(if MAGIC.starts_with(file) {
+            UnreadableRecording::Truncated
+        } else {
+            UnreadableRecording::NotARecording
+        });
     };
     if magic != MAGIC {
-        return Err(Unreadable::NoRecording);
+        return Err(UnreadableRecording::NotARecording);
     }
-    let format = u32::from_le_bytes(*rest.first_chunk().ok_or(Unreadable::Short)?);
-    if format != FORMAT {
-        return Err(Unreadable::Format(format));
+    let format = u32::from_le_bytes(*rest.first_chunk().ok_or(UnreadableRecording::Truncated)?);
+    if format != FORMAT_VERSION {
+        return Err(UnreadableRecording::UnsupportedFormat(format));
     }
-    let mut records =
-        Reading { rest: file.slice(MAGIC.len() + size_of::<u32>()..), layout: LAYOUT, is_torn: false };
-    let Some((HEAD, content)) = records.next_whole() else { return Err(records.cut_off()) };
-    let (head, layout) = Head::load(&mut Reader::new(&content)).map_err(|_| Unreadable::Damaged)?;
-    if !(1..=LAYOUT).contains(&layout) {
-        return Err(Unreadable::Layout { layout, program: head.program });
+    let mut records = RecordCursor {
+        rest: file.slice(MAGIC.len() + size_of::<u32>()..),
+        layout: LAYOUT_VERSION,
+        is_torn: false,
+    };
+    let Some((KIND_HEADER, content)) = records.next_intact_record() else {
+        return Err(records.early_end_error());
+    };
+    let (header, layout) =
+        GroupHeader::load(&mut Reader::new(&content)).map_err(|_| UnreadableRecording::Damaged)?;
+    if !(1..=LAYOUT_VERSION).contains(&layout) {
+        return Err(UnreadableRecording::UnsupportedLayout { layout, program: header.program_version });
     }
     records.layout = layout;
-    Ok((head, records))
+    Ok((header, records))
 }
 
-impl Group {
-    pub fn read(file: &Bytes) -> Result<Group, Unreadable> {
-        let (head, mut records) = read_head(file)?;
-        let state = records.collect(STATE);
-        let is_over = records.clone().next_whole().is_none();
+impl TurnGroup {
+    pub fn read(file: &Bytes) -> Result<TurnGroup, UnreadableRecording> {
+        let (header, mut records) = read_header(file)?;
+        let state = records.concat_records(KIND_STATE);
+        let is_at_end = records.clone().next_intact_record().is_none();
         let replica = Replica::load(&mut records.reader(&state));
-        let replica = replica.map_err(|_| if is_over { records.cut_off() } else { Unreadable::Damaged })?;
-        Ok(Group { head, replica: Box::new(replica), records })
+        let replica = replica
+            .map_err(|_| if is_at_end { records.early_end_error() } else { UnreadableRecording::Damaged })?;
+        Ok(TurnGroup { header, replica: Box::new(replica), records })
     }
 }

@@ -1,20 +1,20 @@
 //! Replays a recording, and compares the core's outputs with the recorded outputs.
-use super::{Group, Head, Reading, Record, Unreadable, sum_of};
+use super::{GroupHeader, Record, RecordCursor, TurnGroup, UnreadableRecording, state_checksum};
 use bytes::Bytes;
 use detcd_core::{
     Effect, Effects, Input, Moment, Replica,
-    saved::{Damaged, Values, Writer, name_of_effect, sum_of_effect},
+    saved::{SavedStateError, ValueMode, Writer, effect_checksum, effect_name},
 };
 use std::{collections::BTreeMap, fmt};
 
 /// Replays the consecutive files of one recording.
 pub struct Replayer {
-    head: Head,
+    header: GroupHeader,
     replica: Box<Replica>,
-    records: Reading,
+    records: RecordCursor,
     /// Cursors at the first record of the last replayed turn and of the next turn.
-    last_turn: Reading,
-    next_turn: Reading,
+    last_turn: RecordCursor,
+    next_turn: RecordCursor,
     /// The inputs of the next turn, if they were read already.
     read_ahead: Option<(Moment, Vec<Input>)>,
     /// The number of the next turn.
@@ -48,7 +48,7 @@ pub struct ReplayedTurn {
 pub enum Difference {
     /// The turn's effect at `position` differs (zero-based, not counting notes). `None` means that side has no such
     /// effect.
-    Effect { place: usize, recorded: Option<&'static str>, replayed: Option<&'static str> },
+    Effect { position: usize, recorded: Option<&'static str>, replayed: Option<&'static str> },
     /// The wake-up deadline for the next turn differs.
     Wake { recorded: Option<Moment>, replayed: Option<Moment> },
     /// The state in the checkpoint at `index` differs.
@@ -61,11 +61,11 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = |effect: &Option<&'static str>| effect.unwrap_or("nothing");
         match self {
-            Difference::Effect { place, recorded, replayed } if recorded == replayed => {
-                write!(f, "effect {} is another {}", place + 1, name(replayed))
+            Difference::Effect { position, recorded, replayed } if recorded == replayed => {
+                write!(f, "effect {} is another {}", position + 1, name(replayed))
             }
-            Difference::Effect { place, recorded, replayed } => {
-                write!(f, "effect {} is {}, and was {}", place + 1, name(replayed), name(recorded))
+            Difference::Effect { position, recorded, replayed } => {
+                write!(f, "effect {} is {}, and was {}", position + 1, name(replayed), name(recorded))
             }
             Difference::Wake { recorded, replayed } => {
                 let at = |moment: &Option<Moment>| moment.map_or("never".into(), |at| format!("at {}", at.0));
@@ -80,13 +80,13 @@ impl fmt::Display for Difference {
 }
 
 impl Replayer {
-    pub fn new(group: Group) -> Replayer {
-        let Group { head, replica, records } = group;
-        let turn = head.turn;
+    pub fn new(group: TurnGroup) -> Replayer {
+        let TurnGroup { header, replica, records } = group;
+        let turn = header.turn;
         let (read_ahead, checkpoints) = (None, BTreeMap::new());
         let (last_turn, next_turn) = (records.clone(), records.clone());
         Replayer {
-            head,
+            header,
             replica,
             records,
             last_turn,
@@ -99,12 +99,12 @@ impl Replayer {
     }
 
     /// Starts a replay at the beginning of `file`.
-    pub fn open(file: &Bytes) -> Result<Replayer, Unreadable> {
-        Group::read(file).map(Replayer::new)
+    pub fn open(file: &Bytes) -> Result<Replayer, UnreadableRecording> {
+        TurnGroup::read(file).map(Replayer::new)
     }
 
-    pub fn head(&self) -> &Head {
-        &self.head
+    pub fn header(&self) -> &GroupHeader {
+        &self.header
     }
 
     /// The state of the core after the last replayed turn.
@@ -122,8 +122,8 @@ impl Replayer {
     }
 
     /// If the replay stopped at a corrupt record, the number of bytes from there to the end of the file.
-    pub fn damage(&self) -> Option<usize> {
-        self.records.damage()
+    pub fn unreadable_bytes(&self) -> Option<usize> {
+        self.records.unreadable_bytes()
     }
 
     /// The number of the next turn.
@@ -138,25 +138,26 @@ impl Replayer {
     }
 
     /// Whether the file with header `next` continues this recording at the next turn.
-    pub fn is_followed_by(&self, next: &Head) -> bool {
-        (next.started_ns, next.member, next.turn) == (self.head.started_ns, self.head.member, self.turn)
+    pub fn is_followed_by(&self, next: &GroupHeader) -> bool {
+        (next.started_ns, next.member, next.turn) == (self.header.started_ns, self.header.member, self.turn)
     }
 
     /// Switches to the recording's next file, and compares its initial state with the replayed state.
-    pub fn follow(&mut self, next: Group) -> Option<Difference> {
+    pub fn continue_with(&mut self, next: TurnGroup) -> Option<Difference> {
         self.states_compared += 1;
-        let is_equal = sum_of(&*self.replica, self.values()) == sum_of(&*next.replica, self.values());
+        let is_equal = state_checksum(&*self.replica, self.value_encoding())
+            == state_checksum(&*next.replica, self.value_encoding());
         let (checkpoints, states_compared) = (std::mem::take(&mut self.checkpoints), self.states_compared);
         *self = Replayer { checkpoints, states_compared, ..Replayer::new(next) };
         (!is_equal).then_some(Difference::State)
     }
 
-    fn values(&self) -> Values<'static> {
-        if self.head.hides_values { Values::StandIns } else { Values::Plain }
+    fn value_encoding(&self) -> ValueMode<'static> {
+        if self.header.is_redacted { ValueMode::AlreadyRedacted } else { ValueMode::Plain }
     }
 
     /// The next turn, or none at the end of the file.
-    pub fn next_turn(&mut self) -> Result<Option<Turn>, Damaged> {
+    pub fn next_turn(&mut self) -> Result<Option<Turn>, SavedStateError> {
         if self.read_ahead.is_none() {
             self.read_ahead = self.read_inputs()?;
         }
@@ -164,13 +165,13 @@ impl Replayer {
         Ok(self.read_ahead.take().map(turn))
     }
 
-    fn read_inputs(&mut self) -> Result<Option<(Moment, Vec<Input>)>, Damaged> {
+    fn read_inputs(&mut self) -> Result<Option<(Moment, Vec<Input>)>, SavedStateError> {
         loop {
             self.next_turn = self.records.clone();
             match self.records.next_record()? {
                 Some(Record::Inputs { now, inputs }) => return Ok(Some((now, inputs))),
                 // These records appear before a turn's inputs only in a corrupt file.
-                Some(Record::Outputs { .. } | Record::LogEnd(_) | Record::Sum { .. }) => {}
+                Some(Record::Outputs { .. } | Record::WalEnd(_) | Record::StateChecksum { .. }) => {}
                 None => return Ok(None),
             }
         }
@@ -185,29 +186,29 @@ impl Replayer {
     }
 
     /// Replays a turn. Panics if the core panics, as it then did in the recorded member.
-    pub fn replay(&mut self, turn: Turn) -> Result<ReplayedTurn, Damaged> {
+    pub fn replay(&mut self, turn: Turn) -> Result<ReplayedTurn, SavedStateError> {
         self.last_turn = self.next_turn.clone();
         let mut effects = Effects::default();
         let wake = self.replica.turn(turn.now, turn.inputs.into_iter(), &mut effects);
         self.turn += 1;
         for effect in effects.iter() {
             if let Effect::WriteCheckpoint { view, log_position } = effect {
-                self.checkpoints.insert(log_position.index, sum_of(&**view, self.values()));
+                self.checkpoints.insert(log_position.index, state_checksum(&**view, self.value_encoding()));
             }
         }
         let mut replayed = ReplayedTurn { effects, wake, differences: Vec::new(), is_complete: false };
         loop {
             let before = self.records.clone();
             match self.records.next_record()? {
-                Some(Record::Outputs { wake, sums }) => {
+                Some(Record::Outputs { wake, checksums }) => {
                     replayed.is_complete = true;
-                    self.compare(wake, &sums, &mut replayed);
+                    self.compare(wake, &checksums, &mut replayed);
                 }
-                Some(Record::LogEnd(end)) => self.replica.load_log_end(&mut self.records.reader(&end))?,
-                Some(Record::Sum { index, sum }) => {
+                Some(Record::WalEnd(end)) => self.replica.load_wal_end(&mut self.records.reader(&end))?,
+                Some(Record::StateChecksum { index, checksum }) => {
                     self.states_compared += 1;
                     // The checkpoint may be unknown: a file can start between a checkpoint and its checksum.
-                    if self.checkpoints.remove(&index).is_some_and(|ours| ours != sum) {
+                    if self.checkpoints.remove(&index).is_some_and(|ours| ours != checksum) {
                         replayed.differences.push(Difference::Checkpoint { index });
                     }
                 }
@@ -222,15 +223,15 @@ impl Replayer {
     }
 
     fn compare(&self, recorded_wake: Option<Moment>, recorded: &[(u8, u32)], replayed: &mut ReplayedTurn) {
-        let mut writer = Writer::new(self.values());
+        let mut writer = Writer::new(self.value_encoding());
         let ours: Vec<(u8, u32)> =
-            replayed.effects.iter().filter_map(|effect| sum_of_effect(effect, &mut writer)).collect();
-        let mut places = 0..ours.len().max(recorded.len());
-        let differs = places.find(|place| ours.get(*place) != recorded.get(*place));
-        if let Some(place) = differs {
-            let name = |of: &[(u8, u32)]| of.get(place).map(|(kind, _)| name_of_effect(*kind));
+            replayed.effects.iter().filter_map(|effect| effect_checksum(effect, &mut writer)).collect();
+        let mut positions = 0..ours.len().max(recorded.len());
+        let differs = positions.find(|position| ours.get(*position) != recorded.get(*position));
+        if let Some(position) = differs {
+            let name = |of: &[(u8, u32)]| of.get(position).map(|(kind, _)| effect_name(*kind));
             let (recorded, replayed_effect) = (name(recorded), name(&ours));
-            replayed.differences.push(Difference::Effect { place, recorded, replayed: replayed_effect });
+            replayed.differences.push(Difference::Effect { position, recorded, replayed: replayed_effect });
         }
         if recorded_wake != replayed.wake {
             let (recorded, ours) = (recorded_wake, replayed.wake);

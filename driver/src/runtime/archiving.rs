@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 /// The object store that a member archives to, and its archive settings.
 #[derive(Clone)]
-pub struct Archiving {
+pub struct ArchiveTarget {
     pub store: Arc<dyn Store>,
     pub settings: ArchiveSettings,
 }

@@ -2,7 +2,7 @@
 //! be observed on the network or the disk.
 use crate::Runtime;
 use detcd_core::{
-    ClientError, Effect, Effects, Input, MemberChange, MemberId, Moment, Order, Replica, Reply, Ticket,
+    AdminRequest, ClientError, Effect, Effects, Input, MemberChange, MemberId, Moment, Replica, Reply, Ticket,
 };
 use detcd_proto::raftpb::{Message, MessageType};
 
@@ -13,20 +13,20 @@ pub enum Milestone<'a> {
     /// A request that needs a ReadIndex round arrives: a linearizable read, a lease renewal or TimeToLive.
     ReadArrived(Ticket),
     /// A peer's MsgReadIndex arrives.
-    ReadIndexAsked(&'a Message),
+    ReadIndexRequested(&'a Message),
     /// A connection to this peer was established, at this time on the member's clock.
-    Linked(MemberId, Moment),
-    Lost(MemberId),
-    ChangeAsked(Ticket, &'a MemberChange, Moment),
+    PeerConnected(MemberId, Moment),
+    PeerDisconnected(MemberId),
+    MemberChangeRequested(Ticket, &'a MemberChange, Moment),
     /// A turn has validated a membership change. Carries the error if the change was rejected.
-    ChangeChecked(Ticket, Option<&'a ClientError>),
+    MemberChangeChecked(Ticket, Option<&'a ClientError>),
     ReadServed(Ticket),
     /// A lease renewal is served. Unlike a read, it may overtake committed entries that are still being applied.
     RenewalServed(Ticket),
     /// A MsgReadIndexResp is about to be sent.
-    ReadIndexTold(&'a Message),
+    ReadIndexResponded(&'a Message),
     /// The member has started, or has applied a membership change or a snapshot.
-    Configured,
+    MembershipApplied,
 }
 
 /// Reports the milestones among the next turn's inputs. Returns the tickets of its membership changes.
@@ -38,17 +38,17 @@ pub fn before_turn(rt: &impl Runtime, replica: &Replica, inputs: &[Input], now: 
             | Input::KeepAlive { ticket, .. }
             | Input::TimeToLive { ticket, .. } => Milestone::ReadArrived(*ticket),
             Input::Receive { message, .. } if message.r#type == MessageType::MsgReadIndex as i32 => {
-                Milestone::ReadIndexAsked(message)
+                Milestone::ReadIndexRequested(message)
             }
-            Input::Linked { peer } => Milestone::Linked(*peer, now),
-            Input::Lost { peer } => Milestone::Lost(*peer),
-            Input::Admin { ticket, order: Order::ChangeMembers(change) } => {
+            Input::Linked { peer } => Milestone::PeerConnected(*peer, now),
+            Input::Lost { peer } => Milestone::PeerDisconnected(*peer),
+            Input::Admin { ticket, order: AdminRequest::ChangeMembers(change) } => {
                 changes.push(*ticket);
-                Milestone::ChangeAsked(*ticket, change, now)
+                Milestone::MemberChangeRequested(*ticket, change, now)
             }
             _ => continue,
         };
-        rt.reached(milestone, replica);
+        rt.on_milestone(milestone, replica);
     }
     changes
 }
@@ -62,18 +62,18 @@ pub fn after_turn(rt: &impl Runtime, replica: &Replica, effects: &Effects, chang
             }
             Effect::Reply { ticket, outcome: Ok(Reply::KeepAlive(_)) } => Milestone::RenewalServed(*ticket),
             Effect::Send { message, .. } if message.r#type == MessageType::MsgReadIndexResp as i32 => {
-                Milestone::ReadIndexTold(message)
+                Milestone::ReadIndexResponded(message)
             }
-            Effect::Peers { .. } => Milestone::Configured,
+            Effect::Peers { .. } => Milestone::MembershipApplied,
             _ => continue,
         };
-        rt.reached(milestone, replica);
+        rt.on_milestone(milestone, replica);
     }
     for change in changes {
         let error = effects.iter().find_map(|effect| match effect {
             Effect::Reply { ticket, outcome: Err(error) } if ticket == change => Some(error),
             _ => None,
         });
-        rt.reached(Milestone::ChangeChecked(*change, error), replica);
+        rt.on_milestone(Milestone::MemberChangeChecked(*change, error), replica);
     }
 }

@@ -5,14 +5,14 @@ pub mod milestones;
 pub mod pipe;
 
 use crate::{
-    Archiving, Milestone,
-    recorder::Recording,
-    runtime::pipe::{Ack, PipeOut},
+    ArchiveTarget, Milestone,
+    recorder::RecordingOptions,
+    runtime::pipe::{Ack, PipeReader},
 };
 use bytes::Bytes;
 use detcd_core::{
     Line, Member, MemberId, Moment, Replica, Span,
-    checkpoint::{Beginning, Sums},
+    checkpoint::{Checksums, ImagePrefix},
     raft,
 };
 use detcd_proto::{etcdserverpb as pb, leasepb, raftpb};
@@ -34,7 +34,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// A seed for a random generator. Called only while a member starts.
     fn entropy(&self) -> u64;
     /// Cryptographically random bytes, for tokens.
-    fn secret(&self) -> [u8; 32];
+    fn random_secret(&self) -> [u8; 32];
     /// The bcrypt hash, in text form (`$2a$…`), of a password of at most 72 bytes. Slow by design, and must not block
     /// other tasks. `cost`: 4 to 31.
     fn hash_password(&self, password: String, cost: u32) -> impl Future<Output = String> + Send;
@@ -44,9 +44,9 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn sleep_until(&self, at: Moment) -> impl Future<Output = ()> + Send;
     /// Lets other tasks on this thread run, in the middle of long work.
     fn yield_now(&self) -> impl Future<Output = ()> + Send {
-        let mut waited = false;
+        let mut has_yielded = false;
         poll_fn(move |cx| {
-            if std::mem::replace(&mut waited, true) {
+            if std::mem::replace(&mut has_yielded, true) {
                 return Poll::Ready(());
             }
             cx.waker().wake_by_ref();
@@ -59,7 +59,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
         waker.wake();
     }
     /// Wakes tasks of the serving threads with as few system calls as possible, and empties `wakers`.
-    fn wake_together(&self, wakers: &mut Vec<Waker>) {
+    fn wake_batch(&self, wakers: &mut Vec<Waker>) {
         wakers.drain(..).for_each(Waker::wake);
     }
     /// Runs a task on a serving thread, beside client connections. The task must yield after bounded work.
@@ -95,10 +95,10 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn announce(&self, _line: Line) {}
     /// Records when each phase of the current request ended. Called on the task that serves the request, for logs and
     /// traces only.
-    fn note_steps(&self, _ended: &[(Step, Moment)]) {}
+    fn note_steps(&self, _ended: &[(RequestStep, Moment)]) {}
     /// Records how many keyspace records the current request has visited, for logs and traces only. Also called when
     /// the request is dropped.
-    fn note_visited(&self, _records: usize) {}
+    fn note_records_visited(&self, _records: usize) {}
     /// Whether these bytes of an mmapped file are known to be in the page cache. Never waits for the disk.
     fn is_resident(_mapped: &[u8]) -> bool {
         false
@@ -117,29 +117,29 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     }
     /// Simulator only: whether to run an empty turn after each turn that requests no immediate wake-up. The empty turn
     /// must do nothing, since its work would otherwise have stalled until the next input. Called only at startup.
-    fn repeats_turns(&self) -> bool {
+    fn checks_empty_turns(&self) -> bool {
         false
     }
     /// Where to record the core's turns; `None` disables recording. Called once, at startup.
-    fn recording(&self) -> Option<Recording> {
+    fn recording(&self) -> Option<RecordingOptions> {
         None
     }
     /// Where to archive this member's entries; `None` disables archiving. Called once, at startup.
-    fn archiving(&self) -> Option<Archiving> {
+    fn archiving(&self) -> Option<ArchiveTarget> {
         None
     }
     /// Reports the Raft steps of a turn, before its effects are executed.
-    fn raft_stepped(&self, _steps: &[raft::trace::Step]) {}
+    fn on_raft_steps(&self, _steps: &[raft::trace::Step]) {}
     /// Reports an event that concerns a read or the membership to the simulator's checkers.
-    fn reached(&self, _milestone: Milestone<'_>, _replica: &Replica) {}
+    fn on_milestone(&self, _milestone: Milestone<'_>, _replica: &Replica) {}
     /// Terminates the process because the member cannot continue safely, for example after a failed fsync. Never
     /// returns.
-    fn halt(&self, why: Fault) -> impl Future<Output = ()> + Send;
+    fn halt(&self, reason: Fault) -> impl Future<Output = ()> + Send;
 }
 
 /// The phases of a client request, in order. A write skips `Confirm` and `Read`; a read skips `Replicate` and `Apply`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum RequestStep {
     /// The complete request arrives.
     Receive,
     /// The request waits for the next turn of the core.
@@ -175,22 +175,22 @@ pub trait Disk: Send + Sync + 'static {
     /// A WAL segment (`*.wal`) has one handle at a time. When it is reopened, zeros may follow the appended data.
     fn open(&self, name: &str) -> impl Future<Output = io::Result<Self::File>> + Send;
     /// The sorted base names of the files in a directory. A missing directory counts as empty.
-    fn list(&self, folder: &str) -> impl Future<Output = io::Result<Vec<String>>> + Send;
+    fn list(&self, dir: &str) -> impl Future<Output = io::Result<Vec<String>>> + Send;
     /// Renames a file, replacing `to` if it exists. The target directory must exist. Durable only after `sync_dir`.
     fn rename(&self, from: &str, to: &str) -> impl Future<Output = io::Result<()>> + Send;
     /// Removes a file. Fails with `NotFound` if it is missing.
     fn remove(&self, name: &str) -> impl Future<Output = io::Result<()>> + Send;
     /// Fsyncs a directory, which makes its entries durable. Fails with `NotFound` if it is missing.
-    fn sync_dir(&self, folder: &str) -> impl Future<Output = io::Result<()>> + Send;
+    fn sync_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + Send;
     /// The disk usage of a directory and of its file system. A missing directory counts as empty.
-    fn usage(&self, _folder: &str) -> io::Result<Usage> {
+    fn usage(&self, _dir: &str) -> io::Result<DirUsage> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }
 
 /// The disk usage of a directory and of its file system, in bytes.
 #[derive(Clone, Debug, Default)]
-pub struct Usage {
+pub struct DirUsage {
     /// The file system's device ID. `total` is its size, and `free` the space available to this process.
     pub device: u64,
     pub total: u64,
@@ -199,7 +199,7 @@ pub struct Usage {
     pub is_in_memory: bool,
     pub files: Vec<(String, u64)>,
     /// Total size of the files that were unlinked from the directory but are still open or mmapped.
-    pub unlinked: u64,
+    pub unlinked_bytes: u64,
 }
 
 #[expect(clippy::len_without_is_empty, reason = "no caller needs it")]
@@ -218,11 +218,11 @@ pub trait File: Send + 'static {
     /// be read, the process exits as with [`Runtime::halt`], before the page is used.
     ///
     /// Errors: `Unsupported` if mmap is unavailable or the file is better copied.
-    fn map(&mut self) -> impl Future<Output = io::Result<Bytes>> + Send {
+    fn mmap(&mut self) -> impl Future<Output = io::Result<Bytes>> + Send {
         async { Err(io::ErrorKind::Unsupported.into()) }
     }
     /// Like [`File::mmap`], but without the kernel's readahead.
-    fn map_for_random_reads(&mut self) -> impl Future<Output = io::Result<Bytes>> + Send {
+    fn mmap_for_random_reads(&mut self) -> impl Future<Output = io::Result<Bytes>> + Send {
         async { Err(io::ErrorKind::Unsupported.into()) }
     }
 }
@@ -236,31 +236,31 @@ pub trait Net: Send + Sync + 'static {
     fn set_peers(&self, peers: &[Member], removed: &[MemberId]);
     /// Sends without waiting. Messages that cannot be sent, and messages to a member that is no peer, are dropped.
     fn send(&self, message: Box<raftpb::Message>);
-    fn recv(&self) -> impl Future<Output = Arrival> + Send;
+    fn recv(&self) -> impl Future<Output = PeerEvent> + Send;
     /// Sends a non-Raft request to a peer, on one of etcd's other HTTP paths of the peer port.
     fn call(
         &self,
         to: MemberId,
         call: PeerCall,
-    ) -> impl Future<Output = Result<PeerAnswer, CallFailed>> + Send;
+    ) -> impl Future<Output = Result<PeerResponse, CallFailed>> + Send;
     /// Streams the snapshot `body` to the recipient of `message`. `skipped` is the image's prefix that the peer already
     /// has. Returns the peer's ack, which may arrive long after the end of `body`. The stream breaks if the future is
     /// dropped or `body` breaks. A stream is never altered or silently truncated.
     fn stream_to(
         &self,
         message: raftpb::Message,
-        skipped: Beginning,
-        body: PipeOut,
+        skipped: ImagePrefix,
+        body: PipeReader,
     ) -> impl Future<Output = Result<(), StreamFailed>> + Send;
     /// Waits for the next snapshot stream that a peer opens.
-    fn next_stream(&self) -> impl Future<Output = Inbound> + Send;
+    fn next_stream(&self) -> impl Future<Output = InboundSnapshot> + Send;
 }
 
-pub struct Inbound {
+pub struct InboundSnapshot {
     pub message: raftpb::Message,
     /// The image's prefix that the sender omitted, because this member already has it.
-    pub skipped: Beginning,
-    pub body: PipeOut,
+    pub skipped: ImagePrefix,
+    pub body: PipeReader,
     /// The ack that the snapshot's sender waits for.
     pub ack: Ack,
 }
@@ -274,7 +274,7 @@ pub enum StreamFailed {
 }
 
 #[derive(Debug)]
-pub enum Arrival {
+pub enum PeerEvent {
     Message(Box<raftpb::Message>),
     Linked(MemberId),
     Lost(MemberId),
@@ -282,7 +282,7 @@ pub enum Arrival {
     Expelled(MemberId),
 }
 
-/// A non-Raft request between members, served by [`Node::peer`](crate::Node::peer).
+/// A non-Raft request between members, served by [`Node::serve_peer_call`](crate::Node::peer).
 #[derive(Clone, Debug, PartialEq)]
 pub enum PeerCall {
     /// `POST /leases`
@@ -307,7 +307,7 @@ pub enum PeerCall {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum PeerAnswer {
+pub enum PeerResponse {
     /// The members after the promotion, ascending by id.
     Promoted(Vec<Member>),
     KeepAlive(pb::LeaseKeepAliveResponse),
@@ -318,7 +318,7 @@ pub enum PeerAnswer {
     HashKv(pb::HashKvResponse),
     Members(Vec<Member>),
     DowngradeEnabled(bool),
-    Draft(Sums),
+    Draft(Checksums),
 }
 
 /// The response to `GET /version`.
@@ -350,7 +350,11 @@ pub enum CallFailed {
 }
 
 /// The output of `work`, or None after `timeout`.
-pub(crate) async fn within<R: Runtime, T>(rt: &R, timeout: Span, work: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn with_timeout<R: Runtime, T>(
+    rt: &R,
+    timeout: Span,
+    work: impl Future<Output = T>,
+) -> Option<T> {
     let mut work = pin!(work);
     let mut sleep = pin!(rt.sleep_until(rt.now() + timeout));
     poll_fn(|cx| match work.as_mut().poll(cx) {

@@ -11,22 +11,22 @@ use std::{
 
 /// The other half of the pipe was dropped before the end of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Broken;
+pub struct BrokenPipe;
 
 /// The write half of a pipe. Dropping it breaks the stream; [`PipeWriter::finish`] closes it cleanly.
-pub struct PipeIn(Arc<Pipe>);
+pub struct PipeWriter(Arc<Pipe>);
 
 /// The read half of a pipe. Dropping it makes further writes fail.
-pub struct PipeOut(Arc<Pipe>);
+pub struct PipeReader(Arc<Pipe>);
 
 struct Pipe {
-    pieces_max: usize,
+    chunks_max: usize,
     inner: Mutex<Inner>,
 }
 
 #[derive(Default)]
 struct Inner {
-    pieces: VecDeque<Bytes>,
+    chunks: VecDeque<Bytes>,
     is_ended: bool,
     is_broken: bool,
     reader: Option<Waker>,
@@ -34,9 +34,9 @@ struct Inner {
 }
 
 /// Creates a pipe that buffers at most `chunks_max` chunks.
-pub fn pipe(pieces_max: usize) -> (PipeIn, PipeOut) {
-    let pipe = Arc::new(Pipe { pieces_max: pieces_max.max(1), inner: Mutex::default() });
-    (PipeIn(pipe.clone()), PipeOut(pipe))
+pub fn pipe(chunks_max: usize) -> (PipeWriter, PipeReader) {
+    let pipe = Arc::new(Pipe { chunks_max: chunks_max.max(1), inner: Mutex::default() });
+    (PipeWriter(pipe.clone()), PipeReader(pipe))
 }
 
 impl Pipe {
@@ -45,8 +45,8 @@ impl Pipe {
     }
 
     /// Runs `update` under the lock, then wakes the waker that it returns outside the lock.
-    fn change<T>(&self, change: impl FnOnce(&mut Inner) -> (T, Option<Waker>)) -> T {
-        let (value, waker) = change(&mut self.lock());
+    fn update<T>(&self, update: impl FnOnce(&mut Inner) -> (T, Option<Waker>)) -> T {
+        let (value, waker) = update(&mut self.lock());
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -54,19 +54,19 @@ impl Pipe {
     }
 }
 
-impl PipeIn {
+impl PipeWriter {
     /// Writes a chunk, waiting while the pipe is full.
-    pub async fn push(&self, piece: Bytes) -> Result<(), Broken> {
-        let mut piece = Some(piece);
+    pub async fn push(&self, chunk: Bytes) -> Result<(), BrokenPipe> {
+        let mut chunk = Some(chunk);
         poll_fn(|cx| {
-            self.0.change(|inner| {
+            self.0.update(|inner| {
                 if inner.is_broken {
-                    (Poll::Ready(Err(Broken)), None)
-                } else if inner.pieces.len() >= self.0.pieces_max {
+                    (Poll::Ready(Err(BrokenPipe)), None)
+                } else if inner.chunks.len() >= self.0.chunks_max {
                     inner.writer = Some(cx.waker().clone());
                     (Poll::Pending, None)
                 } else {
-                    inner.pieces.extend(piece.take());
+                    inner.chunks.extend(chunk.take());
                     (Poll::Ready(Ok(())), inner.reader.take())
                 }
             })
@@ -74,35 +74,35 @@ impl PipeIn {
         .await
     }
 
-    pub fn end(self) {
-        self.0.change(|inner| {
+    pub fn finish(self) {
+        self.0.update(|inner| {
             inner.is_ended = true;
             ((), inner.reader.take())
         });
     }
 }
 
-impl Drop for PipeIn {
+impl Drop for PipeWriter {
     fn drop(&mut self) {
-        self.0.change(|inner| {
+        self.0.update(|inner| {
             inner.is_broken |= !inner.is_ended;
             ((), inner.reader.take())
         });
     }
 }
 
-impl PipeOut {
+impl PipeReader {
     /// The next chunk, or `None` at the end. Buffered chunks are delivered before a broken pipe is reported.
-    pub async fn pull(&mut self) -> Result<Option<Bytes>, Broken> {
+    pub async fn pull(&mut self) -> Result<Option<Bytes>, BrokenPipe> {
         poll_fn(|cx| self.poll_pull(cx)).await
     }
 
-    pub fn poll_pull(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Broken>> {
-        self.0.change(|inner| {
-            if let Some(piece) = inner.pieces.pop_front() {
-                (Poll::Ready(Ok(Some(piece))), inner.writer.take())
+    pub fn poll_pull(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BrokenPipe>> {
+        self.0.update(|inner| {
+            if let Some(chunk) = inner.chunks.pop_front() {
+                (Poll::Ready(Ok(Some(chunk))), inner.writer.take())
             } else if inner.is_broken {
-                (Poll::Ready(Err(Broken)), None)
+                (Poll::Ready(Err(BrokenPipe)), None)
             } else if inner.is_ended {
                 (Poll::Ready(Ok(None)), None)
             } else {
@@ -113,9 +113,9 @@ impl PipeOut {
     }
 }
 
-impl Drop for PipeOut {
+impl Drop for PipeReader {
     fn drop(&mut self) {
-        self.0.change(|inner| {
+        self.0.update(|inner| {
             inner.is_broken = true;
             ((), inner.writer.take())
         });
@@ -123,23 +123,23 @@ impl Drop for PipeOut {
 }
 
 /// The reader's one-shot acknowledgement of a stream. Dropping it rejects the stream.
-pub struct Ack(PipeIn);
+pub struct Ack(PipeWriter);
 
-pub struct AckReceiver(PipeOut);
+pub struct AckReceiver(PipeReader);
 
 pub fn ack() -> (Ack, AckReceiver) {
-    let (tell, told) = pipe(1);
-    (Ack(tell), AckReceiver(told))
+    let (writer, reader) = pipe(1);
+    (Ack(writer), AckReceiver(reader))
 }
 
 impl Ack {
     /// Accepts the stream, or rejects it with a one-line reason.
     pub async fn send(self, result: Result<(), String>) {
-        if let Err(why) = result {
+        if let Err(reason) = result {
             // The stream's sender may have stopped waiting for the ack.
-            self.0.push(Bytes::from(why)).await.ok();
+            self.0.push(Bytes::from(reason)).await.ok();
         }
-        self.0.end();
+        self.0.finish();
     }
 }
 
@@ -147,8 +147,8 @@ impl AckReceiver {
     pub async fn recv(mut self) -> Result<(), String> {
         match self.0.pull().await {
             Ok(None) => Ok(()),
-            Ok(Some(why)) => Err(String::from_utf8_lossy(&why).into_owned()),
-            Err(Broken) => Err(ClientError::Stopped.to_string()),
+            Ok(Some(reason)) => Err(String::from_utf8_lossy(&reason).into_owned()),
+            Err(BrokenPipe) => Err(ClientError::Stopped.to_string()),
         }
     }
 }
@@ -158,47 +158,51 @@ mod tests {
     use super::*;
     use std::{future::Future, pin::pin};
 
-    fn now<T>(future: impl Future<Output = T>) -> Poll<T> {
+    fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
         pin!(future).poll(&mut Context::from_waker(Waker::noop()))
     }
 
-    const ONE: Bytes = Bytes::from_static(b"one");
-    const TWO: Bytes = Bytes::from_static(b"two");
+    const FIRST_CHUNK: Bytes = Bytes::from_static(b"one");
+    const SECOND_CHUNK: Bytes = Bytes::from_static(b"two");
 
     #[test]
-    fn pieces_arrive_in_order_and_an_end_is_no_break() {
-        let (tell, mut told) = pipe(1);
-        assert_eq!(now(told.pull()), Poll::Pending);
-        assert_eq!(now(tell.push(ONE)), Poll::Ready(Ok(())));
-        assert_eq!(now(tell.push(TWO)), Poll::Pending, "it is full");
-        assert_eq!(now(told.pull()), Poll::Ready(Ok(Some(ONE))));
-        assert_eq!(now(tell.push(TWO)), Poll::Ready(Ok(())));
-        tell.end();
-        assert_eq!(now(told.pull()), Poll::Ready(Ok(Some(TWO))));
-        assert_eq!(now(told.pull()), Poll::Ready(Ok(None)));
+    fn chunks_arrive_in_order_and_finish_closes_cleanly() {
+        let (writer, mut reader) = pipe(1);
+        assert_eq!(poll_once(reader.pull()), Poll::Pending);
+        assert_eq!(poll_once(writer.push(FIRST_CHUNK)), Poll::Ready(Ok(())));
+        assert_eq!(poll_once(writer.push(SECOND_CHUNK)), Poll::Pending, "it is full");
+        assert_eq!(poll_once(reader.pull()), Poll::Ready(Ok(Some(FIRST_CHUNK))));
+        assert_eq!(poll_once(writer.push(SECOND_CHUNK)), Poll::Ready(Ok(())));
+        writer.finish();
+        assert_eq!(poll_once(reader.pull()), Poll::Ready(Ok(Some(SECOND_CHUNK))));
+        assert_eq!(poll_once(reader.pull()), Poll::Ready(Ok(None)));
     }
 
     #[test]
     fn dropping_one_side_breaks_the_stream_for_the_other() {
-        let (tell, mut told) = pipe(9);
-        assert_eq!(now(tell.push(ONE)), Poll::Ready(Ok(())));
-        drop(tell);
-        assert_eq!(now(told.pull()), Poll::Ready(Ok(Some(ONE))), "what came before is not lost");
-        assert_eq!(now(told.pull()), Poll::Ready(Err(Broken)));
-        let (tell, told) = pipe(9);
-        drop(told);
-        assert_eq!(now(tell.push(ONE)), Poll::Ready(Err(Broken)));
+        let (writer, mut reader) = pipe(9);
+        assert_eq!(poll_once(writer.push(FIRST_CHUNK)), Poll::Ready(Ok(())));
+        drop(writer);
+        assert_eq!(
+            poll_once(reader.pull()),
+            Poll::Ready(Ok(Some(FIRST_CHUNK))),
+            "what came before is not lost"
+        );
+        assert_eq!(poll_once(reader.pull()), Poll::Ready(Err(BrokenPipe)));
+        let (writer, reader) = pipe(9);
+        drop(reader);
+        assert_eq!(poll_once(writer.push(FIRST_CHUNK)), Poll::Ready(Err(BrokenPipe)));
     }
 
     #[test]
     fn an_ack_arrives_and_a_dropped_one_is_an_error() {
-        for (said, heard) in [(Ok(()), Ok(())), (Err("no".to_string()), Err("no".to_string()))] {
+        for (sent, received) in [(Ok(()), Ok(())), (Err("no".to_string()), Err("no".to_string()))] {
             let (ack, receiver) = ack();
-            assert_eq!(now(ack.send(said)), Poll::Ready(()));
-            assert_eq!(now(receiver.recv()), Poll::Ready(heard));
+            assert_eq!(poll_once(ack.send(sent)), Poll::Ready(()));
+            assert_eq!(poll_once(receiver.recv()), Poll::Ready(received));
         }
         let (ack, receiver) = ack();
         drop(ack);
-        assert_eq!(now(receiver.recv()), Poll::Ready(Err("etcdserver: server stopped".to_string())));
+        assert_eq!(poll_once(receiver.recv()), Poll::Ready(Err("etcdserver: server stopped".to_string())));
     }
 }

@@ -17,15 +17,15 @@ pub mod wal_dir;
 
 pub use detcd_archive::Scratch;
 pub use files::Files;
-pub use forcing::{Force, Forcing};
-pub use join::{Joining, LATE_ANSWERS};
-pub use ports::{Access, Asker, FileSystem, FileType, Host, Metadata, OpenFile, Remote};
+pub use forcing::{ForceMode, ForceNewCluster};
+pub use join::{JoinConfig, LATE_RESPONSE_WAIT};
+pub use ports::{BootstrapRole, FileSystem, FileType, Host, Metadata, OpenFile, OpenMode, RemoteCluster};
 pub use self_restore::ArchiveRestore;
 
 use crate::{Disk, Level};
 use detcd_core::{ClusterId, Line, MemberId, checkpoint::snap};
 use std::{io, path::Path};
-use text::describe;
+use text::format_path_error;
 
 /// The flags that concern a member's files.
 #[derive(Clone, Copy)]
@@ -33,21 +33,21 @@ pub struct Flags<'a> {
     pub data_dir: &'a Path,
     pub wal_dir: Option<&'a Path>,
     pub archive_restore: Option<&'a ArchiveRestore>,
-    pub force: Force,
+    pub force: ForceMode,
     /// The advertised peer URLs, used in the commands that error messages suggest.
     pub peer_urls: &'a [String],
 }
 
 impl Flags<'_> {
     /// Fills in the placeholders that the driver's errors have for paths and URLs.
-    pub fn locate(&self, fault: &crate::Fault) -> String {
+    pub fn format_fault(&self, fault: &crate::Fault) -> String {
         let text = fault.0.replace("<data-dir>", &self.data_dir.display().to_string());
         text.replace("<peer-urls>", &self.peer_urls.join(","))
     }
 }
 
 /// A data directory on which a member can start.
-pub struct Prepared<D> {
+pub struct PreparedDataDir<D> {
     pub disk: D,
     /// The member and cluster IDs stored in the WAL; `None` if there is no WAL yet.
     pub owner: Option<(MemberId, ClusterId)>,
@@ -62,42 +62,45 @@ pub async fn prepare<D: Disk>(
     host: &dyn Host,
     flags: Flags<'_>,
     lock: impl Future<Output = Result<D, String>>,
-) -> Result<Prepared<D>, String> {
+) -> Result<PreparedDataDir<D>, String> {
     let Flags { data_dir, wal_dir, .. } = flags;
     // Check first: even an attempt to lock the data directory modifies the directories that it links to.
     let is_copy = wal_dir::check(fs, data_dir, wal_dir)?;
-    fs.make_folder(data_dir).map_err(|why| format!("cannot access data directory: {why}"))?;
+    fs.create_dir_all(data_dir).map_err(|reason| format!("cannot access data directory: {reason}"))?;
     let disk = lock.await?;
     if let Some(archive) = flags.archive_restore {
         self_restore::restore_if_empty(fs, host, archive, data_dir, wal_dir).await?;
     }
     import::in_place(fs, host, data_dir, wal_dir, is_copy).await?;
     let backend = lock_backend(fs, data_dir, false)?;
-    let owner = crate::owner(&disk).await.map_err(|fault| flags.locate(&fault))?;
-    Ok(Prepared { disk, owner, backend })
+    let owner = crate::owner(&disk).await.map_err(|fault| flags.format_fault(&fault))?;
+    Ok(PreparedDataDir { disk, owner, backend })
 }
 
 /// A starting member's identity, and whether it forces a new cluster.
-pub struct Admitted {
+pub struct ResolvedIdentity {
     /// The member and cluster IDs; `None` when bootstrapping a new cluster.
     pub identity: Option<(MemberId, ClusterId)>,
-    pub forcing: Forcing,
+    pub forcing: ForceNewCluster,
 }
 
 /// Determines the member's identity, from its WAL or from its peers. Pass `joining` for a member without a WAL, unless
 /// it is known to bootstrap a new cluster.
-pub async fn admit(
+pub async fn resolve_identity(
     fs: Files<'_>,
     host: &dyn Host,
     flags: Flags<'_>,
     owner: Option<(MemberId, ClusterId)>,
-    joining: Option<&Joining>,
-) -> Result<Admitted, String> {
+    joining: Option<&JoinConfig>,
+) -> Result<ResolvedIdentity, String> {
     let identity = match (owner, joining) {
-        (None, Some(joining)) => joining.identity(host, flags.data_dir).await?,
+        (None, Some(joining)) => joining.fetch_identity(host, flags.data_dir).await?,
         _ => owner,
     };
-    Ok(Admitted { identity, forcing: Forcing::new(fs, flags.data_dir, flags.force, owner.is_some())? })
+    Ok(ResolvedIdentity {
+        identity,
+        forcing: ForceNewCluster::new(fs, flags.data_dir, flags.force, owner.is_some())?,
+    })
 }
 
 /// Opens etcd's backend file and locks it as etcd does, so that the two servers exclude each other. etcd refuses to start
@@ -107,14 +110,14 @@ pub fn lock_backend(
     data_dir: &Path,
     may_create: bool,
 ) -> Result<Option<Box<dyn OpenFile>>, String> {
-    let snaps = data_dir.join(snap::FOLDER);
-    if may_create && !fs.is_dir(&snaps) {
-        fs.make_folder(&snaps)?;
+    let snap_dir = data_dir.join(snap::SNAP_DIR);
+    if may_create && !fs.is_dir(&snap_dir) {
+        fs.create_dir_all(&snap_dir)?;
     }
-    let path = snaps.join(snap::BACKEND);
-    let file = match fs.open(&path, if may_create { Access::Create } else { Access::Append }) {
+    let path = snap_dir.join(snap::BACKEND_FILE);
+    let file = match fs.open(&path, if may_create { OpenMode::Create } else { OpenMode::Append }) {
         Err(error) if error.kind() == io::ErrorKind::NotFound && !may_create => return Ok(None),
-        opened => opened.map_err(|error| describe("open", &path, &error))?,
+        opened => opened.map_err(|error| format_path_error("open", &path, &error))?,
     };
     match file.try_lock() {
         Ok(()) => {}
@@ -123,8 +126,8 @@ pub fn lock_backend(
         }
         // Not fatal: the WAL segments use another kind of lock, which keeps a second server out.
         Err(error) => {
-            let line = Line::new("the file system cannot lock this file").text("path", path.display());
-            fs.log(Level::Warn, line.text("error", error));
+            let line = Line::new("the file system cannot lock this file").with_text("path", path.display());
+            fs.log(Level::Warn, line.with_text("error", error));
         }
     }
     Ok(Some(file))

@@ -31,7 +31,7 @@ pub trait FileSystem: Sync {
     /// Removes a directory, which must be empty.
     fn rmdir(&self, path: &Path) -> io::Result<()>;
     fn sync_dir(&self, directory: &Path) -> io::Result<()>;
-    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn OpenFile>>;
+    fn open(&self, path: &Path, access: OpenMode) -> io::Result<Box<dyn OpenFile>>;
     /// The bytes that this process may still write to the file system of a directory.
     fn free_bytes(&self, directory: &Path) -> io::Result<u64>;
     /// Provides anonymous temporary files on the file system of `directory`.
@@ -39,7 +39,7 @@ pub trait FileSystem: Sync {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum OpenMode {
     Read,
     /// Reads and appends to a file that exists.
     Append,
@@ -60,7 +60,7 @@ pub trait OpenFile: Send + Sync {
     /// Errors: `WouldBlock` if another process has it; any other if the file system cannot lock.
     fn try_lock(&self) -> io::Result<()>;
     /// Mmaps the whole file; see [`File::mmap`](crate::File::mmap).
-    fn map(&self) -> io::Result<Bytes>;
+    fn mmap(&self) -> io::Result<Bytes>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,10 +78,10 @@ pub struct Metadata {
     pub device: u64,
     pub inode: u64,
     /// The file's birth time, if the file system records it.
-    pub born: Option<u64>,
-    pub modified: u64,
+    pub birth_time: Option<u64>,
+    pub mtime: u64,
     /// The inode's change time (ctime), which a rename also updates.
-    pub changed: u64,
+    pub ctime: u64,
 }
 
 /// The clock and the network of a member that has no identity yet.
@@ -92,12 +92,12 @@ pub trait Host: Sync {
     fn format_time(&self, ms: u64) -> String;
     fn sleep(&self, span: Span) -> BoxFuture<'_, ()>;
     /// `GET /members` at a peer URL. `None` if there is no usable response.
-    fn members<'a>(&'a self, url: &'a str, asker: Asker) -> BoxFuture<'a, Option<Remote>>;
+    fn members<'a>(&'a self, url: &'a str, role: BootstrapRole) -> BoxFuture<'a, Option<RemoteCluster>>;
     /// Sends `GET /version` to each member. Omits members that do not respond.
     fn versions<'a>(
         &'a self,
         members: &'a [Member],
-        asker: Asker,
+        role: BootstrapRole,
     ) -> BoxFuture<'a, Vec<(MemberId, Versions)>>;
     /// Whether two lists of URLs resolve to the same addresses. Fails if a lookup fails.
     fn are_same_urls(&self, one: &[String], other: &[String]) -> Result<bool, String>;
@@ -105,7 +105,7 @@ pub trait Host: Sync {
 
 /// A cluster as described by one of its members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Remote {
+pub struct RemoteCluster {
     pub cluster: ClusterId,
     /// The cluster's members, sorted by ID.
     pub members: Vec<Member>,
@@ -114,20 +114,20 @@ pub struct Remote {
 /// The role of a starting member that queries its peers. It determines how long to wait for peers that are still
 /// starting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asker {
+pub enum BootstrapRole {
     /// A member of a new cluster. It usually gets no response, because its peers are starting too.
     Founder,
     /// A member that joins an existing cluster. It cannot start without a response.
     Joiner,
 }
 
-impl Asker {
+impl BootstrapRole {
     /// The timeout for querying `peers` peers. It is linear in their number, because etcd queries them sequentially.
     pub fn wait_max(self, peers: usize) -> Span {
-        let each = match self {
-            Asker::Founder => 1,
-            Asker::Joiner => 10,
+        let secs_per_peer = match self {
+            BootstrapRole::Founder => 1,
+            BootstrapRole::Joiner => 10,
         };
-        Span::secs(each * peers as u64)
+        Span::secs(secs_per_peer * peers as u64)
     }
 }

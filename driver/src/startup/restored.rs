@@ -9,7 +9,7 @@ use detcd_core::{
 use std::path::Path;
 
 /// The number of revisions that a restore skips: more than the old cluster can have created after the snapshot.
-pub const SKIP: i64 = 1_000_000_000;
+pub const REVISION_BUMP: i64 = 1_000_000_000;
 
 /// Fails unless a tool may create a member in `data_dir`.
 pub fn require_empty(fs: Files, data_dir: &Path) -> Result<(), String> {
@@ -20,44 +20,44 @@ pub fn require_empty(fs: Files, data_dir: &Path) -> Result<(), String> {
 }
 
 /// Fails unless a restore may write to this data directory and WAL directory.
-pub fn check(fs: Files, data_dir: &Path, wals: &Path) -> Result<(), String> {
+pub fn check_target_dirs(fs: Files, data_dir: &Path, wal_path: &Path) -> Result<(), String> {
     require_empty(fs, data_dir)?;
-    if fs.exists(wals) && !fs.is_new_volume(wals) {
-        return Err(format!("wal-dir {:?} exists", wals.display().to_string()));
+    if fs.exists(wal_path) && !fs.is_new_volume(wal_path) {
+        return Err(format!("wal-dir {:?} exists", wal_path.display().to_string()));
     }
     Ok(())
 }
 
 /// Writes a data directory, with its WAL in `wal_path`.
-pub fn write(fs: Files, member: MemberFiles, data_dir: &Path, wals: &Path) -> Result<(), String> {
+pub fn write(fs: Files, member: MemberFiles, data_dir: &Path, wal_path: &Path) -> Result<(), String> {
     if fs.bugs.has(SeededBug::RestoreWritesWalFirst) {
-        fs.make_folder(&data_dir.join("member"))?;
-        Log(member.segment.0, member.segment.1.clone()).write(fs, data_dir, wals)?;
+        fs.create_dir_all(&data_dir.join("member"))?;
+        PendingWal(member.segment.0, member.segment.1.clone()).write(fs, data_dir, wal_path)?;
     }
-    write_state(fs, member, &data_dir.join(snap::FOLDER))?.write(fs, data_dir, wals)
+    write_state(fs, member, &data_dir.join(snap::SNAP_DIR))?.write(fs, data_dir, wal_path)
 }
 
 /// A WAL segment that is yet to be written. It is written last: a directory without a WAL does not count as a member.
-pub(super) struct Log(SegmentName, Bytes);
+pub(super) struct PendingWal(SegmentName, Bytes);
 
 /// Writes the backend file and the `.snap` file to `snap_dir`.
-pub(super) fn write_state(fs: Files, member: MemberFiles, snaps: &Path) -> Result<Log, String> {
-    fs.make_folder(snaps)?;
+pub(super) fn write_state(fs: Files, member: MemberFiles, snap_dir: &Path) -> Result<PendingWal, String> {
+    fs.create_dir_all(snap_dir)?;
     // Use etcd's file name, so that etcd can start on the directory as well.
-    fs.write_image(&snaps.join(snap::BACKEND), Image::new(member.view, &member.log_position))?;
+    fs.write_image(&snap_dir.join(snap::BACKEND_FILE), Image::new(member.view, &member.log_position))?;
     let (name, bytes) = member.snap;
-    fs.write(&snaps.join(name), &bytes)?;
-    fs.sync_folder(snaps)?;
-    Ok(Log(member.segment.0, member.segment.1))
+    fs.write(&snap_dir.join(name), &bytes)?;
+    fs.fsync_dir(snap_dir)?;
+    Ok(PendingWal(member.segment.0, member.segment.1))
 }
 
-impl Log {
+impl PendingWal {
     /// Writes the WAL to the directory `wal_path`, for the member whose state is in `data_dir`.
-    pub fn write(self, fs: Files, data_dir: &Path, wals: &Path) -> Result<(), String> {
-        fs.make_folder(wals)?;
-        fs.write(&wals.join(self.0.file_name()), &self.1)?;
-        fs.sync_folder(wals)?;
+    pub fn write(self, fs: Files, data_dir: &Path, wal_path: &Path) -> Result<(), String> {
+        fs.create_dir_all(wal_path)?;
+        fs.write(&wal_path.join(self.0.file_name()), &self.1)?;
+        fs.fsync_dir(wal_path)?;
         // With the symlink, a start without `--wal-dir` finds the WAL, and a start with a different WAL fails.
-        wal_dir::link_restored(fs, data_dir, wals)
+        wal_dir::link_restored(fs, data_dir, wal_path)
     }
 }

@@ -3,7 +3,7 @@
 //! The member starts empty only if the object store responds and holds no archive at all. In any doubt, startup fails.
 use super::{
     Files, Host, restored,
-    text::{describe, shell_word},
+    text::{format_path_error, shell_quote},
 };
 use crate::Level;
 use detcd_archive::{
@@ -13,15 +13,15 @@ use detcd_archive::{
 };
 use detcd_core::{
     ClusterId, Line, Member, Span,
-    checkpoint::{Loaded, new_cluster, snap},
+    checkpoint::{LoadedState, new_cluster, snap},
 };
 use std::{path::Path, sync::Arc};
 
 /// The temporary directory that holds the restored state until it is complete.
-const WORK: &str = "restore.tmp";
+const WORK_DIR: &str = "restore.tmp";
 /// A marker file that stays beside the restored state until the WAL is written too. It has the prefix of temporary
 /// files, so a starting member removes it.
-const MARKER: &str = "tmp.restoring";
+const MARKER_FILE: &str = "tmp.restoring";
 /// Time allowed for one archive upload, in addition to the upload interval.
 const UPLOAD_MS: u64 = 2_000;
 /// An upper bound of the revisions that a member creates per millisecond.
@@ -41,7 +41,7 @@ pub struct ArchiveRestore {
 
 /// Whether the data directory holds an interrupted restore, which may not have written its WAL.
 pub fn is_unfinished(fs: Files, data_dir: &Path) -> bool {
-    fs.exists(data_dir.join(snap::FOLDER).join(MARKER))
+    fs.exists(data_dir.join(snap::SNAP_DIR).join(MARKER_FILE))
 }
 
 /// Restores the member if it has no data. The caller has locked the data directory.
@@ -49,51 +49,52 @@ pub async fn restore_if_empty(
     fs: Files<'_>,
     host: &dyn Host,
     archive: &ArchiveRestore,
-    folder: &Path,
+    data_dir: &Path,
     wal_dir: Option<&Path>,
 ) -> Result<(), String> {
-    let (snaps, work, usual) = (folder.join(snap::FOLDER), folder.join(WORK), folder.join("member/wal"));
-    let wals = wal_dir.unwrap_or(&usual);
-    if fs.has_log(wals)? || fs.has_log(&usual)? {
+    let (snap_dir, work, default_wal_dir) =
+        (data_dir.join(snap::SNAP_DIR), data_dir.join(WORK_DIR), data_dir.join("member/wal"));
+    let wal_path = wal_dir.unwrap_or(&default_wal_dir);
+    if fs.has_wal(wal_path)? || fs.has_wal(&default_wal_dir)? {
         return Ok(());
     }
     fs.remove_all(&work)?;
-    if is_unfinished(fs, folder) {
-        fs.move_to(&snaps, &work)?;
+    if is_unfinished(fs, data_dir) {
+        fs.rename_durably(&snap_dir, &work)?;
         fs.remove_all(&work)?;
     }
-    let failed = |why: String| format!("cannot restore this member from {}: {why}", archive.location);
-    if !fs.is_empty_or_absent(&snaps) {
+    let failed = |reason: String| format!("cannot restore this member from {}: {reason}", archive.location);
+    if !fs.is_empty_or_absent(&snap_dir) {
         return Err(failed(format!(
             "{} has files, and the log is missing: move them away first",
-            snaps.display()
+            snap_dir.display()
         )));
     }
     let members = archive.members.clone()?;
-    let Some(state) = newest(fs, host, archive, &members[0], folder).await.map_err(failed)? else {
+    let Some(state) = restore_newest(fs, host, archive, &members[0], data_dir).await.map_err(failed)? else {
         let line = Line::new("the archive is empty; starting a new cluster");
-        fs.log(Level::Info, line.text("archive", &archive.location));
+        fs.log(Level::Info, line.with_text("archive", &archive.location));
         return Ok(());
     };
     let Restored { view, log_position, point, highest_revision, .. } = state;
     // The revision bump grows with elapsed time, so that a member that loses its data again before its first upload
     // does not reuse revisions.
     let elapsed_ms = i64::try_from(host.wall_ms().saturating_sub(point.time)).unwrap_or(i64::MAX);
-    let skip = elapsed_ms.saturating_mul(REVISIONS_PER_MS).saturating_add(restored::SKIP);
-    let skip = skip.saturating_add(highest_revision - point.revision);
-    let (loaded, me) = (Loaded { view, log_position, storage_version: None }, members[0].id);
-    let member = new_cluster(loaded, members, me, Some(skip))
+    let revision_bump = elapsed_ms.saturating_mul(REVISIONS_PER_MS).saturating_add(restored::REVISION_BUMP);
+    let revision_bump = revision_bump.saturating_add(highest_revision - point.revision);
+    let (loaded, me) = (LoadedState { view, log_position, storage_version: None }, members[0].id);
+    let member = new_cluster(loaded, members, me, Some(revision_bump))
         .ok_or_else(|| failed("the revision would overflow".into()))?;
     let revision = member.view.keyspace.revision();
-    let log = restored::write_state(fs, member, &work)?;
-    fs.mark(&work.join(MARKER))?;
-    fs.make_folder(&folder.join("member"))?;
-    fs.move_to(&work, &snaps)?;
-    log.write(fs, folder, wals)?;
-    fs.remove_file(&snaps.join(MARKER))?;
-    fs.sync_folder(&snaps)?;
+    let wal = restored::write_state(fs, member, &work)?;
+    fs.create_marker(&work.join(MARKER_FILE))?;
+    fs.create_dir_all(&data_dir.join("member"))?;
+    fs.rename_durably(&work, &snap_dir)?;
+    wal.write(fs, data_dir, wal_path)?;
+    fs.remove_file(&snap_dir.join(MARKER_FILE))?;
+    fs.fsync_dir(&snap_dir)?;
     let line = Line::new("restored this member from its archive; later writes are lost")
-        .text("archive", &archive.location)
+        .with_text("archive", &archive.location)
         .with("archived-until", host.format_time(point.time))
         .with("archived-revision", point.revision);
     fs.log(Level::Warn, line.with("revision", revision));
@@ -101,17 +102,18 @@ pub async fn restore_if_empty(
 }
 
 /// Restores the newest archived state of this member's cluster; `None` if the archive is empty.
-async fn newest(
+async fn restore_newest(
     fs: Files<'_>,
     host: &dyn Host,
     archive: &ArchiveRestore,
     me: &Member,
-    folder: &Path,
+    data_dir: &Path,
 ) -> Result<Option<Restored>, String> {
-    let (store, cluster) = (&*archive.store, ClusterId::of_members([me.id]));
-    let by_hand = || format!("`etcdutl archive list {}` shows what it has", shell_word(&archive.location));
-    let mut scratch =
-        fs.scratch(folder, (fs.memory)()).map_err(|error| describe("create a file in", folder, &error))?;
+    let (store, cluster) = (&*archive.store, ClusterId::from_members([me.id]));
+    let list_hint = || format!("`etcdutl archive list {}` shows what it has", shell_quote(&archive.location));
+    let mut scratch = fs
+        .scratch(data_dir, (fs.memory_budget)())
+        .map_err(|error| format_path_error("create a file in", data_dir, &error))?;
     let state =
         match restore(store, Request { cluster: Some(cluster), ..Request::default() }, &mut *scratch).await {
             Ok(state) => state,
@@ -122,12 +124,12 @@ async fn newest(
                     Some(other) => Err(format!(
                         "it has cluster {}, and these peer URLs and this token make cluster {cluster}; {}",
                         other.name.cluster,
-                        by_hand()
+                        list_hint()
                     )),
                 };
             }
-            Err(Error::Io(why)) => return Err(why),
-            Err(error) => return Err(format!("{error}; {}", by_hand())),
+            Err(Error::Io(reason)) => return Err(reason),
+            Err(error) => return Err(format!("{error}; {}", list_hint())),
         };
     if let Some(other) = state.view.members.iter().find(|member| member.id != me.id) {
         return Err(format!(
@@ -136,12 +138,12 @@ async fn newest(
             other.peer_urls.join(",")
         ));
     }
-    require_silence(fs, host, archive, &state).await?;
+    require_no_active_uploader(fs, host, archive, &state).await?;
     Ok(Some(state))
 }
 
 /// Fails if the archive is still growing: this member then runs elsewhere, for example on a partitioned node.
-async fn require_silence(
+async fn require_no_active_uploader(
     fs: Files<'_>,
     host: &dyn Host,
     archive: &ArchiveRestore,

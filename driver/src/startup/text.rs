@@ -2,17 +2,17 @@
 use std::{io, path::Path};
 
 /// Formats an error as Go's `PathError` does: `open a.db: permission denied`.
-pub fn describe(doing: &str, path: &Path, error: &io::Error) -> String {
-    let why = match error.kind() {
+pub fn format_path_error(operation: &str, path: &Path, error: &io::Error) -> String {
+    let reason = match error.kind() {
         io::ErrorKind::NotFound => "no such file or directory".to_string(),
         io::ErrorKind::PermissionDenied => "permission denied".to_string(),
         _ => error.to_string(),
     };
-    format!("{doing} {}: {why}", path.display())
+    format!("{operation} {}: {reason}", path.display())
 }
 
 /// Quotes a word for a shell, so that a suggested command can be copied.
-pub fn shell_word(word: &str) -> String {
+pub fn shell_quote(word: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/:.,_-[]".contains(letter);
     if word.chars().all(is_plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }

@@ -9,15 +9,15 @@ use crate::{
     storage::{
         checkpoint_files::{self as files, FileKind},
         image,
-        wal_writer::{self, path},
+        wal_writer::{self, segment_path},
     },
     sync::{latch::Latch, mailbox::Mailbox},
 };
 use bytes::Bytes;
 use detcd_core::{
     Config, Input, Line, Moment, SeededBug, Span, View,
-    checkpoint::{Image, LogPosition, Summing, Sums, snap},
-    store::Packer,
+    checkpoint::{Checksummer, Checksums, Image, LogPosition, snap},
+    store::BlockPacker,
     wal::{SegmentName, obsolete_segments},
 };
 use detcd_proto::raftpb;
@@ -29,14 +29,14 @@ use std::{
 /// The longest pause after an fsync. Longer pauses would delay a checkpoint too much on slow disks.
 const PAUSE_MAX: Span = Span::millis(5);
 
-pub enum Order {
+pub enum CheckpointCommand {
     Write { view: Box<View>, log_position: Box<LogPosition> },
-    Forget { checkpoints_below: u64, log_upto: u64 },
+    Purge { checkpoints_below: u64, wal_upto: u64 },
 }
 
 pub struct CheckpointWriter<R: Runtime> {
     pub rt: R,
-    pub work: Mailbox<Order>,
+    pub work: Mailbox<CheckpointCommand>,
     pub inbox: Mailbox<Input>,
     pub stopping: Latch,
     pub meters: Arc<Meters>,
@@ -47,12 +47,14 @@ pub struct CheckpointWriter<R: Runtime> {
 pub async fn run<R: Runtime>(writer: CheckpointWriter<R>) {
     let mut batch = Vec::new();
     while writer.work.recv_batch(&mut batch, 1).await {
-        for order in batch.drain(..) {
-            match order {
-                Order::Write { view, log_position } => writer.write_and_report(*view, &log_position).await,
-                Order::Forget { checkpoints_below, log_upto } => {
-                    writer.forget_checkpoints(checkpoints_below).await;
-                    writer.forget_log(log_upto).await;
+        for command in batch.drain(..) {
+            match command {
+                CheckpointCommand::Write { view, log_position } => {
+                    writer.write_and_report(*view, &log_position).await
+                }
+                CheckpointCommand::Purge { checkpoints_below, wal_upto } => {
+                    writer.purge_checkpoints(checkpoints_below).await;
+                    writer.purge_wal(wal_upto).await;
                 }
             }
         }
@@ -60,15 +62,15 @@ pub async fn run<R: Runtime>(writer: CheckpointWriter<R>) {
 }
 
 pub struct WrittenImage {
-    begun: Moment,
+    started_at: Moment,
     /// The content of the `.snap` file.
     message: raftpb::Snapshot,
-    pub sums: Sums,
-    packer: Packer,
+    pub checksums: Checksums,
+    packer: BlockPacker,
 }
 
 impl<R: Runtime> CheckpointWriter<R> {
-    pub fn with_work(&self, work: Mailbox<Order>) -> CheckpointWriter<R> {
+    pub fn with_work(&self, work: Mailbox<CheckpointCommand>) -> CheckpointWriter<R> {
         CheckpointWriter {
             rt: self.rt.clone(),
             work,
@@ -84,13 +86,17 @@ impl<R: Runtime> CheckpointWriter<R> {
         let index = log_position.index;
         match self.write(view, log_position).await {
             Ok(Some(_)) if self.config.bugs.has(SeededBug::SnapWalOrder) => {}
-            Ok(Some(WrittenImage { sums, packer, .. })) => {
-                let mapped = match self.rt.disk().open(&files::image(index)).await {
-                    Ok(mut file) => image::map(&mut file, &self.config).await,
+            Ok(Some(WrittenImage { checksums, packer, .. })) => {
+                let mapped = match self.rt.disk().open(&files::image_path(index)).await {
+                    Ok(mut file) => image::mmap_cold_values(&mut file, &self.config).await,
                     Err(_) => None,
                 };
                 let cold = mapped.map(|mapped| packer.finish(mapped));
-                self.inbox.push_completion(Input::CheckpointDone { index, bytes: sums.image_len(), cold });
+                self.inbox.push_completion(Input::CheckpointDone {
+                    index,
+                    bytes: checksums.image_len(),
+                    cold,
+                });
             }
             // The member is stopping. The next start removes the temporary file.
             Ok(None) => {}
@@ -100,7 +106,9 @@ impl<R: Runtime> CheckpointWriter<R> {
                 }
                 self.rt.log(
                     Level::Warn,
-                    Line::new("failed to save snapshot").with("snapshot-index", index).text("error", &error),
+                    Line::new("failed to save snapshot")
+                        .with("snapshot-index", index)
+                        .with_text("error", &error),
                 );
                 self.remove_failed(log_position).await;
                 self.inbox.push_completion(Input::CheckpointFailed { index });
@@ -113,14 +121,14 @@ impl<R: Runtime> CheckpointWriter<R> {
         let index = log_position.index;
         // The `.snap` file is renamed last. If it exists, the checkpoint was complete before this attempt to
         // write it again.
-        let small = files::snap(log_position.term, index);
-        let names = self.list(files::FOLDER).await;
-        let is_whole = names.iter().any(|name| small == format!("{}/{name}", files::FOLDER));
-        for name in [small, files::sums(index), files::image(index)] {
+        let snap_path = files::snap(log_position.term, index);
+        let names = self.list(files::SNAP_DIR).await;
+        let is_complete = names.iter().any(|name| snap_path == format!("{}/{name}", files::SNAP_DIR));
+        for name in [snap_path, files::checksums_path(index), files::image_path(index)] {
             if !self.config.bugs.has(SeededBug::FailedCheckpointStays) {
-                self.remove(&files::draft(&name)).await;
+                self.remove(&files::temp_path(&name)).await;
             }
-            if !is_whole {
+            if !is_complete {
                 self.remove(&name).await;
             }
         }
@@ -128,86 +136,94 @@ impl<R: Runtime> CheckpointWriter<R> {
 
     /// Writes all files of a checkpoint. Returns `None` if shutdown interrupted the write.
     pub async fn write(&self, view: View, log_position: &LogPosition) -> io::Result<Option<WrittenImage>> {
-        let Some(image) = self.draft(view, log_position).await? else { return Ok(None) };
-        self.complete(&image, log_position).await?;
+        let Some(image) = self.write_temp_image(view, log_position).await? else { return Ok(None) };
+        self.finalize(&image, log_position).await?;
         Ok(Some(image))
     }
 
     /// Writes the image under its temporary name. Returns `None` if shutdown interrupted the write.
-    async fn draft(&self, view: View, log_position: &LogPosition) -> io::Result<Option<WrittenImage>> {
-        let begun = self.rt.now();
+    async fn write_temp_image(
+        &self,
+        view: View,
+        log_position: &LogPosition,
+    ) -> io::Result<Option<WrittenImage>> {
+        let started_at = self.rt.now();
         // The `.snap` file contains the members, so build it before the image consumes the view.
         let message = snap::message(&view, log_position);
         let keyspace = view.keyspace.clone();
         let mut image = Image::new(view, log_position);
-        let mut packer = Packer::new(self.config.has_small_values_cold(image.len()))
+        let mut packer = BlockPacker::new(self.config.keeps_small_values_on_disk(image.len()))
             .with_bugs(self.config.bugs)
             .sharing_keys_with(keyspace);
-        let mut file = self.create_temporary(&files::image(log_position.index)).await?;
-        let (mut sums, mut unsynced) = (Summing::default(), 0);
-        let usual = self.config.limits.checkpoint_pieces_synced;
-        let mut together = usual;
-        let piece_bytes = self.config.limits.checkpoint_piece_bytes;
+        let mut file = self.create_temporary(&files::image_path(log_position.index)).await?;
+        let (mut checksums, mut unsynced_chunks) = (Checksummer::default(), 0);
+        let chunks_per_sync_min = self.config.limits.checkpoint_pieces_synced;
+        let mut chunks_per_sync = chunks_per_sync_min;
+        let chunk_bytes = self.config.limits.checkpoint_piece_bytes;
         loop {
-            let mut piece =
-                Vec::with_capacity(piece_bytes.min(usize::try_from(image.len()).unwrap_or(piece_bytes)));
+            let mut chunk =
+                Vec::with_capacity(chunk_bytes.min(usize::try_from(image.len()).unwrap_or(chunk_bytes)));
             if self.stopping.is_open() {
                 return Ok(None);
             }
-            if !image.next_packed(piece_bytes, &mut piece, Some(&mut packer)) {
+            if !image.write_next_with_offsets(chunk_bytes, &mut chunk, Some(&mut packer)) {
                 break;
             }
-            self.forget_during(log_position.index).await;
-            sums.feed(&piece);
-            file.append(Bytes::from(piece)).await?;
-            unsynced += 1;
-            if unsynced >= together {
-                unsynced = 0;
-                let synced = self.sync(&mut file).await?;
+            self.purge_during_write(log_position.index).await;
+            checksums.feed(&chunk);
+            file.append(Bytes::from(chunk)).await?;
+            unsynced_chunks += 1;
+            if unsynced_chunks >= chunks_per_sync {
+                unsynced_chunks = 0;
+                let sync_duration = self.timed_sync(&mut file).await?;
                 if self.budgets.is_checkpoint_urgent.load(Relaxed) {
-                    together = 16 * usual;
+                    chunks_per_sync = 16 * chunks_per_sync_min;
                     continue;
                 }
                 // On a hard disk an fsync is slow however little was written, so write more chunks per fsync.
-                together = if synced > PAUSE_MAX { (2 * together).min(8 * usual) } else { usual };
+                chunks_per_sync = if sync_duration > PAUSE_MAX {
+                    (2 * chunks_per_sync).min(8 * chunks_per_sync_min)
+                } else {
+                    chunks_per_sync_min
+                };
                 // Pause to leave half of the disk's time to the WAL, or less if fsyncs are slow.
-                let pause = self.rt.sleep_until(self.rt.now() + synced.min(PAUSE_MAX));
-                if self.stopping.or_open(pause).await.is_none() {
+                let pause = self.rt.sleep_until(self.rt.now() + sync_duration.min(PAUSE_MAX));
+                if self.stopping.run_until_open(pause).await.is_none() {
                     return Ok(None);
                 }
             }
         }
         if self.config.bugs.has(SeededBug::SnapWalOrder) {
-            let (index, bytes) = (log_position.index, sums.fed());
+            let (index, bytes) = (log_position.index, checksums.bytes_fed());
             self.inbox.push_completion(Input::CheckpointDone { index, bytes, cold: None });
         }
-        self.meters.snap_db_fsync.observe(self.sync(&mut file).await?);
-        Ok(Some(WrittenImage { begun, message, sums: sums.finish(), packer }))
+        self.meters.snap_db_fsync.observe(self.timed_sync(&mut file).await?);
+        Ok(Some(WrittenImage { started_at, message, checksums: checksums.finish(), packer }))
     }
 
     /// Renames the image into place, then writes its checksums and the `.snap` file.
-    async fn complete(&self, image: &WrittenImage, log_position: &LogPosition) -> io::Result<()> {
-        let (disk, name) = (self.rt.disk(), files::image(log_position.index));
-        disk.rename(&files::draft(&name), &name).await?;
-        self.save(&files::sums(log_position.index), Bytes::from(image.sums.encode())).await?;
-        self.meters.snap_db_save.observe(self.rt.now() - image.begun);
+    async fn finalize(&self, image: &WrittenImage, log_position: &LogPosition) -> io::Result<()> {
+        let (disk, name) = (self.rt.disk(), files::image_path(log_position.index));
+        disk.rename(&files::temp_path(&name), &name).await?;
+        self.save(&files::checksums_path(log_position.index), Bytes::from(image.checksums.encode())).await?;
+        self.meters.snap_db_save.observe(self.rt.now() - image.started_at);
 
-        let begun = self.rt.now();
+        let started_at = self.rt.now();
         let snap = snap::encode(&image.message);
-        self.meters.snap_marshalling.observe(self.rt.now() - begun);
-        let synced =
+        self.meters.snap_marshalling.observe(self.rt.now() - started_at);
+        let sync_duration =
             self.save(&files::snap(log_position.term, log_position.index), Bytes::from(snap)).await?;
-        self.meters.snap_fsync.observe(synced);
+        self.meters.snap_fsync.observe(sync_duration);
         if !self.config.bugs.has(SeededBug::SnapRenameNoDirsync) {
-            disk.sync_dir(files::FOLDER).await?;
+            disk.sync_dir(files::SNAP_DIR).await?;
         }
-        self.meters.snap_save.observe(self.rt.now() - begun);
+        self.meters.snap_save.observe(self.rt.now() - started_at);
         Ok(())
     }
 
     /// Opens an empty file at the temporary path for `name`.
     async fn create_temporary(&self, name: &str) -> io::Result<<R::Disk as Disk>::File> {
-        let mut file = self.rt.disk().open(&files::draft(name)).await?;
+        let mut file = self.rt.disk().open(&files::temp_path(name)).await?;
         if file.len().await? > 0 {
             file.truncate(0).await?;
         }
@@ -215,38 +231,38 @@ impl<R: Runtime> CheckpointWriter<R> {
     }
 
     /// Fsyncs the file, and returns how long that took.
-    async fn sync(&self, file: &mut <R::Disk as Disk>::File) -> io::Result<Span> {
-        let begun = self.rt.now();
+    async fn timed_sync(&self, file: &mut <R::Disk as Disk>::File) -> io::Result<Span> {
+        let started_at = self.rt.now();
         file.sync().await?;
-        Ok(self.rt.now() - begun)
+        Ok(self.rt.now() - started_at)
     }
 
     /// Writes a temporary file, fsyncs it and renames it to `name`. Returns the duration of the fsync.
     pub async fn save(&self, name: &str, bytes: Bytes) -> io::Result<Span> {
         let mut file = self.create_temporary(name).await?;
         file.append(bytes).await?;
-        let took = self.sync(&mut file).await?;
+        let sync_duration = self.timed_sync(&mut file).await?;
         drop(file);
-        self.rt.disk().rename(&files::draft(name), name).await?;
-        Ok(took)
+        self.rt.disk().rename(&files::temp_path(name), name).await?;
+        Ok(sync_duration)
     }
 
     /// Runs a queued purge while the checkpoint at `index` is being written, since the write may need the disk space. A
     /// purge that depends on this checkpoint waits until it is complete.
-    async fn forget_during(&self, index: u64) {
-        let is_older = |order: &Order| matches!(order, Order::Forget { checkpoints_below, .. } if *checkpoints_below < index);
-        if let Some(Order::Forget { checkpoints_below, log_upto }) = self.work.pop_if(is_older) {
-            self.forget_checkpoints(checkpoints_below).await;
-            self.forget_log(log_upto).await;
+    async fn purge_during_write(&self, index: u64) {
+        let is_older = |command: &CheckpointCommand| matches!(command, CheckpointCommand::Purge { checkpoints_below, .. } if *checkpoints_below < index);
+        if let Some(CheckpointCommand::Purge { checkpoints_below, wal_upto }) = self.work.pop_if(is_older) {
+            self.purge_checkpoints(checkpoints_below).await;
+            self.purge_wal(wal_upto).await;
         }
     }
 
-    async fn forget_checkpoints(&self, below: u64) {
-        for name in self.list(files::FOLDER).await {
-            let path = format!("{}/{name}", files::FOLDER);
+    async fn purge_checkpoints(&self, below: u64) {
+        for name in self.list(files::SNAP_DIR).await {
+            let path = format!("{}/{name}", files::SNAP_DIR);
             if let Some(FileKind::Checkpoint(index)) = FileKind::parse(&name)
                 && index < below
-                && !(self.config.bugs.has(SeededBug::OldSumsStay) && path == files::sums(index))
+                && !(self.config.bugs.has(SeededBug::OldSumsStay) && path == files::checksums_path(index))
             {
                 self.remove(&path).await;
             }
@@ -254,22 +270,22 @@ impl<R: Runtime> CheckpointWriter<R> {
     }
 
     /// Purges obsolete WAL segments, oldest first, so that the remaining segments are contiguous after a power loss.
-    async fn forget_log(&self, upto: u64) {
-        let names = self.list(wal_writer::FOLDER).await;
+    async fn purge_wal(&self, upto: u64) {
+        let names = self.list(wal_writer::WAL_DIR).await;
         let mut segments: Vec<SegmentName> =
             names.iter().filter_map(|name| SegmentName::parse(name)).collect();
         segments.sort();
         for segment in obsolete_segments(&segments, upto) {
-            let name = path(*segment);
+            let name = segment_path(*segment);
             if self.remove(&name).await {
                 self.rt.log(Level::Info, Line::new("purged").with("path", name));
             }
         }
     }
 
-    async fn list(&self, folder: &str) -> Vec<String> {
-        self.rt.disk().list(folder).await.unwrap_or_else(|error| {
-            self.rt.log(Level::Warn, Line::formatted(format_args!("listing {folder}: {error}")));
+    async fn list(&self, dir: &str) -> Vec<String> {
+        self.rt.disk().list(dir).await.unwrap_or_else(|error| {
+            self.rt.log(Level::Warn, Line::formatted(format_args!("listing {dir}: {error}")));
             Vec::new()
         })
     }

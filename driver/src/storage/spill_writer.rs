@@ -10,7 +10,7 @@ use crate::{
 };
 use detcd_core::{
     Config, Input, Line,
-    store::{ColdRecords, Keyspace, Packer},
+    store::{BlockPacker, ColdRecords, Keyspace},
 };
 use std::{io, mem, sync::Arc};
 
@@ -33,12 +33,13 @@ impl<R: Runtime> SpillWriter<R> {
 
     /// Writes the keyspace's heap-resident records to a spill file. Returns `None` if they have to stay on the heap.
     pub async fn spill(&self, keyspace: Keyspace) -> Option<ColdRecords> {
-        let name = files::spill();
+        let name = files::spill_path();
         let written = self.write(&name, keyspace).await;
         // If the unlink fails, the next spill or start removes the file.
         self.rt.disk().remove(&name).await.ok();
         written.unwrap_or_else(|error| {
-            self.rt.log(Level::Warn, Line::new("failed to move values out of memory").text("error", error));
+            self.rt
+                .log(Level::Warn, Line::new("failed to move values out of memory").with_text("error", error));
             None
         })
     }
@@ -48,29 +49,29 @@ impl<R: Runtime> SpillWriter<R> {
         if file.len().await? > 0 {
             return Err(io::Error::other("the last spill file could not be removed"));
         }
-        if file.map().await.is_err_and(|error| error.kind() == io::ErrorKind::Unsupported) {
+        if file.mmap().await.is_err_and(|error| error.kind() == io::ErrorKind::Unsupported) {
             return Ok(None);
         }
         // Fsync each chunk: dirty pages cannot be evicted, and a large backlog of them would stall the WAL's fsync.
-        let piece_bytes = self.config.limits.checkpoint_read_bytes;
-        let (mut packer, mut piece, mut offset) =
-            (Packer::new(true).sharing_keys_with(keyspace.clone()), Vec::new(), 0);
+        let chunk_bytes = self.config.limits.checkpoint_read_bytes;
+        let (mut packer, mut chunk, mut offset) =
+            (BlockPacker::new(true).sharing_keys_with(keyspace.clone()), Vec::new(), 0);
         let mut records = keyspace.hot_records().peekable();
         while let Some(record) = records.next() {
-            let start = piece.len();
-            record.stored_value(&mut piece);
-            packer.add(record, &piece[start..], offset + start as u64);
-            if piece.len() >= piece_bytes || records.peek().is_none() {
+            let start = chunk.len();
+            record.write_backend_value(&mut chunk);
+            packer.add(record, &chunk[start..], offset + start as u64);
+            if chunk.len() >= chunk_bytes || records.peek().is_none() {
                 if self.stopping.is_open() {
                     return Ok(None);
                 }
-                offset += piece.len() as u64;
-                file.append(mem::take(&mut piece).into()).await?;
+                offset += chunk.len() as u64;
+                file.append(mem::take(&mut chunk).into()).await?;
                 file.sync().await?;
             }
         }
         self.meters.spilled_bytes.add(offset);
-        let mapped = image::map(&mut file, &self.config).await;
+        let mapped = image::mmap_cold_values(&mut file, &self.config).await;
         Ok(mapped.map(|mapped| packer.finish(mapped)))
     }
 }

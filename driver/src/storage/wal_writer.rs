@@ -11,9 +11,9 @@ use detcd_core::{Input, Line, SeededBug, SeededBugs, Span, wal::SegmentName};
 use std::{io, sync::Arc};
 
 /// etcd's WAL directory, relative to the data directory.
-pub const FOLDER: &str = "member/wal";
+pub const WAL_DIR: &str = "member/wal";
 
-pub struct Write {
+pub struct WalWrite {
     pub segment: SegmentName,
     pub upto: u64,
     pub bytes: Bytes,
@@ -27,110 +27,110 @@ pub struct OpenSegment<F> {
 }
 
 /// Pause before a write to a full disk is retried.
-pub const RETRY: Span = Span::secs(1);
+pub const DISK_FULL_RETRY_DELAY: Span = Span::secs(1);
 /// How often to repeat the error log line while the disk is full.
-const REMINDER: Span = Span::secs(60);
+const DISK_FULL_LOG_INTERVAL: Span = Span::secs(60);
 
 /// The error in a member's status while a WAL write waits for disk space.
 pub const DISK_FULL: &str = "the disk is full: the log waits for space";
 
-pub fn path(segment: SegmentName) -> String {
-    format!("{FOLDER}/{segment}")
+pub fn segment_path(segment: SegmentName) -> String {
+    format!("{WAL_DIR}/{segment}")
 }
 
-pub struct LogWriter<R: Runtime> {
+pub struct WalWriter<R: Runtime> {
     pub rt: R,
-    pub work: Mailbox<Write>,
+    pub work: Mailbox<WalWrite>,
     pub inbox: Mailbox<Input>,
     pub stopping: Latch,
-    pub ended: Latch,
+    pub exited: Latch,
     pub meters: Arc<Meters>,
     pub bugs: SeededBugs,
 }
 
-enum Failed {
+enum WriteError {
     /// The disk is full, and the partial write was truncated, so the write can be retried.
-    Full(io::Error),
+    DiskFull(io::Error),
     /// The WAL file's content is unknown after this error, so the member must halt.
-    Unsure(io::Error),
+    Fatal(io::Error),
 }
 
-impl From<io::Error> for Failed {
-    fn from(error: io::Error) -> Failed {
-        Failed::Unsure(error)
+impl From<io::Error> for WriteError {
+    fn from(error: io::Error) -> WriteError {
+        WriteError::Fatal(error)
     }
 }
 
-pub fn is_full(error: &io::Error) -> bool {
+pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-pub async fn run<R: Runtime>(writer: LogWriter<R>, mut open: Option<OpenSegment<<R::Disk as Disk>::File>>) {
-    let LogWriter { rt, work, inbox, .. } = &writer;
+pub async fn run<R: Runtime>(writer: WalWriter<R>, mut open: Option<OpenSegment<<R::Disk as Disk>::File>>) {
+    let WalWriter { rt, work, inbox, .. } = &writer;
     let mut batch = Vec::new();
     while work.recv_batch(&mut batch, 1).await {
         for write in batch.drain(..) {
-            let (upto, mut reminded) = (write.upto, None);
+            let (upto, mut logged_at) = (write.upto, None);
             writer.meters.wal_bytes.add(write.bytes.len() as u64);
             loop {
-                writer.meters.wal_begun_ns.set(rt.now().0.max(1));
+                writer.meters.wal_write_started_ns.set(rt.now().0.max(1));
                 match writer.write(&mut open, &write).await {
                     Ok(()) => break,
-                    Err(Failed::Full(error)) => {
-                        if reminded.is_none() {
+                    Err(WriteError::DiskFull(error)) => {
+                        if logged_at.is_none() {
                             writer.meters.wal_full.set(1);
                             inbox.push_completion(Input::DiskFull);
                         }
-                        if reminded.is_none_or(|reminded| rt.now() - reminded >= REMINDER) {
-                            reminded = Some(rt.now());
+                        if logged_at.is_none_or(|logged_at| rt.now() - logged_at >= DISK_FULL_LOG_INTERVAL) {
+                            logged_at = Some(rt.now());
                             let line = "the log waits for space; free some, and the member goes on by itself";
-                            rt.log(Level::Error, Line::new(line).text("error", &error));
+                            rt.log(Level::Error, Line::new(line).with_text("error", &error));
                         }
                         if writer.stopping.is_open() {
                             // Dropping the write is safe: it was never acked to a client.
-                            return writer.ended.open();
+                            return writer.exited.open();
                         }
-                        rt.sleep_until(rt.now() + RETRY).await;
+                        rt.sleep_until(rt.now() + DISK_FULL_RETRY_DELAY).await;
                     }
                     // After a failed write or fsync, the content of the disk is unknown. Halt, and let recovery read it
                     // back.
-                    Err(Failed::Unsure(error)) => {
+                    Err(WriteError::Fatal(error)) => {
                         return rt.halt(Fault(format!("writing the log up to {upto}: {error}"))).await;
                     }
                 }
             }
             writer.meters.wal_durable_bytes.add(write.bytes.len() as u64);
-            writer.meters.wal_begun_ns.set(0);
-            if reminded.is_some() {
+            writer.meters.wal_write_started_ns.set(0);
+            if logged_at.is_some() {
                 writer.meters.wal_full.set(0);
                 rt.log(Level::Info, Line::new("there is space for the log again"));
             }
             inbox.push_completion(Input::Persisted { upto });
         }
     }
-    writer.ended.open();
+    writer.exited.open();
 }
 
-impl<R: Runtime> LogWriter<R> {
+impl<R: Runtime> WalWriter<R> {
     async fn write(
         &self,
         open: &mut Option<OpenSegment<<R::Disk as Disk>::File>>,
-        write: &Write,
-    ) -> Result<(), Failed> {
+        write: &WalWrite,
+    ) -> Result<(), WriteError> {
         let (rt, meters) = (&self.rt, &self.meters);
         match open {
             Some(OpenSegment { segment, file, length }) if *segment == write.segment => {
-                let begun = rt.now();
+                let started_at = rt.now();
                 if let Err(error) = file.append(write.bytes.clone()).await {
-                    if !is_full(&error) {
-                        return Err(Failed::Unsure(error));
+                    if !is_disk_full(&error) {
+                        return Err(WriteError::Fatal(error));
                     }
                     // Space is allocated at write time, so the fsynced bytes are intact. Truncate the partial write.
                     file.truncate(*length).await?;
-                    return Err(Failed::Full(error));
+                    return Err(WriteError::DiskFull(error));
                 }
                 let written = rt.now();
-                meters.wal_write.observe(written - begun);
+                meters.wal_write.observe(written - started_at);
                 match file.sync().await {
                     Err(_) if self.bugs.has(SeededBug::FsyncErrorRetry) => file.sync().await?,
                     synced => synced?,
@@ -142,15 +142,15 @@ impl<R: Runtime> LogWriter<R> {
                 // Check that the current segment still exists. Otherwise a new segment would recreate a deleted data
                 // directory without its data.
                 if let Some(OpenSegment { segment, .. }) = open
-                    && !rt.disk().list(FOLDER).await?.contains(&segment.to_string())
+                    && !rt.disk().list(WAL_DIR).await?.contains(&segment.to_string())
                 {
-                    let why = format!(
+                    let reason = format!(
                         "{} has gone: the data directory was deleted, moved or unmounted",
-                        path(*segment)
+                        segment_path(*segment)
                     );
-                    return Err(Failed::Unsure(io::Error::new(io::ErrorKind::NotFound, why)));
+                    return Err(WriteError::Fatal(io::Error::new(io::ErrorKind::NotFound, reason)));
                 }
-                *open = Some(self.begin(write).await?);
+                *open = Some(self.create_segment(write).await?);
             }
         }
         Ok(())
@@ -158,18 +158,22 @@ impl<R: Runtime> LogWriter<R> {
 
     /// Creates a WAL segment. Its first write is fsynced before the rename, so a segment under its final name always
     /// has a complete header.
-    async fn begin(&self, write: &Write) -> Result<OpenSegment<<R::Disk as Disk>::File>, Failed> {
-        let (name, temporary) = (path(write.segment), format!("{FOLDER}/{}.tmp", write.segment));
+    async fn create_segment(
+        &self,
+        write: &WalWrite,
+    ) -> Result<OpenSegment<<R::Disk as Disk>::File>, WriteError> {
+        let (name, temporary) = (segment_path(write.segment), format!("{WAL_DIR}/{}.tmp", write.segment));
         let disk = self.rt.disk();
-        let full = |error| if is_full(&error) { Failed::Full(error) } else { Failed::Unsure(error) };
-        let mut file = disk.open(&temporary).await.map_err(full)?;
+        let classify =
+            |error| if is_disk_full(&error) { WriteError::DiskFull(error) } else { WriteError::Fatal(error) };
+        let mut file = disk.open(&temporary).await.map_err(classify)?;
         file.truncate(0).await?;
-        file.append(write.bytes.clone()).await.map_err(full)?;
+        file.append(write.bytes.clone()).await.map_err(classify)?;
         file.sync().await?;
         drop(file);
         disk.rename(&temporary, &name).await?;
         if write.segment.seq == 0 || !self.bugs.has(SeededBug::RenameNoDirsync) {
-            disk.sync_dir(FOLDER).await?;
+            disk.sync_dir(WAL_DIR).await?;
         }
         if write.segment.seq == 0 {
             // The parent directories were created with the first segment, so fsync them too.

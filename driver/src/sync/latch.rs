@@ -13,15 +13,15 @@ pub struct Latch(Arc<Mutex<Inner>>);
 #[derive(Default)]
 struct Inner {
     open: bool,
-    waiting: BTreeMap<u64, Waker>,
+    wakers: BTreeMap<u64, Waker>,
     /// The ID of the most recently created waiter.
-    last_waiter: u64,
+    last_waiter_id: u64,
 }
 
 /// A future's registration with the latch. Removes its waker when dropped.
 struct Waiter<'a> {
     latch: &'a Latch,
-    number: u64,
+    id: u64,
 }
 
 impl Latch {
@@ -30,12 +30,12 @@ impl Latch {
     }
 
     pub fn open(&self) {
-        let waiting = {
+        let wakers = {
             let mut inner = self.lock();
             inner.open = true;
-            std::mem::take(&mut inner.waiting)
+            std::mem::take(&mut inner.wakers)
         };
-        for waker in waiting.into_values() {
+        for waker in wakers.into_values() {
             waker.wake();
         }
     }
@@ -50,7 +50,7 @@ impl Latch {
     }
 
     /// The output of `work`, or None if the latch opens first.
-    pub async fn or_open<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub async fn run_until_open<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let mut work = pin!(work);
         let waiter = self.waiter();
         poll_fn(|cx| match work.as_mut().poll(cx) {
@@ -62,8 +62,8 @@ impl Latch {
 
     fn waiter(&self) -> Waiter<'_> {
         let mut inner = self.lock();
-        inner.last_waiter += 1;
-        Waiter { latch: self, number: inner.last_waiter }
+        inner.last_waiter_id += 1;
+        Waiter { latch: self, id: inner.last_waiter_id }
     }
 }
 
@@ -73,17 +73,17 @@ impl Waiter<'_> {
         if inner.open {
             return Poll::Ready(());
         }
-        let before = inner.waiting.insert(self.number, cx.waker().clone());
+        let previous = inner.wakers.insert(self.id, cx.waker().clone());
         drop(inner);
         // Drop the previous waker outside the lock: it may own the last reference to its task.
-        drop(before);
+        drop(previous);
         Poll::Pending
     }
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let waker = self.latch.lock().waiting.remove(&self.number);
+        let waker = self.latch.lock().wakers.remove(&self.id);
         drop(waker);
     }
 }
@@ -107,25 +107,30 @@ mod tests {
         let latch = Latch::default();
         for _ in 0..100 {
             let waker = Waker::from(Arc::new(NoWake));
-            let mut waits = Box::pin(latch.or_open(pending::<()>()));
-            assert!(waits.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-            assert!(waits.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-            assert_eq!(latch.lock().waiting.len(), 1, "a waiter has one waker");
+            let mut wait_future = Box::pin(latch.run_until_open(pending::<()>()));
+            assert!(wait_future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+            assert!(wait_future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+            assert_eq!(latch.lock().wakers.len(), 1, "a waiter has one waker");
         }
-        assert!(latch.lock().waiting.is_empty());
+        assert!(latch.lock().wakers.is_empty());
     }
 
     #[test]
     fn opening_wakes_every_waiter() {
         let latch = Latch::default();
         let mut context = Context::from_waker(Waker::noop());
-        let (mut waits, mut works) = (Box::pin(latch.wait()), Box::pin(latch.or_open(pending::<()>())));
+        let (mut wait_future, mut work_future) =
+            (Box::pin(latch.wait()), Box::pin(latch.run_until_open(pending::<()>())));
         assert!(
-            waits.as_mut().poll(&mut context).is_pending() && works.as_mut().poll(&mut context).is_pending()
+            wait_future.as_mut().poll(&mut context).is_pending()
+                && work_future.as_mut().poll(&mut context).is_pending()
         );
         latch.open();
-        assert!(waits.as_mut().poll(&mut context).is_ready());
-        assert_eq!(works.as_mut().poll(&mut context), Poll::Ready(None));
-        assert_eq!(Box::pin(latch.or_open(ready(7))).as_mut().poll(&mut context), Poll::Ready(Some(7)));
+        assert!(wait_future.as_mut().poll(&mut context).is_ready());
+        assert_eq!(work_future.as_mut().poll(&mut context), Poll::Ready(None));
+        assert_eq!(
+            Box::pin(latch.run_until_open(ready(7))).as_mut().poll(&mut context),
+            Poll::Ready(Some(7))
+        );
     }
 }

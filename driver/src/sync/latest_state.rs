@@ -14,14 +14,14 @@ pub struct LatestState(Arc<Inner>);
 struct Inner {
     latest: RwLock<Arc<StateUpdate>>,
     /// Tasks that wait for a condition, for example during start and stop.
-    waiting: Mutex<Vec<Waker>>,
+    wakers: Mutex<Vec<Waker>>,
     leadership: CurrentLeadership,
 }
 
 impl LatestState {
     pub fn new(first: Arc<StateUpdate>) -> LatestState {
         let leadership = CurrentLeadership::new(&first);
-        LatestState(Arc::new(Inner { leadership, latest: RwLock::new(first), waiting: Mutex::default() }))
+        LatestState(Arc::new(Inner { leadership, latest: RwLock::new(first), wakers: Mutex::default() }))
     }
 
     /// Replaces the latest update and returns the previous update. `notify` runs under the write lock, so no reader
@@ -29,20 +29,20 @@ impl LatestState {
     pub fn publish(
         &self,
         update: Arc<StateUpdate>,
-        tell: impl FnOnce(&Arc<StateUpdate>),
+        notify: impl FnOnce(&Arc<StateUpdate>),
     ) -> Arc<StateUpdate> {
-        let before = {
+        let previous = {
             let mut latest = self.0.latest.write().expect("nothing panics while it holds this lock");
-            tell(&update);
+            notify(&update);
             self.0.leadership.update(&latest, &update);
             std::mem::replace(&mut *latest, update)
         };
-        let waiting =
-            std::mem::take(&mut *self.0.waiting.lock().expect("nothing panics while it holds this lock"));
-        for waker in waiting {
+        let wakers =
+            std::mem::take(&mut *self.0.wakers.lock().expect("nothing panics while it holds this lock"));
+        for waker in wakers {
             waker.wake();
         }
-        before
+        previous
     }
 
     pub fn leadership(&self) -> Leadership {
@@ -73,7 +73,7 @@ impl LatestState {
             if condition(&self.latest()) {
                 return Poll::Ready(());
             }
-            self.0.waiting.lock().expect("nothing panics while it holds this lock").push(cx.waker().clone());
+            self.0.wakers.lock().expect("nothing panics while it holds this lock").push(cx.waker().clone());
             // An update may have been published since the check above.
             if condition(&self.latest()) { Poll::Ready(()) } else { Poll::Pending }
         })

@@ -20,7 +20,7 @@ struct Shared<T> {
     inner: Mutex<Inner<T>>,
     /// The data pointer of the waker in `inner.reader`, or null. Lets a waiting reader be polled again without taking
     /// the lock.
-    waiting: AtomicPtr<()>,
+    waker_ptr: AtomicPtr<()>,
 }
 
 struct Inner<T> {
@@ -29,29 +29,29 @@ struct Inner<T> {
     reader: Option<Waker>,
     closed: bool,
     /// Batches taken since the reader last waited.
-    unbroken: u32,
+    batches_since_yield: u32,
     /// Whether a waker returned by [`Mailbox::push_deferred`] has yet to be woken.
-    has_doorbell: bool,
+    has_deferred_wake: bool,
     /// Up to this queue length, items that can wait do not wake the reader; see [`Mailbox::set_wake_threshold`].
-    patience: usize,
+    wake_threshold: usize,
 }
 
 /// After this many batches without a wait, the reader yields to other tasks on its thread.
-const UNBROKEN_MAX: u32 = 16;
+const BATCHES_PER_YIELD: u32 = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum PushError {
     Full,
     Closed,
 }
 
 impl<T> Inner<T> {
-    fn push(&mut self, item: T, limit: usize) -> Result<(), Refused> {
+    fn push(&mut self, item: T, limit: usize) -> Result<(), PushError> {
         if self.closed {
-            return Err(Refused::Closed);
+            return Err(PushError::Closed);
         }
         if self.queue.len() >= limit {
-            return Err(Refused::Full);
+            return Err(PushError::Full);
         }
         self.queue.push_back(item);
         Ok(())
@@ -67,7 +67,7 @@ impl<T> Shared<T> {
     fn take_reader(&self, inner: &mut Inner<T>) -> Option<Waker> {
         let reader = inner.reader.take();
         if reader.is_some() {
-            self.waiting.store(ptr::null_mut(), Ordering::Release);
+            self.waker_ptr.store(ptr::null_mut(), Ordering::Release);
         }
         reader
     }
@@ -85,7 +85,7 @@ impl<T> Shared<T> {
 impl<T> Wake for Shared<T> {
     fn wake(self: Arc<Self>) {
         let mut inner = self.lock();
-        inner.has_doorbell = false;
+        inner.has_deferred_wake = false;
         if !inner.queue.is_empty() {
             self.wake_reader(inner);
         }
@@ -105,11 +105,11 @@ impl<T: Send> Mailbox<T> {
             limit,
             reader: None,
             closed: false,
-            unbroken: 0,
-            has_doorbell: false,
-            patience: 0,
+            batches_since_yield: 0,
+            has_deferred_wake: false,
+            wake_threshold: 0,
         };
-        Mailbox(Arc::new(Shared { inner: Mutex::new(inner), waiting: AtomicPtr::default() }))
+        Mailbox(Arc::new(Shared { inner: Mutex::new(inner), waker_ptr: AtomicPtr::default() }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<T>> {
@@ -119,34 +119,35 @@ impl<T: Send> Mailbox<T> {
     /// Adds an item without waking the reader, so that more items can join the batch. Returns a waker that the caller
     /// must wake soon, unless a deferred wake-up is already pending. Meanwhile, any other push wakes the reader as
     /// usual.
-    pub fn push_quietly(&self, item: T, is_patient: bool) -> Result<Option<Waker>, Refused>
+    pub fn push_deferred(&self, item: T, can_wait: bool) -> Result<Option<Waker>, PushError>
     where
         T: 'static,
     {
         let mut inner = self.lock();
         let limit = inner.limit;
         inner.push(item, limit)?;
-        self.0.waiting.store(ptr::null_mut(), Ordering::Release);
-        let may_wait = is_patient && inner.queue.len() <= inner.patience;
-        let rings = inner.reader.is_some() && !may_wait && !std::mem::replace(&mut inner.has_doorbell, true);
-        Ok(rings.then(|| Waker::from(self.0.clone())))
+        self.0.waker_ptr.store(ptr::null_mut(), Ordering::Release);
+        let skips_wake = can_wait && inner.queue.len() <= inner.wake_threshold;
+        let needs_wake =
+            inner.reader.is_some() && !skips_wake && !std::mem::replace(&mut inner.has_deferred_wake, true);
+        Ok(needs_wake.then(|| Waker::from(self.0.clone())))
     }
 
     /// Items pushed with `can_wait` cause no wake-up while at most `items` are queued. The reader must ensure that
     /// something else wakes it.
-    pub fn set_patience(&self, items: usize) {
+    pub fn set_wake_threshold(&self, items: usize) {
         let mut inner = self.lock();
-        inner.patience = items.min(inner.limit / 2);
+        inner.wake_threshold = items.min(inner.limit / 2);
     }
 
-    pub fn push(&self, item: T) -> Result<(), Refused> {
+    pub fn push(&self, item: T) -> Result<(), PushError> {
         let inner = self.lock();
         let limit = inner.limit;
         self.insert(inner, item, limit)
     }
 
     /// Like `push` with twice the limit, so that clients that fill the queue cannot block messages from peers.
-    pub fn push_urgent(&self, item: T) -> Result<(), Refused> {
+    pub fn push_urgent(&self, item: T) -> Result<(), PushError> {
         let inner = self.lock();
         let limit = inner.limit.saturating_mul(2);
         self.insert(inner, item, limit)
@@ -160,13 +161,13 @@ impl<T: Send> Mailbox<T> {
     }
 
     /// Like `push_completion`, but leaves it to the caller to wake the reader.
-    pub fn push_unwoken(&self, item: T) -> Option<Waker> {
+    pub fn push_without_wake(&self, item: T) -> Option<Waker> {
         let mut inner = self.lock();
         inner.push(item, usize::MAX).ok()?;
         self.0.take_reader(&mut inner)
     }
 
-    fn insert(&self, mut inner: MutexGuard<'_, Inner<T>>, item: T, limit: usize) -> Result<(), Refused> {
+    fn insert(&self, mut inner: MutexGuard<'_, Inner<T>>, item: T, limit: usize) -> Result<(), PushError> {
         inner.push(item, limit)?;
         self.0.wake_reader(inner);
         Ok(())
@@ -215,8 +216,8 @@ impl<T: Send> Mailbox<T> {
     #[inline]
     pub fn poll_batch(&self, cx: &mut Context<'_>, into: &mut Vec<T>, max: usize) -> Poll<bool> {
         // Lock-free fast path: every push and `close` clears `waker_ptr`, so while it is set, nothing has changed.
-        let waiting = self.0.waiting.load(Ordering::Acquire);
-        if !waiting.is_null() && ptr::eq(waiting, cx.waker().data()) {
+        let waker_ptr = self.0.waker_ptr.load(Ordering::Acquire);
+        if !waker_ptr.is_null() && ptr::eq(waker_ptr, cx.waker().data()) {
             return Poll::Pending;
         }
         self.poll_queue(cx, into, max)
@@ -235,17 +236,17 @@ impl<T: Send> Mailbox<T> {
             // Store the cloned waker's data pointer, not that of `cx`: no other waker can reuse it while the clone
             // lives.
             let reader = inner.reader.as_ref().map_or(ptr::null(), Waker::data);
-            self.0.waiting.store(reader.cast_mut(), Ordering::Release);
-            inner.unbroken = 0;
+            self.0.waker_ptr.store(reader.cast_mut(), Ordering::Release);
+            inner.batches_since_yield = 0;
             return Poll::Pending;
         }
-        if inner.unbroken == UNBROKEN_MAX {
-            inner.unbroken = 0;
+        if inner.batches_since_yield == BATCHES_PER_YIELD {
+            inner.batches_since_yield = 0;
             drop(inner);
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        inner.unbroken += 1;
+        inner.batches_since_yield += 1;
         // Most batches have one item, for which `pop_front` is cheaper than `drain`.
         let queue = &mut inner.queue;
         into.extend((0..max).map_while(|_| queue.pop_front()));
@@ -256,71 +257,71 @@ impl<T: Send> Mailbox<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sync::woken::Woken;
+    use crate::sync::woken::CountingWaker;
 
     #[test]
     fn the_waker_of_the_last_poll_is_woken() {
         let mailbox = Mailbox::bounded(1);
-        let woken = [Arc::<Woken>::default(), Arc::default()];
+        let woken = [Arc::<CountingWaker>::default(), Arc::default()];
         let [one, two] = woken.clone().map(Waker::from);
-        let mut taken = Vec::new();
-        let mut poll = |waker: &Waker| mailbox.poll_batch(&mut Context::from_waker(waker), &mut taken, 1);
+        let mut received = Vec::new();
+        let mut poll = |waker: &Waker| mailbox.poll_batch(&mut Context::from_waker(waker), &mut received, 1);
         assert!([&one, &one, &two, &two].into_iter().all(|waker| poll(waker).is_pending()));
         mailbox.push(7).unwrap();
         assert_eq!(poll(&two), Poll::Ready(true));
         assert!(poll(&two).is_pending() && poll(&one).is_pending());
         mailbox.close();
         assert_eq!(poll(&one), Poll::Ready(false));
-        assert_eq!(taken, [7]);
+        assert_eq!(received, [7]);
         assert_eq!(woken.map(|woken| woken.0.load(Ordering::Relaxed)), [1, 1]);
     }
 
     #[test]
-    fn quiet_items_share_a_doorbell_and_hold_up_no_other_item() {
-        let (mailbox, woken) = (Mailbox::bounded(100), Arc::<Woken>::default());
+    fn deferred_pushes_share_one_wake_and_delay_no_other_push() {
+        let (mailbox, woken) = (Mailbox::bounded(100), Arc::<CountingWaker>::default());
         let (waker, wakes) = (Waker::from(woken.clone()), || woken.0.load(Ordering::Relaxed));
         let take = || {
-            let mut taken = Vec::new();
-            while mailbox.poll_batch(&mut Context::from_waker(&waker), &mut taken, 10).is_ready() {}
-            taken
+            let mut received = Vec::new();
+            while mailbox.poll_batch(&mut Context::from_waker(&waker), &mut received, 10).is_ready() {}
+            received
         };
         assert!(take().is_empty());
-        let doorbell = mailbox.push_quietly(1, true).unwrap().unwrap();
-        assert!(mailbox.push_quietly(2, false).unwrap().is_none());
+        let deferred_wake = mailbox.push_deferred(1, true).unwrap().unwrap();
+        assert!(mailbox.push_deferred(2, false).unwrap().is_none());
         assert_eq!(wakes(), 0);
         mailbox.push_completion(3);
         assert_eq!((wakes(), take()), (1, vec![1, 2, 3]));
-        doorbell.wake();
+        deferred_wake.wake();
         assert_eq!(wakes(), 1, "nothing is left");
 
-        mailbox.set_patience(1);
-        assert!(mailbox.push_quietly(4, true).unwrap().is_none());
+        mailbox.set_wake_threshold(1);
+        assert!(mailbox.push_deferred(4, true).unwrap().is_none());
         assert_eq!(take(), [4], "a timer finds it");
-        assert!(mailbox.push_quietly(5, true).unwrap().is_none());
-        mailbox.push_quietly(6, true).unwrap().unwrap().wake();
+        assert!(mailbox.push_deferred(5, true).unwrap().is_none());
+        mailbox.push_deferred(6, true).unwrap().unwrap().wake();
         assert_eq!((wakes(), take()), (2, vec![5, 6]));
     }
 
     #[test]
-    fn a_reader_that_always_finds_something_pauses() {
+    fn a_reader_yields_even_if_the_queue_is_never_empty() {
         let mailbox = Mailbox::bounded(1000);
         for item in 0..1000 {
             mailbox.push(item).unwrap();
         }
-        let mut taken = Vec::new();
-        let mut pauses = 0;
+        let mut received = Vec::new();
+        let mut yields = 0;
         {
             let mut reader = Box::pin(async {
-                while taken.len() < 1000 {
-                    assert!(mailbox.recv_batch(&mut taken, 1).await);
+                while received.len() < 1000 {
+                    assert!(mailbox.recv_batch(&mut received, 1).await);
                 }
             });
             let mut context = Context::from_waker(Waker::noop());
             while reader.as_mut().poll(&mut context).is_pending() {
-                pauses += 1;
+                yields += 1;
             }
         }
-        assert_eq!(taken, (0..1000).collect::<Vec<_>>());
-        assert!((1000 / 20..1000 / 10).contains(&pauses), "{pauses}");
+        assert_eq!(received, (0..1000).collect::<Vec<_>>());
+        assert!((1000 / 20..1000 / 10).contains(&yields), "{yields}");
     }
 }

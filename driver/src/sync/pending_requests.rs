@@ -6,9 +6,9 @@
 //! been proposed, so they get their response, or an error that leaves their outcome indeterminate.
 use crate::sync::{
     latch::Latch,
-    mailbox::{Mailbox, Refused},
+    mailbox::{Mailbox, PushError},
 };
-use detcd_core::{ClientError, Input, Moment, Outcome, Reply, Ticket, deferred::Deferred};
+use detcd_core::{ClientError, Input, Moment, Outcome, Reply, Ticket, deferred::DeferredReply};
 use std::{
     future::Future,
     pin::Pin,
@@ -21,7 +21,7 @@ pub struct PendingRequests {
     inbox: Mailbox<Input>,
     slots: Arc<Mutex<Slots>>,
     /// Schedules the core's wake-up; see [`Runtime::wake_after_batch`](crate::Runtime::wake_after_batch).
-    ring: fn(Waker),
+    schedule_wake: fn(Waker),
 }
 
 #[derive(Default)]
@@ -35,7 +35,7 @@ struct Slots {
 
 struct Slot {
     generation: u32,
-    state: State,
+    state: SlotState,
     timing: Timing,
 }
 
@@ -43,34 +43,34 @@ struct Slot {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Timing {
     /// Start of the turn that dequeued the request.
-    pub taken: Moment,
+    pub dequeued_at: Moment,
     /// The turn that produced the request's response.
-    pub answered: Turn,
+    pub response_turn: TurnTimes,
 }
 
 /// The start and end time of one turn of the core.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Turn {
-    pub begun: Moment,
-    pub ended: Moment,
+pub struct TurnTimes {
+    pub started_at: Moment,
+    pub ended_at: Moment,
 }
 
-pub enum Resolved {
+pub enum ReplyDelivery {
     /// The reply was stored. Carries the caller's waker, if the caller is already waiting.
     Delivered(Option<Waker>),
     /// The caller dropped the request. Carries the reply's deferred reads, if it has any.
-    Abandoned(Option<Box<Deferred>>),
+    Abandoned(Option<Box<DeferredReply>>),
 }
 
-enum State {
+enum SlotState {
     Free,
     Waiting(Option<Waker>),
     Done(Outcome),
 }
 
 impl PendingRequests {
-    pub fn new(inbox: Mailbox<Input>, ring: fn(Waker)) -> PendingRequests {
-        PendingRequests { inbox, slots: Arc::default(), ring }
+    pub fn new(inbox: Mailbox<Input>, schedule_wake: fn(Waker)) -> PendingRequests {
+        PendingRequests { inbox, slots: Arc::default(), schedule_wake }
     }
 
     fn lock(&self) -> MutexGuard<'_, Slots> {
@@ -78,40 +78,40 @@ impl PendingRequests {
     }
 
     /// Sends an input to the core and waits for the reply. Fails immediately if the inbox is full.
-    pub async fn ask(&self, input: impl FnOnce(Ticket) -> Input) -> Outcome {
-        self.ask_timed(input).await.0
+    pub async fn request(&self, input: impl FnOnce(Ticket) -> Input) -> Outcome {
+        self.request_timed(input).await.0
     }
 
     /// Like [`PendingRequests::request`], but also returns when the core dequeued the request and responded.
-    pub async fn ask_timed(&self, input: impl FnOnce(Ticket) -> Input) -> (Outcome, Timing) {
-        match self.ticket(false) {
-            Some(answer) => self.send(answer, input).await,
+    pub async fn request_timed(&self, input: impl FnOnce(Ticket) -> Input) -> (Outcome, Timing) {
+        match self.allocate_slot(false) {
+            Some(response) => self.send(response, input).await,
             None => (Err(ClientError::Stopped), Timing::default()),
         }
     }
 
     /// Like [`PendingRequests::request`], but allowed after `close`, for requests that are part of the shutdown.
-    pub async fn ask_closed(&self, input: impl FnOnce(Ticket) -> Input) -> Outcome {
-        let answer = self.ticket(true).expect("it is given to all");
-        self.send(answer, input).await.0
+    pub async fn request_during_shutdown(&self, input: impl FnOnce(Ticket) -> Input) -> Outcome {
+        let response = self.allocate_slot(true).expect("it is given to all");
+        self.send(response, input).await.0
     }
 
-    async fn send(&self, answer: Answer, input: impl FnOnce(Ticket) -> Input) -> (Outcome, Timing) {
+    async fn send(&self, response: ResponseFuture, input: impl FnOnce(Ticket) -> Input) -> (Outcome, Timing) {
         let pushed = {
-            let input = input(answer.ticket);
+            let input = input(response.ticket);
             let is_proposal = matches!(input, Input::Propose { .. });
-            self.inbox.push_quietly(input, is_proposal).map(|doorbell| doorbell.map_or((), self.ring))
+            self.inbox.push_deferred(input, is_proposal).map(|waker| waker.map_or((), self.schedule_wake))
         };
         let error = match pushed {
-            Ok(()) => return answer.await,
-            Err(Refused::Full) => ClientError::TooManyRequests,
-            Err(Refused::Closed) => ClientError::Stopped,
+            Ok(()) => return response.await,
+            Err(PushError::Full) => ClientError::TooManyRequests,
+            Err(PushError::Closed) => ClientError::Stopped,
         };
         (Err(error), Timing::default())
     }
 
     /// Records that the turn starting at `now` dequeued these requests.
-    pub fn taken(&self, tickets: impl Iterator<Item = Ticket>, now: Moment) {
+    pub fn mark_dequeued(&self, tickets: impl Iterator<Item = Ticket>, now: Moment) {
         let mut tickets = tickets.peekable();
         if tickets.peek().is_none() {
             return;
@@ -119,25 +119,25 @@ impl PendingRequests {
         let mut slots = self.lock();
         for ticket in tickets {
             if let Some(slot) = slots.find(ticket) {
-                slot.timing.taken = now;
+                slot.timing.dequeued_at = now;
             }
         }
     }
 
     /// Delivers a reply that the core made in this turn.
-    pub fn resolve(&self, ticket: Ticket, outcome: Outcome, turn: Turn) -> Resolved {
+    pub fn resolve(&self, ticket: Ticket, outcome: Outcome, turn: TurnTimes) -> ReplyDelivery {
         let mut slots = self.lock();
         let Some(slot) = slots.find(ticket) else {
-            return Resolved::Abandoned(if let Ok(Reply::Deferred(deferred)) = outcome {
+            return ReplyDelivery::Abandoned(if let Ok(Reply::Deferred(deferred)) = outcome {
                 Some(deferred)
             } else {
                 None
             });
         };
-        slot.timing.answered = turn;
-        match std::mem::replace(&mut slot.state, State::Done(outcome)) {
-            State::Waiting(waker) => Resolved::Delivered(waker),
-            State::Free | State::Done(_) => unreachable!("one reply for one ticket"),
+        slot.timing.response_turn = turn;
+        match std::mem::replace(&mut slot.state, SlotState::Done(outcome)) {
+            SlotState::Waiting(waker) => ReplyDelivery::Delivered(waker),
+            SlotState::Free | SlotState::Done(_) => unreachable!("one reply for one ticket"),
         }
     }
 
@@ -146,7 +146,7 @@ impl PendingRequests {
         let drained = {
             let mut slots = self.lock();
             slots.is_closed = true;
-            slots.if_drained()
+            slots.latch_if_drained()
         };
         drained.inspect(Latch::open);
     }
@@ -171,38 +171,38 @@ impl PendingRequests {
     }
 
     /// The number of requests in flight.
-    pub fn waiting(&self) -> usize {
+    pub fn in_flight(&self) -> usize {
         let slots = self.lock();
         slots.slots.len() - slots.free.len()
     }
 
     /// Allocates a slot and its ticket. Returns `None` after `close`, unless `even_if_closed` is set.
-    fn ticket(&self, if_closed: bool) -> Option<Answer> {
+    fn allocate_slot(&self, even_if_closed: bool) -> Option<ResponseFuture> {
         let mut slots = self.lock();
-        if slots.is_closed && !if_closed {
+        if slots.is_closed && !even_if_closed {
             return None;
         }
         let index = slots.free.pop().unwrap_or_else(|| {
-            slots.slots.push(Slot { generation: 0, state: State::Free, timing: Timing::default() });
+            slots.slots.push(Slot { generation: 0, state: SlotState::Free, timing: Timing::default() });
             u32::try_from(slots.slots.len() - 1).expect("the inbox is bounded far below four billion")
         });
         let slot = &mut slots.slots[index as usize];
-        slot.state = State::Waiting(None);
+        slot.state = SlotState::Waiting(None);
         slot.timing = Timing::default();
         let ticket = Ticket(u64::from(slot.generation) << 32 | u64::from(index));
-        Some(Answer { pending: self.clone(), ticket })
+        Some(ResponseFuture { pending: self.clone(), ticket })
     }
 }
 
 impl Slots {
     /// The `drained` latch, if it is due to open. The caller opens it after releasing the lock.
-    fn if_drained(&self) -> Option<Latch> {
+    fn latch_if_drained(&self) -> Option<Latch> {
         (self.is_closed && self.free.len() == self.slots.len()).then(|| self.drained.clone())
     }
 
     fn find(&mut self, ticket: Ticket) -> Option<&mut Slot> {
         let slot = self.slots.get_mut(ticket.0 as u32 as usize)?;
-        (slot.generation == (ticket.0 >> 32) as u32 && matches!(slot.state, State::Waiting(_)))
+        (slot.generation == (ticket.0 >> 32) as u32 && matches!(slot.state, SlotState::Waiting(_)))
             .then_some(slot)
     }
 }
@@ -210,33 +210,33 @@ impl Slots {
 impl Slot {
     fn stop(&mut self, error: &ClientError) -> Option<Waker> {
         match &mut self.state {
-            State::Waiting(waker) => {
+            SlotState::Waiting(waker) => {
                 let waker = waker.take();
-                self.state = State::Done(Err(error.clone()));
+                self.state = SlotState::Done(Err(error.clone()));
                 waker
             }
-            State::Free | State::Done(_) => None,
+            SlotState::Free | SlotState::Done(_) => None,
         }
     }
 }
 
 /// Waits for the reply to one ticket. Dropping it frees the slot.
-struct Answer {
+struct ResponseFuture {
     pending: PendingRequests,
     ticket: Ticket,
 }
 
-impl Future for Answer {
+impl Future for ResponseFuture {
     type Output = (Outcome, Timing);
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let mut slots = self.pending.lock();
         let slot = &mut slots.slots[self.ticket.0 as u32 as usize];
         match &mut slot.state {
-            State::Waiting(Some(waker)) => waker.clone_from(cx.waker()),
-            State::Waiting(none) => *none = Some(cx.waker().clone()),
-            State::Done(_) | State::Free => {
-                let State::Done(outcome) = std::mem::replace(&mut slot.state, State::Free) else {
+            SlotState::Waiting(Some(waker)) => waker.clone_from(cx.waker()),
+            SlotState::Waiting(none) => *none = Some(cx.waker().clone()),
+            SlotState::Done(_) | SlotState::Free => {
+                let SlotState::Done(outcome) = std::mem::replace(&mut slot.state, SlotState::Free) else {
                     unreachable!("not polled again after its answer");
                 };
                 return Poll::Ready((outcome, slot.timing));
@@ -246,15 +246,15 @@ impl Future for Answer {
     }
 }
 
-impl Drop for Answer {
+impl Drop for ResponseFuture {
     fn drop(&mut self) {
         let mut slots = self.pending.lock();
         let index = self.ticket.0 as u32;
         let slot = &mut slots.slots[index as usize];
         slot.generation = slot.generation.wrapping_add(1);
-        slot.state = State::Free;
+        slot.state = SlotState::Free;
         slots.free.push(index);
-        let drained = slots.if_drained();
+        let drained = slots.latch_if_drained();
         drop(slots);
         drained.inspect(Latch::open);
     }

@@ -10,29 +10,34 @@ use std::{mem, sync::Arc};
 
 /// How many replaced updates to retain. Hubs release an update when they receive the next; a reader that holds an
 /// update longer frees it itself.
-const KEPT: usize = 2;
+const RETAINED_UPDATES_MAX: usize = 2;
 
-pub struct Retired {
+pub struct RetiredUpdates {
     /// The replaced updates that are not freed yet, oldest first.
     updates: Vec<Arc<StateUpdate>>,
     /// The maximum number of changes in a turn that applies no large entry.
     changes_max: usize,
     /// The maximum number of records that compaction removes in the background work for `changes_max` changes.
-    removed_max: u64,
+    compacted_records_max: u64,
 }
 
-impl Retired {
-    pub fn new(limits: &Limits) -> Retired {
+impl RetiredUpdates {
+    pub fn new(limits: &Limits) -> RetiredUpdates {
         let changes_max = 2 * limits.apply_slice_records;
-        Retired { updates: Vec::new(), changes_max, removed_max: (limits.upkeep * changes_max) as u64 }
+        RetiredUpdates {
+            updates: Vec::new(),
+            changes_max,
+            compacted_records_max: (limits.upkeep * changes_max) as u64,
+        }
     }
 
     /// Whether freeing `replaced` may take too long to do within a turn.
     fn is_large(&self, replaced: &StateUpdate, successor: &StateUpdate) -> bool {
-        let changes_much = |update: &StateUpdate| update.is_jump || update.changes.len() > self.changes_max;
+        let has_many_changes =
+            |update: &StateUpdate| update.is_from_snapshot || update.changes.len() > self.changes_max;
         // Compaction steps publish no update, so the replaced view still holds every record that they removed.
         let removed = successor.tally.compacted_records.saturating_sub(replaced.tally.compacted_records);
-        changes_much(replaced) || changes_much(successor) || removed > self.removed_max
+        has_many_changes(replaced) || has_many_changes(successor) || removed > self.compacted_records_max
     }
 
     pub fn add(&mut self, rt: &impl Runtime, replaced: Arc<StateUpdate>, successor: &StateUpdate) {
@@ -48,6 +53,6 @@ impl Retired {
     /// turn.
     pub fn free_unused(&mut self) {
         self.updates.retain(|update| Arc::strong_count(update) > 1);
-        self.updates.drain(..self.updates.len().saturating_sub(KEPT));
+        self.updates.drain(..self.updates.len().saturating_sub(RETAINED_UPDATES_MAX));
     }
 }

@@ -8,9 +8,9 @@ use std::{
 };
 
 #[derive(Default)]
-pub struct Woken(pub AtomicUsize);
+pub struct CountingWaker(pub AtomicUsize);
 
-impl Wake for Woken {
+impl Wake for CountingWaker {
     fn wake(self: Arc<Self>) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }

@@ -23,9 +23,9 @@ use std::fmt;
 /// Maximum size of a message or entry in bytes, as in etcd.
 pub const MESSAGE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
-const HEARTBEAT: u8 = 0;
-const ENTRIES: u8 = 1;
-const APPEND: u8 = 2;
+const FRAME_HEARTBEAT: u8 = 0;
+const FRAME_ENTRIES: u8 = 1;
+const FRAME_APPEND: u8 = 2;
 
 /// The bytes are not a frame of this protocol; the stream is unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl Encoder {
 
     pub fn heartbeat(&mut self, out: &mut BytesMut) {
         match self.stream {
-            Stream::Append => out.put_u8(HEARTBEAT),
+            Stream::Append => out.put_u8(FRAME_HEARTBEAT),
             Stream::Message => {
                 let heartbeat = Message { r#type: MessageType::MsgHeartbeat.into(), ..Message::default() };
                 put_message(&heartbeat, out);
@@ -96,8 +96,8 @@ impl Encoder {
 
     pub fn message(&mut self, message: &Message, out: &mut BytesMut) {
         match self.stream {
-            Stream::Append if self.follows(message) => {
-                out.put_u8(ENTRIES);
+            Stream::Append if self.continues_previous(message) => {
+                out.put_u8(FRAME_ENTRIES);
                 out.put_u64(message.entries.len() as u64);
                 for entry in &message.entries {
                     out.put_u64(entry.encoded_len() as u64);
@@ -108,7 +108,7 @@ impl Encoder {
                 self.position.index += message.entries.len() as u64;
             }
             Stream::Append => {
-                out.put_u8(APPEND);
+                out.put_u8(FRAME_APPEND);
                 put_message(message, out);
                 self.position = Position::after(message);
             }
@@ -117,7 +117,7 @@ impl Encoder {
     }
 
     /// Whether the message continues the previous one, so that the decoder can derive the fields that the short frame omits.
-    fn follows(&self, message: &Message) -> bool {
+    fn continues_previous(&self, message: &Message) -> bool {
         self.position.index == message.index
             && self.position.term == message.log_term
             && message.log_term == message.term
@@ -169,12 +169,12 @@ impl Decoder {
             if (self.bytes.len() as u64) < self.len_min {
                 return Ok(None);
             }
-            let mut cursor = Cursor { bytes: &self.bytes, at: 0 };
-            if !measure(self.stream, &mut cursor)? {
-                self.len_min = cursor.at;
+            let mut cursor = Cursor { bytes: &self.bytes, offset: 0 };
+            if !scan_frame(self.stream, &mut cursor)? {
+                self.len_min = cursor.offset;
                 return Ok(None);
             }
-            let length = usize::try_from(cursor.at).map_err(|_| FrameError::TooLong(cursor.at))?;
+            let length = usize::try_from(cursor.offset).map_err(|_| FrameError::TooLong(cursor.offset))?;
             self.len_min = 1;
             let frame = self.bytes.split_to(length).freeze();
             if let Some(message) = self.read(frame)? {
@@ -187,11 +187,11 @@ impl Decoder {
     fn read(&mut self, mut frame: Bytes) -> Result<Option<Message>, FrameError> {
         let kind = match self.stream {
             Stream::Append => frame.get_u8(),
-            Stream::Message => APPEND,
+            Stream::Message => FRAME_APPEND,
         };
         match (self.stream, kind) {
-            (_, HEARTBEAT) => Ok(None),
-            (_, ENTRIES) => self.read_entries(frame).map(Some),
+            (_, FRAME_HEARTBEAT) => Ok(None),
+            (_, FRAME_ENTRIES) => self.read_entries(frame).map(Some),
             (Stream::Append, _) => {
                 frame.advance(8);
                 let message = Message::decode(frame).map_err(FrameError::Message)?;
@@ -233,18 +233,18 @@ impl Decoder {
 /// Scans a frame's length prefixes. `offset` is the frame's length as known so far, and can exceed the received bytes.
 struct Cursor<'a> {
     bytes: &'a [u8],
-    at: u64,
+    offset: u64,
 }
 
 impl Cursor<'_> {
     /// Advances by `length` bytes. Returns false if they have not all arrived yet.
     fn skip(&mut self, length: u64) -> bool {
-        self.at = self.at.saturating_add(length);
-        self.at <= self.bytes.len() as u64
+        self.offset = self.offset.saturating_add(length);
+        self.offset <= self.bytes.len() as u64
     }
 
-    fn u64(&mut self) -> Option<u64> {
-        let start = usize::try_from(self.at).ok()?;
+    fn read_u64(&mut self) -> Option<u64> {
+        let start = usize::try_from(self.offset).ok()?;
         if !self.skip(8) {
             return None;
         }
@@ -253,9 +253,9 @@ impl Cursor<'_> {
     }
 
     /// Skips a length prefix and its payload. Returns false if they have not fully arrived yet.
-    fn length_prefixed(&mut self) -> Result<bool, FrameError> {
-        let Some(length) = self.u64() else { return Ok(false) };
-        if length > MESSAGE_BYTES_MAX || self.at.saturating_add(length) > 2 * MESSAGE_BYTES_MAX {
+    fn skip_length_prefixed(&mut self) -> Result<bool, FrameError> {
+        let Some(length) = self.read_u64() else { return Ok(false) };
+        if length > MESSAGE_BYTES_MAX || self.offset.saturating_add(length) > 2 * MESSAGE_BYTES_MAX {
             return Err(FrameError::TooLong(length));
         }
         Ok(self.skip(length))
@@ -263,26 +263,26 @@ impl Cursor<'_> {
 }
 
 /// Moves the cursor over the next frame; false if the frame is incomplete.
-fn measure(stream: Stream, cursor: &mut Cursor<'_>) -> Result<bool, FrameError> {
+fn scan_frame(stream: Stream, cursor: &mut Cursor<'_>) -> Result<bool, FrameError> {
     if stream == Stream::Message {
-        return cursor.length_prefixed();
+        return cursor.skip_length_prefixed();
     }
     let kind = cursor.bytes.first().copied();
     if !cursor.skip(1) {
         return Ok(false);
     }
     match kind {
-        Some(HEARTBEAT) => Ok(true),
-        Some(APPEND) => cursor.length_prefixed(),
-        Some(ENTRIES) => {
-            let Some(count) = cursor.u64() else { return Ok(false) };
+        Some(FRAME_HEARTBEAT) => Ok(true),
+        Some(FRAME_APPEND) => cursor.skip_length_prefixed(),
+        Some(FRAME_ENTRIES) => {
+            let Some(count) = cursor.read_u64() else { return Ok(false) };
             for _ in 0..count {
                 // A forged count cannot keep this loop running: the bytes run out.
-                if !cursor.length_prefixed()? {
+                if !cursor.skip_length_prefixed()? {
                     return Ok(false);
                 }
             }
-            Ok(cursor.u64().is_some())
+            Ok(cursor.read_u64().is_some())
         }
         other => Err(FrameError::FrameKind(other.unwrap_or_default())),
     }

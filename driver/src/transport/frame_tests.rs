@@ -24,7 +24,7 @@ fn append(term: u64, log_term: u64, index: u64, entries: Vec<Entry>, commit: u64
     }
 }
 
-fn written(stream: Stream, messages: &[Message]) -> BytesMut {
+fn encode_all(stream: Stream, messages: &[Message]) -> BytesMut {
     let (mut encoder, mut out) = (Encoder::new(stream), BytesMut::new());
     for message in messages {
         encoder.message(message, &mut out);
@@ -32,9 +32,9 @@ fn written(stream: Stream, messages: &[Message]) -> BytesMut {
     out
 }
 
-fn read_all(stream: Stream, bytes: &[u8], piece: usize) -> Result<Vec<Message>, FrameError> {
+fn read_all(stream: Stream, bytes: &[u8], chunk_bytes: usize) -> Result<Vec<Message>, FrameError> {
     let (mut decoder, mut messages) = (Decoder::new(stream, FROM, TO), Vec::new());
-    for part in bytes.chunks(piece) {
+    for part in bytes.chunks(chunk_bytes) {
         decoder.feed(part);
         while let Some(message) = decoder.next()? {
             messages.push(message);
@@ -47,19 +47,19 @@ fn read_all(stream: Stream, bytes: &[u8], piece: usize) -> Result<Vec<Message>, 
 fn the_first_append_is_a_full_message_and_the_next_a_short_frame() {
     let first = append(2, 1, 4, vec![entry(2, 5, b"x")], 4);
     let second = append(2, 2, 5, vec![entry(2, 6, b"yz"), entry(2, 7, b"")], 5);
-    let bytes = written(Stream::Append, &[first, second]);
+    let bytes = encode_all(Stream::Append, &[first, second]);
     let message: &[u8] = &[
         0x08, 3, 0x10, 0xb, 0x18, 0xa, 0x20, 2, 0x28, 1, 0x30, 4, // type to from term logTerm index
         0x3a, 9, 0x08, 0, 0x10, 2, 0x18, 5, 0x22, 1, b'x', // entry
         0x40, 4, 0x50, 0, 0x58, 0, 0x68, 0, // commit reject rejectHint vote
     ];
-    let mut wanted = vec![2, 0, 0, 0, 0, 0, 0, 0, message.len() as u8];
-    wanted.extend_from_slice(message);
-    wanted.extend_from_slice(&[1, 0, 0, 0, 0, 0, 0, 0, 2]);
-    wanted.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 10, 0x08, 0, 0x10, 2, 0x18, 6, 0x22, 2, b'y', b'z']);
-    wanted.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 8, 0x08, 0, 0x10, 2, 0x18, 7, 0x22, 0]);
-    wanted.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 5]);
-    assert_eq!(bytes, wanted);
+    let mut expected = vec![2, 0, 0, 0, 0, 0, 0, 0, message.len() as u8];
+    expected.extend_from_slice(message);
+    expected.extend_from_slice(&[1, 0, 0, 0, 0, 0, 0, 0, 2]);
+    expected.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 10, 0x08, 0, 0x10, 2, 0x18, 6, 0x22, 2, b'y', b'z']);
+    expected.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 8, 0x08, 0, 0x10, 2, 0x18, 7, 0x22, 0]);
+    expected.extend_from_slice(&[0, 0, 0, 0, 0, 0, 0, 5]);
+    assert_eq!(bytes, expected);
 }
 
 #[test]
@@ -96,9 +96,13 @@ fn an_append_after_a_term_change_or_a_gap_is_a_full_message() {
         kinds
     };
     assert_eq!(kinds, [2, 1, 2, 1, 2]);
-    for piece in [1, 2, 7, 1000] {
-        let bytes = written(Stream::Append, &messages);
-        assert_eq!(read_all(Stream::Append, &bytes, piece), Ok(messages.to_vec()), "pieces of {piece}");
+    for chunk_bytes in [1, 2, 7, 1000] {
+        let bytes = encode_all(Stream::Append, &messages);
+        assert_eq!(
+            read_all(Stream::Append, &bytes, chunk_bytes),
+            Ok(messages.to_vec()),
+            "pieces of {chunk_bytes}"
+        );
     }
 }
 
@@ -113,9 +117,9 @@ fn other_messages_are_unchanged() {
             ..Message::default()
         },
     ];
-    let bytes = written(Stream::Message, &messages);
-    for piece in [1, 5, 1000] {
-        assert_eq!(read_all(Stream::Message, &bytes, piece), Ok(messages.to_vec()));
+    let bytes = encode_all(Stream::Message, &messages);
+    for chunk_bytes in [1, 5, 1000] {
+        assert_eq!(read_all(Stream::Message, &bytes, chunk_bytes), Ok(messages.to_vec()));
     }
 }
 
@@ -123,14 +127,17 @@ fn other_messages_are_unchanged() {
 fn forged_lengths_allocate_nothing() {
     assert_eq!(read_all(Stream::Append, &[3], 1), Err(FrameError::FrameKind(3)));
     assert_eq!(read_all(Stream::Append, &[255, 0], 9), Err(FrameError::FrameKind(255)));
-    let all = [0xff; 8];
-    assert_eq!(read_all(Stream::Message, &all, 8), Err(FrameError::TooLong(u64::MAX)));
-    assert_eq!(read_all(Stream::Append, &[&[2], &all[..]].concat(), 9), Err(FrameError::TooLong(u64::MAX)));
+    let max_length = [0xff; 8];
+    assert_eq!(read_all(Stream::Message, &max_length, 8), Err(FrameError::TooLong(u64::MAX)));
+    assert_eq!(
+        read_all(Stream::Append, &[&[2], &max_length[..]].concat(), 9),
+        Err(FrameError::TooLong(u64::MAX))
+    );
     // A huge entry count must not allocate before the entries arrive.
-    assert_eq!(read_all(Stream::Append, &[&[1], &all[..]].concat(), 9), Ok(vec![]));
-    let one_of_many = [&[1], &all[..], &[0; 7], &[2, 8], &[0; 1]].concat();
+    assert_eq!(read_all(Stream::Append, &[&[1], &max_length[..]].concat(), 9), Ok(vec![]));
+    let one_of_many = [&[1], &max_length[..], &[0; 7], &[2, 8], &[0; 1]].concat();
     assert_eq!(read_all(Stream::Append, &one_of_many, 100), Ok(vec![]));
-    let long_entry = [&[1, 0, 0, 0, 0, 0, 0, 0, 1], &all[..]].concat();
+    let long_entry = [&[1, 0, 0, 0, 0, 0, 0, 0, 1], &max_length[..]].concat();
     assert_eq!(read_all(Stream::Append, &long_entry, 100), Err(FrameError::TooLong(u64::MAX)));
     // A valid length with an invalid message.
     let rubbish = [0, 0, 0, 0, 0, 0, 0, 3, 0xff, 0xff, 0xff];
@@ -145,7 +152,7 @@ fn corrupt_frames_do_not_panic() {
         append(2, 2, 5, vec![entry(2, 6, b"b"), entry(2, 7, b"c")], 5),
     ];
     for stream in [Stream::Append, Stream::Message] {
-        let clean = written(stream, &good);
+        let clean = encode_all(stream, &good);
         for _ in 0..20_000 {
             let mut bytes = clean.to_vec();
             for _ in 0..=rng.below(4) {

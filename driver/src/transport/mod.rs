@@ -15,37 +15,37 @@ pub use frame::{MESSAGE_BYTES_MAX, Stream};
 pub use settings::Settings;
 pub use wire::{ConnectionId, Failure, Note, Refusal, Wire};
 
-use crate::{Arrival, observe::meters::LinkMeters};
+use crate::{PeerEvent, observe::meters::LinkMeters};
 use bytes::Bytes;
 use detcd_core::{Member, MemberId, Moment, SeededBug};
 use detcd_proto::{Message as _, raftpb::Message};
 use peer::Peer;
-use settings::HEARTBEAT_BEATS;
+use settings::HEARTBEAT_TICKS;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
 pub struct Transport<W> {
-    local: Local<W>,
+    local: LinkContext<W>,
     peers: BTreeMap<MemberId, Peer>,
     /// The members named by the last `set_peers`. The other peers were learned from their requests.
-    named: BTreeSet<MemberId>,
+    configured_peers: BTreeSet<MemberId>,
     /// The members named by an earlier `set_peers`, but not by the last.
-    dropped: BTreeSet<MemberId>,
+    former_peers: BTreeSet<MemberId>,
     removed: BTreeSet<MemberId>,
     /// The next tick of the timer for stream timeouts and heartbeats. `None` without peers: a lone member needs no
     /// timer.
-    next_beat: Option<Moment>,
-    beats: u64,
+    next_timer_tick: Option<Moment>,
+    timer_ticks: u64,
 }
 
 /// The state that the links to all peers share.
-struct Local<W> {
+struct LinkContext<W> {
     me: MemberId,
     settings: Settings,
     wire: W,
-    connections: u64,
+    connection_count: u64,
     /// The deadline of the pending [`Wire::wake_at`] request.
     wake: Option<Moment>,
 }
@@ -57,10 +57,10 @@ pub struct Sender {
     pub urls: Vec<String>,
 }
 
-impl<W: Wire> Local<W> {
+impl<W: Wire> LinkContext<W> {
     fn new_connection(&mut self, peer: MemberId) -> ConnectionId {
-        self.connections += 1;
-        ConnectionId { peer, number: self.connections }
+        self.connection_count += 1;
+        ConnectionId { peer, number: self.connection_count }
     }
 
     fn wake_by(&mut self, at: Moment) {
@@ -75,13 +75,13 @@ impl<W: Wire> Local<W> {
 impl<W: Wire> Transport<W> {
     pub fn new(me: MemberId, settings: Settings, wire: W) -> Transport<W> {
         Transport {
-            local: Local { me, settings, wire, connections: 0, wake: None },
+            local: LinkContext { me, settings, wire, connection_count: 0, wake: None },
             peers: BTreeMap::new(),
-            named: BTreeSet::new(),
-            dropped: BTreeSet::new(),
+            configured_peers: BTreeSet::new(),
+            former_peers: BTreeSet::new(),
             removed: BTreeSet::new(),
-            next_beat: None,
-            beats: 0,
+            next_timer_tick: None,
+            timer_ticks: 0,
         }
     }
 
@@ -93,12 +93,13 @@ impl<W: Wire> Transport<W> {
     pub fn set_peers(&mut self, members: &[Member], removed: &[MemberId]) {
         let me = self.local.me;
         let others = || members.iter().filter(|member| member.id != me);
-        let before = std::mem::replace(&mut self.named, others().map(|member| member.id).collect());
+        let before =
+            std::mem::replace(&mut self.configured_peers, others().map(|member| member.id).collect());
         self.removed.extend(removed);
-        self.dropped.extend(before);
-        self.dropped.retain(|id| !self.named.contains(id));
+        self.former_peers.extend(before);
+        self.former_peers.retain(|id| !self.configured_peers.contains(id));
         self.peers.retain(|id, peer| {
-            let stays = !self.dropped.contains(id) && !self.removed.contains(id);
+            let stays = !self.former_peers.contains(id) && !self.removed.contains(id);
             if !stays {
                 peer.close(&mut self.local);
             }
@@ -114,8 +115,8 @@ impl<W: Wire> Transport<W> {
 
     fn add(&mut self, id: MemberId, urls: &[String], is_learned: bool) {
         self.peers.insert(id, Peer::open(&mut self.local, id, urls, is_learned));
-        let first_beat = self.local.wire.now() + self.local.settings.beat();
-        self.local.wake_by(*self.next_beat.get_or_insert(first_beat));
+        let first_timer_tick = self.local.wire.now() + self.local.settings.tick_interval();
+        self.local.wake_by(*self.next_timer_tick.get_or_insert(first_timer_tick));
     }
 
     /// See [`Net::send`](crate::Net::send).
@@ -169,7 +170,7 @@ impl<W: Wire> Transport<W> {
         if self.is_removed(sender.id) {
             return Err(Refusal::Removed);
         }
-        self.learn(sender);
+        self.learn_peer(sender);
         let peer = self.peers.get_mut(&sender.id).ok_or(Refusal::UnknownSender)?;
         if receiver != self.local.me {
             return Err(Refusal::WrongReceiver);
@@ -191,19 +192,21 @@ impl<W: Wire> Transport<W> {
             return Err(Refusal::WrongReceiver);
         }
         if let Some(sender) = sender {
-            self.learn(sender);
+            self.learn_peer(sender);
         }
-        self.local.wire.deliver(Arrival::Message(Box::new(message)));
+        self.local.wire.deliver(PeerEvent::Message(Box::new(message)));
         Ok(())
     }
 
     /// Adds an unknown sender as a peer. A new member can get messages from a leader that is not in its log yet, and
     /// has to respond.
-    fn learn(&mut self, Sender { id, urls }: &Sender) {
-        let is_known =
-            *id == self.local.me || self.is_peer(*id) || self.dropped.contains(id) || self.is_removed(*id);
+    fn learn_peer(&mut self, Sender { id, urls }: &Sender) {
+        let is_known = *id == self.local.me
+            || self.is_peer(*id)
+            || self.former_peers.contains(id)
+            || self.is_removed(*id);
         let settings = &self.local.settings;
-        let has_room = self.peers.len().saturating_sub(self.named.len()) < settings.learned_peers;
+        let has_room = self.peers.len().saturating_sub(self.configured_peers.len()) < settings.learned_peers;
         if !is_known && has_room && !urls.is_empty() && !settings.bugs.has(SeededBug::StrangersStayUnknown) {
             self.add(*id, urls, true);
         }
@@ -215,29 +218,29 @@ impl<W: Wire> Transport<W> {
     }
 
     /// Called when the peer has accepted a stream that this member dialled.
-    pub fn opened(&mut self, id: ConnectionId) {
+    pub fn on_opened(&mut self, id: ConnectionId) {
         if let Some(peer) = self.peers.get_mut(&id.peer) {
-            peer.opened(&mut self.local, id);
+            peer.on_opened(&mut self.local, id);
         }
     }
 
-    pub fn received(&mut self, id: ConnectionId, bytes: &[u8]) {
+    pub fn on_received(&mut self, id: ConnectionId, bytes: &[u8]) {
         if let Some(peer) = self.peers.get_mut(&id.peer) {
-            peer.received(&mut self.local, id, bytes);
+            peer.on_received(&mut self.local, id, bytes);
         }
     }
 
     /// Called when the peer has accepted a message sent by POST.
-    pub fn posted(&mut self, id: ConnectionId) {
+    pub fn on_posted(&mut self, id: ConnectionId) {
         if let Some(peer) = self.peers.get_mut(&id.peer) {
-            peer.posted(&mut self.local, id);
+            peer.on_posted(&mut self.local, id);
         }
     }
 
     /// Called when a stream or a POST has failed or was closed.
-    pub fn failed(&mut self, id: ConnectionId, failure: &Failure) {
+    pub fn on_failed(&mut self, id: ConnectionId, failure: &Failure) {
         if let Some(peer) = self.peers.get_mut(&id.peer) {
-            peer.failed(&mut self.local, id, failure);
+            peer.on_failed(&mut self.local, id, failure);
         }
     }
 
@@ -245,14 +248,14 @@ impl<W: Wire> Transport<W> {
     pub fn tick(&mut self) {
         let (now, local) = (self.local.wire.now(), &mut self.local);
         local.wake = None;
-        if self.next_beat.is_some_and(|at| at <= now) {
-            self.beats += 1;
-            let is_heartbeat_due = self.beats.is_multiple_of(HEARTBEAT_BEATS);
-            self.peers.values_mut().for_each(|peer| peer.beat(local, is_heartbeat_due));
-            self.next_beat = (!self.peers.is_empty()).then(|| now + local.settings.beat());
+        if self.next_timer_tick.is_some_and(|at| at <= now) {
+            self.timer_ticks += 1;
+            let is_heartbeat_due = self.timer_ticks.is_multiple_of(HEARTBEAT_TICKS);
+            self.peers.values_mut().for_each(|peer| peer.on_timer_tick(local, is_heartbeat_due));
+            self.next_timer_tick = (!self.peers.is_empty()).then(|| now + local.settings.tick_interval());
         }
         self.peers.values_mut().for_each(|peer| peer.dial(local));
-        if let Some(at) = self.next_beat {
+        if let Some(at) = self.next_timer_tick {
             local.wake_by(at);
         }
     }

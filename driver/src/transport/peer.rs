@@ -3,8 +3,10 @@
 //!
 //! Sending never blocks. A message that cannot be sent is dropped and reported as `Lost`, so that the core probes
 //! instead of waiting for a response.
-use super::{ConnectionId, Failure, LinkMeters, Local, Note, Stream, Wire, reader::Reader, writer::Writer};
-use crate::Arrival;
+use super::{
+    ConnectionId, Failure, LinkContext, LinkMeters, Note, Stream, Wire, reader::Reader, writer::Writer,
+};
+use crate::PeerEvent;
 use bytes::Bytes;
 use detcd_core::{MemberId, Moment, SeededBug};
 use detcd_proto::{
@@ -21,22 +23,27 @@ pub struct Peer {
     /// The inbound streams. `readers` and `writers` are both indexed by [`Stream`].
     readers: [Reader; 2],
     writers: [Option<Writer>; 2],
-    posts: Vec<Post>,
+    posts: Vec<InFlightPost>,
     post_queue: VecDeque<Box<Message>>,
     /// The earliest moment for the next report of lost messages.
-    next_report: Moment,
+    next_loss_report: Moment,
 }
 
 /// A POST request in flight. It is never retried: the peer may have the message, and a repeated `MsgProp` is proposed
 /// twice.
-struct Post {
+struct InFlightPost {
     id: ConnectionId,
     url: String,
     body: Bytes,
 }
 
 impl Peer {
-    pub fn open<W: Wire>(local: &mut Local<W>, id: MemberId, urls: &[String], is_learned: bool) -> Peer {
+    pub fn open<W: Wire>(
+        local: &mut LinkContext<W>,
+        id: MemberId,
+        urls: &[String],
+        is_learned: bool,
+    ) -> Peer {
         let mut peer = Peer {
             id,
             meters: Arc::default(),
@@ -45,22 +52,25 @@ impl Peer {
             writers: [None, None],
             posts: Vec::new(),
             post_queue: VecDeque::new(),
-            next_report: Moment(0),
+            next_loss_report: Moment(0),
         };
         local.wire.note(id, Note::Added { urls, is_learned, meters: &peer.meters });
         peer.dial(local);
         peer
     }
 
-    pub fn close<W: Wire>(&mut self, local: &mut Local<W>) {
+    pub fn close<W: Wire>(&mut self, local: &mut LinkContext<W>) {
         let readers = self.readers.iter().filter_map(Reader::id);
         readers.chain(self.posts.iter().map(|post| post.id)).for_each(|id| local.wire.close(id));
         // Flush the queued messages: they may tell a member of its removal, or transfer the leadership.
         for writer in self.writers.iter_mut().flatten() {
-            local.wire.finish(writer.id, writer.next_chunk(local.settings.last_bytes).unwrap_or_default());
+            local.wire.finish(
+                writer.id,
+                writer.next_chunk(local.settings.close_flush_bytes_max).unwrap_or_default(),
+            );
         }
         if self.is_linked() {
-            local.wire.deliver(Arrival::Lost(self.id));
+            local.wire.deliver(PeerEvent::Lost(self.id));
         }
         local.wire.note(self.id, Note::Removed);
     }
@@ -73,7 +83,7 @@ impl Peer {
         self.urls.first().map(String::as_str)
     }
 
-    pub fn set_urls<W: Wire>(&mut self, local: &mut Local<W>, urls: &[String]) {
+    pub fn set_urls<W: Wire>(&mut self, local: &mut LinkContext<W>, urls: &[String]) {
         // An unchanged set of URLs keeps its order, in which a working URL is first.
         if self.urls.len() != urls.len() || !urls.iter().all(|url| self.urls.contains(url)) {
             self.urls = urls.to_vec();
@@ -89,18 +99,18 @@ impl Peer {
     }
 
     /// Dials the streams that have no connection.
-    pub fn dial<W: Wire>(&mut self, local: &mut Local<W>) {
+    pub fn dial<W: Wire>(&mut self, local: &mut LinkContext<W>) {
         if let Some(url) = self.urls.first() {
             self.readers.iter_mut().for_each(|reader| reader.dial(local, self.id, url));
         }
     }
 
-    pub fn send<W: Wire>(&mut self, local: &mut Local<W>, message: Box<Message>) {
+    pub fn send<W: Wire>(&mut self, local: &mut LinkContext<W>, message: Box<Message>) {
         let is_append = message.r#type() == MessageType::MsgApp;
         self.meters.sent_appends.add(u64::from(is_append));
         let [appends, messages] = &mut self.writers;
         match appends.as_mut().filter(|_| is_append).or(messages.as_mut()) {
-            Some(writer) if writer.queued() < local.settings.stream_queue => {
+            Some(writer) if writer.queue_len() < local.settings.stream_queue => {
                 let was_idle = writer.is_idle();
                 writer.push(message);
                 if was_idle {
@@ -118,28 +128,28 @@ impl Peer {
         }
     }
 
-    fn start_posts<W: Wire>(&mut self, local: &mut Local<W>) {
-        while self.posts.len() < local.settings.posts
+    fn start_posts<W: Wire>(&mut self, local: &mut LinkContext<W>) {
+        while self.posts.len() < local.settings.posts_in_flight_max
             && let Some(message) = self.post_queue.pop_front()
         {
             self.post(local, message.encode_to_vec().into());
         }
     }
 
-    fn post<W: Wire>(&mut self, local: &mut Local<W>, body: Bytes) {
+    fn post<W: Wire>(&mut self, local: &mut LinkContext<W>, body: Bytes) {
         let Some(url) = self.urls.first().cloned() else { return self.report_lost(local, 1) };
         let id = local.new_connection(self.id);
         local.wire.post(id, &url, body.clone());
-        self.posts.push(Post { id, url, body });
+        self.posts.push(InFlightPost { id, url, body });
     }
 
-    fn end_post<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId) -> Option<Post> {
+    fn end_post<W: Wire>(&mut self, local: &mut LinkContext<W>, id: ConnectionId) -> Option<InFlightPost> {
         let at = self.posts.iter().position(|post| post.id == id)?;
         local.wire.close(id);
         Some(self.posts.swap_remove(at))
     }
 
-    pub fn posted<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId) {
+    pub fn on_posted<W: Wire>(&mut self, local: &mut LinkContext<W>, id: ConnectionId) {
         if let Some(post) = self.end_post(local, id) {
             self.meters.sent_bytes.add(post.body.len() as u64);
             self.start_posts(local);
@@ -148,32 +158,32 @@ impl Peer {
 
     /// Reports dropped messages to the core, rate-limited. The core treats `Lost` as a disconnect, so `Linked` follows
     /// if a stream is still open.
-    fn report_lost<W: Wire>(&mut self, local: &mut Local<W>, messages: usize) {
+    fn report_lost<W: Wire>(&mut self, local: &mut LinkContext<W>, messages: usize) {
         self.meters.sent_failures.add(messages as u64);
         let now = local.wire.now();
-        if now < self.next_report {
+        if now < self.next_loss_report {
             return;
         }
-        self.next_report = now + local.settings.report_interval;
-        local.wire.deliver(Arrival::Lost(self.id));
+        self.next_loss_report = now + local.settings.report_interval;
+        local.wire.deliver(PeerEvent::Lost(self.id));
         if self.is_linked() && !local.settings.bugs.has(SeededBug::LossEndsLink) {
-            local.wire.deliver(Arrival::Linked(self.id));
+            local.wire.deliver(PeerEvent::Linked(self.id));
         }
     }
 
     /// Takes a stream that the peer has dialled, in place of the previous stream of that kind.
-    pub fn attach<W: Wire>(&mut self, local: &mut Local<W>, stream: Stream) -> ConnectionId {
+    pub fn attach<W: Wire>(&mut self, local: &mut LinkContext<W>, stream: Stream) -> ConnectionId {
         self.detach(local, stream);
         let id = local.new_connection(self.id);
         self.writers[stream as usize] = Some(Writer::new(id, stream));
         id
     }
 
-    fn detach<W: Wire>(&mut self, local: &mut Local<W>, stream: Stream) {
+    fn detach<W: Wire>(&mut self, local: &mut LinkContext<W>, stream: Stream) {
         let Some(writer) = self.writers[stream as usize].take() else { return };
         local.wire.close(writer.id);
         if !writer.is_idle() {
-            self.report_lost(local, writer.queued().max(1));
+            self.report_lost(local, writer.queue_len().max(1));
         }
     }
 
@@ -184,30 +194,30 @@ impl Peer {
         Some(chunk)
     }
 
-    pub fn opened<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId) {
+    pub fn on_opened<W: Wire>(&mut self, local: &mut LinkContext<W>, id: ConnectionId) {
         let was_linked = self.is_linked();
         let Some(reader) = self.readers.iter_mut().find(|reader| reader.id() == Some(id)) else { return };
         reader.open(local);
         if !was_linked {
             local.wire.note(self.id, Note::Active);
-            local.wire.deliver(Arrival::Linked(self.id));
+            local.wire.deliver(PeerEvent::Linked(self.id));
         }
     }
 
-    pub fn received<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId, bytes: &[u8]) {
+    pub fn on_received<W: Wire>(&mut self, local: &mut LinkContext<W>, id: ConnectionId, bytes: &[u8]) {
         let Some(reader) = self.readers.iter_mut().find(|reader| reader.id() == Some(id)) else { return };
         if let Err(error) = reader.receive(local, &self.meters, bytes) {
             self.fail_reader(local, id, &error.to_string(), false);
         }
     }
 
-    pub fn failed<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId, failure: &Failure) {
-        let why = match failure {
+    pub fn on_failed<W: Wire>(&mut self, local: &mut LinkContext<W>, id: ConnectionId, failure: &Failure) {
+        let reason = match failure {
             Failure::Removed => {
-                local.wire.deliver(Arrival::Expelled(self.id));
+                local.wire.deliver(PeerEvent::Expelled(self.id));
                 "this member was removed from the cluster"
             }
-            Failure::Other(why) => why,
+            Failure::Other(reason) => reason,
         };
         let is_writer =
             |stream: &Stream| self.writers[*stream as usize].as_ref().is_some_and(|it| it.id == id);
@@ -221,37 +231,43 @@ impl Peer {
             }
             self.start_posts(local);
         } else {
-            self.fail_reader(local, id, why, false);
+            self.fail_reader(local, id, reason, false);
         }
     }
 
-    fn fail_reader<W: Wire>(&mut self, local: &mut Local<W>, id: ConnectionId, why: &str, is_silent: bool) {
+    fn fail_reader<W: Wire>(
+        &mut self,
+        local: &mut LinkContext<W>,
+        id: ConnectionId,
+        reason: &str,
+        is_timeout: bool,
+    ) {
         let reader = self.readers.iter_mut().find(|reader| reader.id() == Some(id));
-        let Some(connection) = reader.and_then(|reader| reader.fail(local, why)) else { return };
+        let Some(connection) = reader.and_then(|reader| reader.fail(local, reason)) else { return };
         // Switch URLs only after a timeout or a failed dial. A stream that was closed or reset did reach the peer.
-        if is_silent || !connection.is_open() {
+        if is_timeout || !connection.is_open() {
             self.avoid_url(&connection.url);
         }
         if connection.is_open() {
             self.meters.received_failures.add(1);
             if !self.is_linked() {
-                self.meters.disconnected.add(1);
+                self.meters.disconnects.add(1);
                 local.wire.note(self.id, Note::Inactive);
-                local.wire.deliver(Arrival::Lost(self.id));
+                local.wire.deliver(PeerEvent::Lost(self.id));
             }
         }
         self.dial(local);
     }
 
     /// Closes the streams that have timed out, and keeps idle streams alive.
-    pub fn beat<W: Wire>(&mut self, local: &mut Local<W>, is_heartbeat_due: bool) {
+    pub fn on_timer_tick<W: Wire>(&mut self, local: &mut LinkContext<W>, is_heartbeat_due: bool) {
         for stream in Stream::ALL {
-            if let Some(id) = self.readers[stream as usize].beat(local) {
+            if let Some(id) = self.readers[stream as usize].on_timer_tick(local) {
                 local.wire.note(self.id, Note::ReadTimeout);
                 self.fail_reader(local, id, "silent for too long", true);
             }
             let Some(writer) = &mut self.writers[stream as usize] else { continue };
-            if writer.beat(&local.settings) {
+            if writer.on_timer_tick(&local.settings) {
                 local.wire.note(self.id, Note::WriteTimeout { stream });
                 self.detach(local, stream);
             } else if is_heartbeat_due && writer.is_idle() {

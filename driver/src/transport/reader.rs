@@ -1,9 +1,9 @@
 //! A stream that this member dials. It carries the peer's messages to this member.
 use super::{
-    ConnectionId, LinkMeters, Local, Note, Stream, Wire,
+    ConnectionId, LinkContext, LinkMeters, Note, Stream, Wire,
     frame::{Decoder, FrameError},
 };
-use crate::Arrival;
+use crate::PeerEvent;
 use detcd_core::{MemberId, Moment, SeededBug};
 use detcd_proto::raftpb::MessageType;
 
@@ -13,7 +13,7 @@ pub struct Reader {
     /// The earliest moment for the next dial.
     next_dial: Moment,
     /// The last failure reported since the stream was last open, to suppress repeated log lines.
-    noted: String,
+    last_failure: String,
 }
 
 pub struct Connection {
@@ -21,7 +21,7 @@ pub struct Connection {
     pub url: String,
     /// The stream's decoder; `None` until the peer has accepted the stream.
     decoder: Option<Decoder>,
-    silent_beats: u64,
+    idle_ticks: u64,
 }
 
 impl Connection {
@@ -32,7 +32,7 @@ impl Connection {
 
 impl Reader {
     pub fn new(stream: Stream) -> Reader {
-        Reader { stream, connection: None, next_dial: Moment(0), noted: String::new() }
+        Reader { stream, connection: None, next_dial: Moment(0), last_failure: String::new() }
     }
 
     pub fn id(&self) -> Option<ConnectionId> {
@@ -44,7 +44,7 @@ impl Reader {
     }
 
     /// Dials unless there is a connection, now or as soon as the redial interval permits.
-    pub fn dial<W: Wire>(&mut self, local: &mut Local<W>, peer: MemberId, url: &str) {
+    pub fn dial<W: Wire>(&mut self, local: &mut LinkContext<W>, peer: MemberId, url: &str) {
         if self.connection.is_some() {
             return;
         }
@@ -54,54 +54,54 @@ impl Reader {
         }
         self.next_dial = now + local.settings.redial_interval;
         let id = local.new_connection(peer);
-        self.connection = Some(Connection { id, url: url.to_owned(), decoder: None, silent_beats: 0 });
+        self.connection = Some(Connection { id, url: url.to_owned(), decoder: None, idle_ticks: 0 });
         local.wire.dial(id, url, self.stream);
     }
 
-    pub fn open<W: Wire>(&mut self, local: &mut Local<W>) {
+    pub fn open<W: Wire>(&mut self, local: &mut LinkContext<W>) {
         let Some(Connection { id, url, decoder, .. }) = &mut self.connection else { return };
         *decoder = Some(Decoder::new(self.stream, id.peer, local.me));
-        self.noted.clear();
+        self.last_failure.clear();
         local.wire.note(id.peer, Note::StreamOpened { stream: self.stream, url });
     }
 
     pub fn receive<W: Wire>(
         &mut self,
-        local: &mut Local<W>,
+        local: &mut LinkContext<W>,
         meters: &LinkMeters,
         bytes: &[u8],
     ) -> Result<(), FrameError> {
-        let Some(Connection { decoder: Some(decoder), silent_beats, .. }) = &mut self.connection else {
+        let Some(Connection { decoder: Some(decoder), idle_ticks, .. }) = &mut self.connection else {
             return Ok(());
         };
-        *silent_beats = 0;
+        *idle_ticks = 0;
         meters.received_bytes.add(bytes.len() as u64);
         decoder.feed(bytes);
         while let Some(message) = decoder.next()? {
             if message.to == local.me.0 {
                 meters.received_appends.add(u64::from(message.r#type() == MessageType::MsgApp));
-                local.wire.deliver(Arrival::Message(Box::new(message)));
+                local.wire.deliver(PeerEvent::Message(Box::new(message)));
             }
         }
         Ok(())
     }
 
     /// Counts a timer tick. Returns the connection's ID if its read timeout has expired.
-    pub fn beat<W>(&mut self, local: &Local<W>) -> Option<ConnectionId> {
+    pub fn on_timer_tick<W>(&mut self, local: &LinkContext<W>) -> Option<ConnectionId> {
         let connection = self.connection.as_mut().filter(|connection| connection.is_open())?;
-        connection.silent_beats += 1;
+        connection.idle_ticks += 1;
         let settings = &local.settings;
-        let is_silent = settings.has_passed(settings.read_timeout, connection.silent_beats);
+        let is_silent = settings.has_timed_out(settings.read_timeout, connection.idle_ticks);
         (is_silent && !settings.bugs.has(SeededBug::SilentStreamStays)).then_some(connection.id)
     }
 
     /// Closes the connection and returns it.
-    pub fn fail<W: Wire>(&mut self, local: &mut Local<W>, why: &str) -> Option<Connection> {
+    pub fn fail<W: Wire>(&mut self, local: &mut LinkContext<W>, reason: &str) -> Option<Connection> {
         let connection = self.connection.take()?;
         local.wire.close(connection.id);
-        if self.noted != why {
-            why.clone_into(&mut self.noted);
-            let note = Note::StreamFailed { stream: self.stream, url: &connection.url, why };
+        if self.last_failure != reason {
+            reason.clone_into(&mut self.last_failure);
+            let note = Note::StreamFailed { stream: self.stream, url: &connection.url, why: reason };
             local.wire.note(connection.id.peer, note);
         }
         Some(connection)

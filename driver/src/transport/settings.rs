@@ -3,10 +3,10 @@ use detcd_core::{SeededBugs, Span};
 
 /// Timer ticks per [`Settings::TIMEOUT`]. Timeouts count ticks instead of elapsed time, so that after a process pause
 /// the bytes buffered in sockets are read before any stream times out.
-const BEATS: u64 = 6;
+const TICKS_PER_TIMEOUT: u64 = 6;
 
 /// Timer ticks between two heartbeats of a stream: three heartbeats per timeout, as in etcd.
-pub(super) const HEARTBEAT_BEATS: u64 = BEATS / 3;
+pub(super) const HEARTBEAT_TICKS: u64 = TICKS_PER_TIMEOUT / 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -15,11 +15,11 @@ pub struct Settings {
     /// Maximum number of messages queued for sending by POST. Further messages are dropped.
     pub post_queue: usize,
     /// Maximum number of POST requests in flight to one peer.
-    pub posts: usize,
+    pub posts_in_flight_max: usize,
     /// Maximum number of peers that were learned from their requests and are not in the membership.
     pub learned_peers: usize,
     /// Maximum number of queued bytes that a stream flushes when its peer link is closed.
-    pub last_bytes: usize,
+    pub close_flush_bytes_max: usize,
     /// A stream that receives no byte for this long is dialled again.
     pub read_timeout: Span,
     /// A stream whose writes make no progress for this long is closed.
@@ -37,9 +37,9 @@ impl Default for Settings {
         Settings {
             stream_queue: 4096,
             post_queue: 64,
-            posts: 4,
+            posts_in_flight_max: 4,
             learned_peers: 64,
-            last_bytes: 1 << 20,
+            close_flush_bytes_max: 1 << 20,
             read_timeout: Settings::TIMEOUT,
             write_timeout: Settings::TIMEOUT,
             redial_interval: Span::millis(100),
@@ -55,13 +55,13 @@ impl Settings {
 
     /// The interval between timer ticks. A longer read timeout does not slow the heartbeats, because a peer may use the
     /// default.
-    pub(super) fn beat(&self) -> Span {
-        Span((self.read_timeout.min(Settings::TIMEOUT).0 / BEATS).max(1))
+    pub(super) fn tick_interval(&self) -> Span {
+        Span((self.read_timeout.min(Settings::TIMEOUT).0 / TICKS_PER_TIMEOUT).max(1))
     }
 
     /// Whether `ticks` consecutive timer ticks are sure to span `timeout`. The first tick may come right after the last
     /// progress.
-    pub(super) fn has_passed(&self, timeout: Span, beats: u64) -> bool {
-        beats > timeout.0 / self.beat().0
+    pub(super) fn has_timed_out(&self, timeout: Span, ticks: u64) -> bool {
+        ticks > timeout.0 / self.tick_interval().0
     }
 }

@@ -10,13 +10,13 @@ const RESET: Failure = Failure::Other(std::borrow::Cow::Borrowed("reset"));
 
 /// A [`Wire`] that records the transport's calls.
 #[derive(Default)]
-struct Script {
+struct MockWire {
     now_ms: u64,
     wake: Option<Moment>,
     calls: Vec<String>,
 }
 
-impl Wire for Script {
+impl Wire for MockWire {
     fn now(&self) -> Moment {
         Moment(self.now_ms * 1_000_000)
     }
@@ -45,19 +45,19 @@ impl Wire for Script {
         self.calls.push(format!("close {}", id.number));
     }
 
-    fn deliver(&mut self, arrival: Arrival) {
+    fn deliver(&mut self, arrival: PeerEvent) {
         self.calls.push(match arrival {
-            Arrival::Message(message) => format!("message {}", message.index),
-            Arrival::Linked(_) => "linked".into(),
-            Arrival::Lost(_) => "lost".into(),
-            Arrival::Expelled(_) => "expelled".into(),
+            PeerEvent::Message(message) => format!("message {}", message.index),
+            PeerEvent::Linked(_) => "linked".into(),
+            PeerEvent::Lost(_) => "lost".into(),
+            PeerEvent::Expelled(_) => "expelled".into(),
         });
     }
 
     fn note(&mut self, _: MemberId, _: Note<'_>) {}
 }
 
-impl Transport<Script> {
+impl Transport<MockWire> {
     #[track_caller]
     fn expect(&mut self, calls: &[&str]) {
         assert_eq!(std::mem::take(&mut self.wire().calls), calls);
@@ -91,26 +91,26 @@ fn message(kind: MessageType, from: MemberId, to: MemberId, index: u64) -> Box<M
 }
 
 /// A transport whose connections 1 and 2 dial the peer.
-fn dialling(settings: Settings) -> Transport<Script> {
-    let mut transport = Transport::new(ME, settings, Script::default());
+fn dialling_transport(settings: Settings) -> Transport<MockWire> {
+    let mut transport = Transport::new(ME, settings, MockWire::default());
     transport.set_peers(&[member(ME, &["me"]), member(PEER, &["a", "b"])], &[]);
     transport.expect(&["dial 1 a Append", "dial 2 a Message"]);
     transport
 }
 
-fn linked(settings: Settings) -> Transport<Script> {
-    let mut transport = dialling(settings);
-    transport.opened(id(1));
-    transport.opened(id(2));
+fn connected_transport(settings: Settings) -> Transport<MockWire> {
+    let mut transport = dialling_transport(settings);
+    transport.on_opened(id(1));
+    transport.on_opened(id(2));
     transport.expect(&["linked"]);
     transport
 }
 
 #[test]
 fn a_failed_dial_tries_the_next_url_after_the_redial_interval() {
-    let mut transport = dialling(Settings::default());
-    transport.failed(id(1), &RESET);
-    transport.failed(id(2), &RESET);
+    let mut transport = dialling_transport(Settings::default());
+    transport.on_failed(id(1), &RESET);
+    transport.on_failed(id(2), &RESET);
     transport.run_until(99);
     transport.expect(&["close 1", "close 2"]);
     transport.run_until(100);
@@ -121,26 +121,26 @@ fn a_failed_dial_tries_the_next_url_after_the_redial_interval() {
 
 #[test]
 fn a_broken_stream_is_dialled_again_immediately_at_the_same_url() {
-    let mut transport = linked(Settings::default());
+    let mut transport = connected_transport(Settings::default());
     transport.run_until(500);
-    transport.failed(id(1), &RESET);
+    transport.on_failed(id(1), &RESET);
     transport.expect(&["close 1", "dial 3 a Append"]);
-    transport.received(id(2), &[0xff; 8]);
+    transport.on_received(id(2), &[0xff; 8]);
     transport.expect(&["close 2", "lost", "dial 4 a Message"]);
-    transport.opened(id(1));
-    transport.failed(id(2), &RESET);
+    transport.on_opened(id(1));
+    transport.on_failed(id(2), &RESET);
     transport.expect(&[]);
 }
 
 #[test]
-fn a_silent_stream_ends_after_the_read_timeout_but_not_after_a_pause() {
-    let mut transport = linked(Settings::default());
+fn a_silent_stream_times_out_but_not_because_of_a_process_pause() {
+    let mut transport = connected_transport(Settings::default());
     transport.wire().now_ms = 60_000;
     transport.tick();
     let mut frame = BytesMut::new();
     Encoder::new(Stream::Message).message(&message(MessageType::MsgVote, PEER, ME, 7), &mut frame);
-    frame.iter().for_each(|byte| transport.received(id(2), &[*byte]));
-    transport.received(id(1), &[0]);
+    frame.iter().for_each(|byte| transport.on_received(id(2), &[*byte]));
+    transport.on_received(id(1), &[0]);
     transport.run_until(65_000);
     transport.expect(&["message 7"]);
     transport.run_until(65_900);
@@ -149,7 +149,7 @@ fn a_silent_stream_ends_after_the_read_timeout_but_not_after_a_pause() {
 
 #[test]
 fn appends_prefer_their_stream_then_the_other_stream_then_posts() {
-    let mut transport = linked(Settings::default());
+    let mut transport = connected_transport(Settings::default());
     let append = || message(MessageType::MsgApp, ME, PEER, 1);
     transport.send(append());
     transport.expect(&["post 3 a"]);
@@ -168,21 +168,22 @@ fn appends_prefer_their_stream_then_the_other_stream_then_posts() {
 
 #[test]
 fn posts_are_bounded_and_never_retried() {
-    let mut transport = dialling(Settings { posts: 2, post_queue: 1, ..Settings::default() });
+    let mut transport =
+        dialling_transport(Settings { posts_in_flight_max: 2, post_queue: 1, ..Settings::default() });
     (0..1000).for_each(|index| transport.send(message(MessageType::MsgProp, ME, PEER, index)));
     transport.expect(&["post 3 a", "post 4 a", "lost"]);
     transport.run_until(100);
-    transport.failed(id(3), &RESET);
+    transport.on_failed(id(3), &RESET);
     transport.expect(&["close 3", "lost", "post 5 b"]);
-    transport.posted(id(4));
-    transport.failed(id(5), &Failure::Removed);
+    transport.on_posted(id(4));
+    transport.on_failed(id(5), &Failure::Removed);
     transport.expect(&["close 4", "expelled", "close 5"]);
     assert_eq!(transport.links().next().unwrap().1.sent_failures.get(), 999);
 }
 
 #[test]
 fn a_slow_stream_stays_and_a_stalled_stream_ends_after_the_write_timeout() {
-    let mut transport = dialling(Settings { stream_queue: 2, ..Settings::default() });
+    let mut transport = dialling_transport(Settings { stream_queue: 2, ..Settings::default() });
     let stream = transport.accept(&sender(2), ME, Stream::Append).unwrap();
     let mut large = message(MessageType::MsgApp, ME, PEER, 1);
     large.entries.push(Entry { data: Some(vec![0; 10_000].into()), ..Entry::default() });
@@ -201,7 +202,7 @@ fn a_slow_stream_stays_and_a_stalled_stream_ends_after_the_write_timeout() {
 
 #[test]
 fn an_idle_stream_has_three_heartbeats_in_five_seconds_whatever_the_read_timeout() {
-    let mut transport = dialling(Settings { read_timeout: Span::secs(60), ..Settings::default() });
+    let mut transport = dialling_transport(Settings { read_timeout: Span::secs(60), ..Settings::default() });
     let stream = transport.accept(&sender(2), ME, Stream::Append).unwrap();
     let mut heartbeats = Vec::new();
     for ms in (0..=5_100).step_by(100) {
@@ -212,8 +213,8 @@ fn an_idle_stream_has_three_heartbeats_in_five_seconds_whatever_the_read_timeout
 }
 
 #[test]
-fn strangers_become_peers_up_to_a_limit_and_former_peers_do_not() {
-    let mut transport = linked(Settings { learned_peers: 1, ..Settings::default() });
+fn unknown_senders_become_peers_up_to_a_limit_and_former_peers_do_not() {
+    let mut transport = connected_transport(Settings { learned_peers: 1, ..Settings::default() });
     transport.set_peers(&[], &[MemberId(5)]);
     transport.expect(&["close 1", "close 2", "lost"]);
     let mut accept = |id, receiver| transport.accept(&sender(id), receiver, Stream::Message).map(drop);
@@ -229,7 +230,7 @@ fn strangers_become_peers_up_to_a_limit_and_former_peers_do_not() {
 
 #[test]
 fn a_shutdown_sends_the_queued_messages_and_leaves_no_timer() {
-    let mut transport = linked(Settings::default());
+    let mut transport = connected_transport(Settings::default());
     transport.accept(&sender(2), ME, Stream::Message).unwrap();
     let last = message(MessageType::MsgTimeoutNow, ME, PEER, 0);
     let finish = format!("finish 3 with {} bytes", 8 + last.encoded_len());

@@ -1,6 +1,6 @@
 //! The interface below the [`Transport`](super::Transport): connections that carry bytes.
 use super::{LinkMeters, Stream};
-use crate::Arrival;
+use crate::PeerEvent;
 use bytes::Bytes;
 use detcd_core::{MemberId, Moment};
 use std::{borrow::Cow, sync::Arc};
@@ -27,7 +27,7 @@ pub trait Wire {
     /// Releases a connection immediately. Every ID gets one `finish` or `close`, even after `on_posted` or `on_failed`.
     fn close(&mut self, id: ConnectionId);
     /// Queues a message or link event for [`Net::recv`](crate::Net::recv).
-    fn deliver(&mut self, arrival: Arrival);
+    fn deliver(&mut self, arrival: PeerEvent);
     fn note(&mut self, peer: MemberId, note: Note<'_>);
 }
 

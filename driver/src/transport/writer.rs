@@ -11,20 +11,20 @@ pub struct Writer {
     /// Encoded frames that are not written to the connection yet.
     encoded: BytesMut,
     /// Timer ticks during which data was pending but the connection accepted none.
-    stalled_beats: u64,
+    stalled_ticks: u64,
 }
 
 impl Writer {
     pub fn new(id: ConnectionId, stream: Stream) -> Writer {
         let encoder = Encoder::new(stream);
-        Writer { id, encoder, queue: VecDeque::new(), encoded: BytesMut::new(), stalled_beats: 0 }
+        Writer { id, encoder, queue: VecDeque::new(), encoded: BytesMut::new(), stalled_ticks: 0 }
     }
 
     pub fn is_idle(&self) -> bool {
         self.queue.is_empty() && self.encoded.is_empty()
     }
 
-    pub fn queued(&self) -> usize {
+    pub fn queue_len(&self) -> usize {
         self.queue.len()
     }
 
@@ -40,7 +40,7 @@ impl Writer {
 
     /// Batches small messages into one chunk, and splits large messages.
     pub fn next_chunk(&mut self, bytes_max: usize) -> Option<Bytes> {
-        self.stalled_beats = 0;
+        self.stalled_ticks = 0;
         while self.encoded.len() < bytes_max
             && let Some(message) = self.queue.pop_front()
         {
@@ -51,8 +51,8 @@ impl Writer {
     }
 
     /// Counts a timer tick. Returns true if the write timeout has expired.
-    pub fn beat(&mut self, settings: &Settings) -> bool {
-        self.stalled_beats += u64::from(!self.is_idle());
-        settings.has_passed(settings.write_timeout, self.stalled_beats)
+    pub fn on_timer_tick(&mut self, settings: &Settings) -> bool {
+        self.stalled_ticks += u64::from(!self.is_idle());
+        settings.has_timed_out(settings.write_timeout, self.stalled_ticks)
     }
 }

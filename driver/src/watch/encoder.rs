@@ -6,7 +6,7 @@ use crate::Runtime;
 use bytes::Bytes;
 use detcd_core::{
     Limits,
-    watch::{Deferred, Draft},
+    watch::{DeferredEncoding, UnencodedEvents},
 };
 use std::{
     mem,
@@ -15,31 +15,31 @@ use std::{
 };
 
 #[derive(Debug)]
-struct Encoding(Mutex<State>);
+struct SharedEncoding(Mutex<State>);
 
 #[derive(Debug)]
 enum State {
     /// The job is still encoding. Holds the wakers of the waiting streams.
     Running(Vec<Waker>),
     /// The encoded events, or `None` if the job was dropped.
-    Ended(Option<Bytes>),
+    Finished(Option<Bytes>),
 }
 
-impl Encoding {
+impl SharedEncoding {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 }
 
-impl Deferred for Encoding {
+impl DeferredEncoding for SharedEncoding {
     fn poll_encoded(&self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         match &mut *self.lock() {
-            State::Ended(bytes) => Poll::Ready(bytes.clone()),
-            State::Running(waiting) => {
+            State::Finished(bytes) => Poll::Ready(bytes.clone()),
+            State::Running(wakers) => {
                 // Check only the last waker: searching all would be quadratic in the number of streams, while a
                 // duplicate costs one poll.
-                if waiting.last().is_none_or(|last| !last.will_wake(cx.waker())) {
-                    waiting.push(cx.waker().clone());
+                if wakers.last().is_none_or(|last| !last.will_wake(cx.waker())) {
+                    wakers.push(cx.waker().clone());
                 }
                 Poll::Pending
             }
@@ -48,23 +48,23 @@ impl Deferred for Encoding {
 }
 
 /// An encoding job. Publishes its result on drop, so that no stream hangs if a stopping runtime drops the job.
-struct Job {
-    encoding: Weak<Encoding>,
+struct EncodeJob {
+    encoding: Weak<SharedEncoding>,
     result: Option<Bytes>,
 }
 
-impl Drop for Job {
+impl Drop for EncodeJob {
     fn drop(&mut self) {
         let Some(encoding) = self.encoding.upgrade() else { return };
-        let before = mem::replace(&mut *encoding.lock(), State::Ended(self.result.take()));
-        if let State::Running(waiting) = before {
-            waiting.into_iter().for_each(Waker::wake);
+        let previous = mem::replace(&mut *encoding.lock(), State::Finished(self.result.take()));
+        if let State::Running(wakers) = previous {
+            wakers.into_iter().for_each(Waker::wake);
         }
     }
 }
 
-impl Job {
-    async fn run<R: Runtime>(mut self, rt: R, mut draft: Draft, limits: Limits) {
+impl EncodeJob {
+    async fn run<R: Runtime>(mut self, rt: R, mut draft: UnencodedEvents, limits: Limits) {
         while self.encoding.strong_count() > 0 {
             self.result = draft.encode_slice(&limits);
             if self.result.is_some() {
@@ -77,28 +77,33 @@ impl Job {
 
 /// Watch events that are not encoded up front: `front::watch_parts` encodes them incrementally.
 #[derive(Debug)]
-struct Streamed(Draft);
+struct StreamedEvents(UnencodedEvents);
 
-impl Deferred for Streamed {
+impl DeferredEncoding for StreamedEvents {
     fn poll_encoded(&self, _: &mut Context<'_>) -> Poll<Option<Bytes>> {
         unreachable!("streamed events have no whole encoding")
     }
 
-    fn streamed(&self) -> Option<&Draft> {
+    fn events_to_stream(&self) -> Option<&UnencodedEvents> {
         Some(&self.0)
     }
 }
 
 /// Starts encoding the events on a worker, or leaves a very large batch to be streamed. `unread_max` is the budget for
 /// unread responses, if there is a memory limit.
-pub fn start<R: Runtime>(rt: &R, draft: Draft, limits: Limits, unread_max: Option<u64>) -> Arc<dyn Deferred> {
+pub fn start<R: Runtime>(
+    rt: &R,
+    draft: UnencodedEvents,
+    limits: Limits,
+    unread_max: Option<u64>,
+) -> Arc<dyn DeferredEncoding> {
     // Beyond `watch_fan_out_changes` events, `size` is only an estimate, so such a batch is streamed too.
-    let (len, size) = draft.extent();
+    let (len, size) = draft.count_and_estimated_bytes();
     if unread_max.is_some_and(|max| len > 1 && size as u64 > max / 4 || len > limits.watch_fan_out_changes) {
-        return Arc::new(Streamed(draft));
+        return Arc::new(StreamedEvents(draft));
     }
-    let encoding = Arc::new(Encoding(Mutex::new(State::Running(Vec::new()))));
-    let job = Job { encoding: Arc::downgrade(&encoding), result: None };
+    let encoding = Arc::new(SharedEncoding(Mutex::new(State::Running(Vec::new()))));
+    let job = EncodeJob { encoding: Arc::downgrade(&encoding), result: None };
     rt.spawn_worker("watch-encoder", job.run(rt.clone(), draft, limits));
     encoding
 }
@@ -106,18 +111,19 @@ pub fn start<R: Runtime>(rt: &R, draft: Draft, limits: Limits, unread_max: Optio
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sync::woken::Woken;
+    use crate::sync::woken::CountingWaker;
     use std::sync::atomic::Ordering;
 
     #[test]
     fn every_waiting_stream_learns_how_a_job_ended() {
         for result in [Some(Bytes::from_static(b"events")), None] {
-            let encoding = Arc::new(Encoding(Mutex::new(State::Running(Vec::new()))));
-            let woken = [Arc::<Woken>::default(), Arc::default()];
-            let poll =
-                |woken: &Arc<Woken>| encoding.poll_encoded(&mut Context::from_waker(&woken.clone().into()));
+            let encoding = Arc::new(SharedEncoding(Mutex::new(State::Running(Vec::new()))));
+            let woken = [Arc::<CountingWaker>::default(), Arc::default()];
+            let poll = |woken: &Arc<CountingWaker>| {
+                encoding.poll_encoded(&mut Context::from_waker(&woken.clone().into()))
+            };
             assert!(woken.iter().all(|woken| poll(woken).is_pending()));
-            drop(Job { encoding: Arc::downgrade(&encoding), result: result.clone() });
+            drop(EncodeJob { encoding: Arc::downgrade(&encoding), result: result.clone() });
             for woken in &woken {
                 assert_eq!(woken.0.load(Ordering::Relaxed), 1);
                 assert_eq!(poll(woken), Poll::Ready(result.clone()));

@@ -2,20 +2,21 @@
 //! stream's outbox and delays no other stream.
 use crate::{
     Runtime,
-    budget::{Account, Charge, Unread, Waiter},
+    budget::{Charge, StreamAccount, UnreadBudget, Waiter},
     observe::{meters::Meters, size_probe::SizeProbe},
-    sync::mailbox::{Mailbox, Refused},
+    sync::mailbox::{Mailbox, PushError},
     watch::{
         encoder,
         outbox::Outbox,
-        updates::{self, Admission, Backlog},
+        updates::{self, Admission, UpdateBacklog},
     },
 };
 use detcd_core::{
     ClientError, Limits, Moment, Rng, StateUpdate,
-    saved::Sizes,
+    saved::CollectionSizes,
     watch::{
-        Census, Deferred, Draft, Events, Hub, HubConfig, HubInput, SharedReply, Sink, StreamEnd, StreamId,
+        DeferredEncoding, Events, Hub, HubConfig, HubInput, ResponseSink, SharedReply, StreamCloseReason,
+        StreamId, UnencodedEvents, WatcherCounts,
     },
 };
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
@@ -35,26 +36,26 @@ pub(crate) enum HubMessage {
     Open {
         stream: StreamId,
         require_leader: bool,
-        outlet: Weak<HubStream>,
+        hub_stream: Weak<HubStream>,
     },
     /// A placeholder for the updates that overflowed the [`UpdateBacklog`]: the hub skips to the newest update.
-    Skip,
+    SkipToNewest,
     /// Triggers a turn, after which the hub reports its collection sizes to its `SizeProbe`.
-    Measure,
+    ReportSizes,
 }
 
 /// All hubs of a member. Each stream belongs to one of them.
 #[derive(Clone)]
 pub struct WatchHubs {
     hubs: Arc<[Mailbox<HubMessage>]>,
-    backlogs: Arc<[Arc<Backlog>]>,
+    backlogs: Arc<[Arc<UpdateBacklog>]>,
     size_probes: Arc<[SizeProbe]>,
-    streams: Arc<AtomicU64>,
+    next_stream_id: Arc<AtomicU64>,
     /// Maximum number of event replies that wait for one client.
     replies_max: usize,
     limits: Limits,
     meters: Arc<Meters>,
-    unread: Arc<Unread>,
+    unread: Arc<UnreadBudget>,
 }
 
 impl WatchHubs {
@@ -65,15 +66,15 @@ impl WatchHubs {
         config: HubConfig,
         replies_max: usize,
         meters: &Arc<Meters>,
-        unread: &Arc<Unread>,
+        unread: &Arc<UnreadBudget>,
         rng: &mut Rng,
-    ) -> (WatchHubs, Vec<HubTurns<R>>) {
+    ) -> (WatchHubs, Vec<HubLoop<R>>) {
         let limits = config.limits;
         let make = |number| {
             let hub = Hub::new(first.clone(), config, Rng::from_seed(rng.u64()), rt.now());
-            HubTurns::new(rt.clone(), hub, limits, meters.clone(), unread.clone(), number == 0)
+            HubLoop::new(rt.clone(), hub, limits, meters.clone(), unread.clone(), number == 0)
         };
-        let turns: Vec<HubTurns<R>> = (0..limits.watch_hubs).map(make).collect();
+        let turns: Vec<HubLoop<R>> = (0..limits.watch_hubs).map(make).collect();
         let backlogs = turns.iter().map(|hub| hub.backlog.clone()).collect();
         let hubs = turns.iter().map(|hub| hub.inbox.clone()).collect();
         let size_probes = turns.iter().map(|hub| hub.size_probe.clone()).collect();
@@ -82,7 +83,7 @@ impl WatchHubs {
                 hubs,
                 backlogs,
                 size_probes,
-                streams: Arc::default(),
+                next_stream_id: Arc::default(),
                 replies_max,
                 limits,
                 meters: meters.clone(),
@@ -97,10 +98,10 @@ impl WatchHubs {
         for (hub, backlog) in self.hubs.iter().zip(self.backlogs.iter()) {
             let message = match backlog.admit(update) {
                 Admission::Queued => HubMessage::Hub(HubInput::StateUpdate(update.clone())),
-                Admission::FirstSkipped => HubMessage::Skip,
+                Admission::FirstSkipped => HubMessage::SkipToNewest,
                 Admission::Skipped => continue,
             };
-            wakers.extend(hub.push_unwoken(message));
+            wakers.extend(hub.push_without_wake(message));
         }
     }
 
@@ -109,16 +110,16 @@ impl WatchHubs {
         self.hubs.iter().map(Mailbox::len).max().unwrap_or_default()
     }
 
-    pub fn ask_for_sizes(&self) {
+    pub fn request_sizes(&self) {
         for (hub, probe) in self.hubs.iter().zip(self.size_probes.iter()) {
-            probe.ask();
-            hub.push_completion(HubMessage::Measure);
+            probe.request();
+            hub.push_completion(HubMessage::ReportSizes);
         }
     }
 
     /// The collection sizes of all hubs, added up. `None` until every hub has reported.
-    pub fn sizes(&self) -> Option<Sizes> {
-        let mut sum = Sizes::new();
+    pub fn sizes(&self) -> Option<CollectionSizes> {
+        let mut sum = CollectionSizes::new();
         for probe in self.size_probes.iter() {
             for (name, len) in probe.sizes()? {
                 *sum.entry(name).or_default() += len;
@@ -135,16 +136,16 @@ impl WatchHubs {
     }
 
     pub(crate) fn open(&self, require_leader: bool) -> Result<Arc<HubStream>, ClientError> {
-        let stream = StreamId(self.streams.fetch_add(1, Ordering::Relaxed));
+        let stream = StreamId(self.next_stream_id.fetch_add(1, Ordering::Relaxed));
         let hub = self.hubs[stream.0 as usize % self.hubs.len()].clone();
-        let account = self.unread.max.map(|_| self.unread.open());
+        let account = self.unread.bytes_max.map(|_| self.unread.open_account());
         let outbox = Outbox::new(self.replies_max, &self.limits, self.meters.clone(), account.clone());
-        let outlet = Arc::new(HubStream { hub, stream, outbox, account });
-        outlet
+        let hub_stream = Arc::new(HubStream { hub, stream, outbox, account });
+        hub_stream
             .hub
-            .push(HubMessage::Open { stream, require_leader, outlet: Arc::downgrade(&outlet) })
-            .map_err(error)?;
-        Ok(outlet)
+            .push(HubMessage::Open { stream, require_leader, hub_stream: Arc::downgrade(&hub_stream) })
+            .map_err(to_client_error)?;
+        Ok(hub_stream)
     }
 }
 
@@ -154,59 +155,63 @@ pub(crate) struct HubStream {
     stream: StreamId,
     pub outbox: Outbox,
     /// The stream's account in the budget for unread responses; `None` without a memory limit.
-    pub account: Option<Arc<Account>>,
+    pub account: Option<Arc<StreamAccount>>,
 }
 
 impl Waiter for HubStream {
-    fn granted(&self, charge: Charge) {
-        self.account.as_ref().and_then(|account| account.replace_ticket(Some(charge)));
-        self.has_room();
+    fn on_granted(&self, charge: Charge) {
+        self.account.as_ref().and_then(|account| account.replace_prepaid_charge(Some(charge)));
+        self.notify_room();
     }
 }
 
 impl HubStream {
     pub fn request(&self, request: WatchRequest) -> Result<(), ClientError> {
-        self.hub.push(HubMessage::Hub(HubInput::Request { stream: self.stream, request })).map_err(error)
+        self.hub
+            .push(HubMessage::Hub(HubInput::Request { stream: self.stream, request }))
+            .map_err(to_client_error)
     }
 
     /// Queues a rejection in place of a request that the client may not make.
-    pub fn reject_request(&self, why: ClientError) -> Result<(), ClientError> {
-        self.hub.push(HubMessage::Hub(HubInput::Refused { stream: self.stream, error: why })).map_err(error)
+    pub fn reject_request(&self, reason: ClientError) -> Result<(), ClientError> {
+        self.hub
+            .push(HubMessage::Hub(HubInput::CreateRejected { stream: self.stream, error: reason }))
+            .map_err(to_client_error)
     }
 
     /// Charges events to the budget for unread responses. Returns `None` if the budget is exhausted: the stream's
     /// watchers then lag, which costs no memory, until the hub is notified of free space.
     fn charge(
         self: &Arc<Self>,
-        unread: &Unread,
+        unread: &UnreadBudget,
         events: &Events,
         ticket: Option<Charge>,
         limits: &Limits,
     ) -> Option<Charge> {
-        let bytes = match events.streamed() {
+        let bytes = match events.events_to_stream() {
             Some(_) => {
                 events.len() * size_of::<detcd_core::store::Change>()
-                    + limits.watch_slice_bytes.min(events.size())
+                    + limits.watch_slice_bytes.min(events.size_bytes())
             }
-            None => events.size(),
+            None => events.size_bytes(),
         } as u64;
         if ticket.is_none() {
-            if let Some(charge) = unread.credit.try_take(bytes) {
+            if let Some(charge) = unread.semaphore.try_acquire(bytes) {
                 return Some(charge);
             }
             if self.outbox.refuse_unless_idle() {
                 return None;
             }
             if !unread.is_small(bytes) {
-                unread.credit.enqueue(bytes, Arc::downgrade(self) as _);
+                unread.semaphore.enqueue(bytes, Arc::downgrade(self) as _);
                 return None;
             }
         }
-        Some(unread.credit.force(bytes))
+        Some(unread.semaphore.force_acquire(bytes))
     }
 
-    pub fn has_room(&self) {
-        self.hub.push_completion(HubMessage::Hub(HubInput::Room { stream: self.stream }));
+    pub fn notify_room(&self) {
+        self.hub.push_completion(HubMessage::Hub(HubInput::Writable { stream: self.stream }));
     }
 
     pub fn close(&self) {
@@ -214,19 +219,19 @@ impl HubStream {
     }
 }
 
-fn error(why: Refused) -> ClientError {
-    match why {
-        Refused::Full => ClientError::TooManyRequests,
-        Refused::Closed => ClientError::Stopped,
+fn to_client_error(reason: PushError) -> ClientError {
+    match reason {
+        PushError::Full => ClientError::TooManyRequests,
+        PushError::Closed => ClientError::Stopped,
     }
 }
 
 struct Outboxes<R> {
     open: BTreeMap<StreamId, Arc<HubStream>>,
-    unread: Arc<Unread>,
+    unread: Arc<UnreadBudget>,
     /// The events last charged to the memory budget in this turn. A fan-out offers them to many streams, which share
     /// the charge.
-    charged: Option<(Events, Arc<Charge>)>,
+    last_charged: Option<(Events, Arc<Charge>)>,
     /// Streams with new events. They are woken when the hub has finished its batch of inputs, so that each sends all events
     /// of the batch in one write. One write per event and stream would make a hub with many streams fall behind.
     readers: VecDeque<Waker>,
@@ -234,120 +239,120 @@ struct Outboxes<R> {
     limits: Limits,
 }
 
-impl<R: Runtime> Sink for Outboxes<R> {
-    fn defer(&mut self, draft: Draft) -> Arc<dyn Deferred> {
-        encoder::start(&self.rt, draft, self.limits, self.unread.max)
+impl<R: Runtime> ResponseSink for Outboxes<R> {
+    fn defer_encoding(&mut self, draft: UnencodedEvents) -> Arc<dyn DeferredEncoding> {
+        encoder::start(&self.rt, draft, self.limits, self.unread.bytes_max)
     }
 
-    fn offer(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
-        let Outboxes { open, unread, charged, limits, readers, .. } = self;
-        let Some(outlet) = open.get(&stream) else { return Ok(()) };
+    fn try_send_events(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
+        let Outboxes { open, unread, last_charged, limits, readers, .. } = self;
+        let Some(hub_stream) = open.get(&stream) else { return Ok(()) };
         let events = &reply.events;
-        let charge = match &outlet.account {
+        let charge = match &hub_stream.account {
             Some(account) if !events.is_empty() => {
-                let ticket = account.replace_ticket(None);
-                if !charged.as_ref().is_some_and(|(last, _)| last.is_shared_with(events)) {
-                    let Some(charge) = outlet.charge(unread, events, ticket, limits) else {
+                let ticket = account.replace_prepaid_charge(None);
+                if !last_charged.as_ref().is_some_and(|(last, _)| last.is_shared_with(events)) {
+                    let Some(charge) = hub_stream.charge(unread, events, ticket, limits) else {
                         return Err(reply);
                     };
-                    *charged = Some((events.clone(), Arc::new(charge)));
+                    *last_charged = Some((events.clone(), Arc::new(charge)));
                 }
-                charged.as_ref().map(|(_, charge)| charge.clone())
+                last_charged.as_ref().map(|(_, charge)| charge.clone())
             }
             _ => None,
         };
-        readers.extend(outlet.outbox.events(reply, charge)?);
+        readers.extend(hub_stream.outbox.push_events(reply, charge)?);
         Ok(())
     }
 
-    fn control(&mut self, stream: StreamId, response: WatchResponse) {
-        if let Some(outlet) = self.open.get(&stream) {
-            outlet.outbox.control(response);
+    fn send_control(&mut self, stream: StreamId, response: WatchResponse) {
+        if let Some(hub_stream) = self.open.get(&stream) {
+            hub_stream.outbox.push_control(response);
         }
     }
 
-    fn end(&mut self, stream: StreamId, end: StreamEnd) {
-        if let Some(outlet) = self.open.remove(&stream) {
-            outlet.outbox.end(end);
+    fn close_stream(&mut self, stream: StreamId, end: StreamCloseReason) {
+        if let Some(hub_stream) = self.open.remove(&stream) {
+            hub_stream.outbox.end(end);
         }
     }
 }
 
 /// The sink for the simulator's extra empty turn. Panics on any output, since the previous turn should have sent it.
-struct Silence;
+struct PanicSink;
 
-impl Sink for Silence {
-    fn defer(&mut self, draft: Draft) -> Arc<dyn Deferred> {
+impl ResponseSink for PanicSink {
+    fn defer_encoding(&mut self, draft: UnencodedEvents) -> Arc<dyn DeferredEncoding> {
         panic!("left for the next input: {draft:?}")
     }
 
-    fn offer(&mut self, _: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
+    fn try_send_events(&mut self, _: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
         panic!("left for the next input: {reply:?}")
     }
 
-    fn control(&mut self, _: StreamId, response: WatchResponse) {
+    fn send_control(&mut self, _: StreamId, response: WatchResponse) {
         panic!("left for the next input: {response:?}")
     }
 
-    fn end(&mut self, _: StreamId, end: StreamEnd) {
+    fn close_stream(&mut self, _: StreamId, end: StreamCloseReason) {
         panic!("left for the next input: {end:?}")
     }
 }
 
-pub struct HubTurns<R: Runtime> {
+pub struct HubLoop<R: Runtime> {
     rt: R,
     hub: Hub,
     inbox: Mailbox<HubMessage>,
     /// Maximum number of messages in one turn.
     inputs_max: usize,
-    backlog: Arc<Backlog>,
+    backlog: Arc<UpdateBacklog>,
     /// Whether this hub hands large updates to a worker thread to be freed. Exactly one hub does.
-    retires: bool,
+    frees_large_updates: bool,
     /// The newest update, if it is large and this hub must have it freed on a worker thread.
-    large: Option<Arc<StateUpdate>>,
+    large_update: Option<Arc<StateUpdate>>,
     outboxes: Outboxes<R>,
     batch: Vec<HubMessage>,
     closed: Vec<StreamId>,
     meters: Arc<Meters>,
     /// The stream and watcher counts that were last reported to the metrics.
-    census: Census,
+    watcher_counts: WatcherCounts,
     wake: Option<Moment>,
-    repeats: bool,
+    checks_empty_turns: bool,
     size_probe: SizeProbe,
 }
 
-impl<R: Runtime> HubTurns<R> {
+impl<R: Runtime> HubLoop<R> {
     fn new(
         rt: R,
         hub: Hub,
         limits: Limits,
         meters: Arc<Meters>,
-        unread: Arc<Unread>,
-        retires: bool,
-    ) -> HubTurns<R> {
-        let repeats = rt.repeats_turns();
-        HubTurns {
+        unread: Arc<UnreadBudget>,
+        frees_large_updates: bool,
+    ) -> HubLoop<R> {
+        let checks_empty_turns = rt.checks_empty_turns();
+        HubLoop {
             outboxes: Outboxes {
                 open: BTreeMap::new(),
                 readers: VecDeque::new(),
                 rt: rt.clone(),
                 limits,
                 unread,
-                charged: None,
+                last_charged: None,
             },
             rt,
             hub,
             inbox: Mailbox::bounded(limits.watch_inbox),
             inputs_max: limits.watch_inputs_per_turn,
-            backlog: Arc::new(Backlog::new(limits.watch_updates_waiting)),
-            retires,
-            large: None,
+            backlog: Arc::new(UpdateBacklog::new(limits.watch_updates_waiting)),
+            frees_large_updates,
+            large_update: None,
             batch: Vec::new(),
             closed: Vec::new(),
             meters,
-            census: Census::default(),
+            watcher_counts: WatcherCounts::default(),
             wake: None,
-            repeats,
+            checks_empty_turns,
             size_probe: SizeProbe::default(),
         }
     }
@@ -360,26 +365,28 @@ impl<R: Runtime> HubTurns<R> {
         }
         for message in &mut self.batch {
             if let HubMessage::Hub(HubInput::StateUpdate(_)) = message {
-                self.backlog.note_taken();
-            } else if let HubMessage::Skip = message
+                self.backlog.note_dequeued();
+            } else if let HubMessage::SkipToNewest = message
                 && let Some(newest) = self.backlog.take_newest()
             {
-                *message = HubMessage::Hub(HubInput::Skipped(newest));
+                *message = HubMessage::Hub(HubInput::UpdatesSkipped(newest));
             }
             match message {
-                HubMessage::Hub(HubInput::StateUpdate(update) | HubInput::Skipped(update))
-                    if self.retires =>
+                HubMessage::Hub(HubInput::StateUpdate(update) | HubInput::UpdatesSkipped(update))
+                    if self.frees_large_updates =>
                 {
                     let is_large = update.changes.len() > self.outboxes.limits.watch_fan_out_changes;
-                    if let Some(before) = mem::replace(&mut self.large, is_large.then(|| update.clone())) {
-                        updates::retire(&self.rt, before);
+                    if let Some(previous) =
+                        mem::replace(&mut self.large_update, is_large.then(|| update.clone()))
+                    {
+                        updates::free_on_worker(&self.rt, previous);
                     }
                 }
-                HubMessage::Open { stream, outlet, .. } => {
-                    self.outboxes.open.extend(outlet.upgrade().map(|outlet| (*stream, outlet)));
+                HubMessage::Open { stream, hub_stream, .. } => {
+                    self.outboxes.open.extend(hub_stream.upgrade().map(|hub_stream| (*stream, hub_stream)));
                 }
                 HubMessage::Hub(HubInput::Close { stream }) => self.closed.push(*stream),
-                HubMessage::Hub(_) | HubMessage::Skip | HubMessage::Measure => {}
+                HubMessage::Hub(_) | HubMessage::SkipToNewest | HubMessage::ReportSizes => {}
             }
         }
         let inputs = self.batch.drain(..).filter_map(|message| match message {
@@ -387,23 +394,23 @@ impl<R: Runtime> HubTurns<R> {
                 Some(HubInput::Open { stream, require_leader })
             }
             HubMessage::Hub(input) => Some(input),
-            HubMessage::Skip | HubMessage::Measure => None,
+            HubMessage::SkipToNewest | HubMessage::ReportSizes => None,
         });
         self.wake = self.hub.turn(now, inputs, &mut self.outboxes);
-        if self.repeats && self.wake.is_none_or(|wake| wake > now) {
-            self.hub.turn(now, iter::empty(), &mut Silence);
+        if self.checks_empty_turns && self.wake.is_none_or(|wake| wake > now) {
+            self.hub.turn(now, iter::empty(), &mut PanicSink);
         }
-        self.count();
+        self.update_metrics();
         if self.hub.is_busy() {
             return;
         }
-        self.outboxes.charged = None;
+        self.outboxes.last_charged = None;
         self.wake_readers();
         for stream in self.closed.drain(..) {
             self.outboxes.open.remove(&stream);
         }
-        self.size_probe.answer(|| {
-            let sizes = self.hub.sizes().chain([("outboxes", self.outboxes.open.len())]);
+        self.size_probe.measure_if_requested(|| {
+            let sizes = self.hub.collection_sizes().chain([("outboxes", self.outboxes.open.len())]);
             sizes.map(|(name, len)| (format!("watch.{name}"), len)).collect()
         });
     }
@@ -418,24 +425,24 @@ impl<R: Runtime> HubTurns<R> {
         self.hub.is_busy() || !self.outboxes.readers.is_empty()
     }
 
-    fn count(&mut self) {
-        let census = self.hub.census();
+    fn update_metrics(&mut self) {
+        let watcher_counts = self.hub.watcher_counts();
         // Skip the update if possible: most turns change no count, and all hubs share these metrics.
-        if census == self.census {
+        if watcher_counts == self.watcher_counts {
             return;
         }
-        let before = mem::replace(&mut self.census, census);
+        let previous = mem::replace(&mut self.watcher_counts, watcher_counts);
         for (meter, old, new) in [
-            (&self.meters.watch_streams, before.streams, census.streams),
-            (&self.meters.watchers, before.watchers, census.watchers),
-            (&self.meters.watchers_slow, before.slow, census.slow),
+            (&self.meters.watch_streams, previous.streams, watcher_counts.streams),
+            (&self.meters.watchers, previous.watchers, watcher_counts.watchers),
+            (&self.meters.watchers_slow, previous.slow_watchers, watcher_counts.slow_watchers),
         ] {
             meter.add(new as u64);
             meter.sub(old as u64);
         }
     }
 
-    /// Like [`crate::member::turn::Turns::poll`], for this hub.
+    /// Like [`crate::member::turn::EventLoop::poll`], for this hub.
     pub fn poll(&mut self, mut now: Moment, cx: &mut Context<'_>) -> Poll<Option<Moment>> {
         if self.is_busy() {
             self.take_turn(self.rt.now());
@@ -454,13 +461,13 @@ impl<R: Runtime> HubTurns<R> {
     }
 
     pub fn stop(self) {
-        for (_, outlet) in self.outboxes.open {
-            outlet.outbox.end(StreamEnd(ClientError::Stopped));
+        for (_, hub_stream) in self.outboxes.open {
+            hub_stream.outbox.end(StreamCloseReason(ClientError::Stopped));
         }
     }
 }
 
-pub async fn run<R: Runtime>(mut hub: HubTurns<R>) {
+pub async fn run<R: Runtime>(mut hub: HubLoop<R>) {
     let inbox = hub.inbox.clone();
     while hub.is_busy() || inbox.recv_until(&hub.rt, hub.wake, &mut hub.batch, hub.inputs_max).await {
         let now = hub.rt.now();

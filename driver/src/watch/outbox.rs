@@ -3,12 +3,12 @@
 //! A full outbox rejects event replies; the hub then serves the stream from a view once the outbox has room. Replies
 //! to requests are never rejected; instead, the client cannot send more requests while too many of them are unread.
 use crate::{
-    budget::{Account, Charge},
+    budget::{Charge, StreamAccount},
     observe::meters::Meters,
 };
 use detcd_core::{
     ClientError, Limits,
-    watch::{SharedReply, StreamEnd},
+    watch::{SharedReply, StreamCloseReason},
 };
 use detcd_proto::etcdserverpb::WatchResponse;
 use std::{
@@ -19,31 +19,31 @@ use std::{
 };
 
 /// Bytes that each watch ID in a reply adds to the unread total.
-const ID_BYTES: usize = 8;
+const WATCH_ID_BYTES: usize = 8;
 /// An empty queue frees its buffer if the capacity exceeds this many replies.
-const KEPT_MAX: usize = 16;
+const IDLE_CAPACITY_MAX: usize = 16;
 
 #[derive(Clone)]
 pub struct Outbox(Arc<Mutex<Inner>>);
 
 struct Inner {
     /// The stream's account in the budget for unread responses; `None` without a memory limit.
-    account: Option<Arc<Account>>,
+    account: Option<Arc<StreamAccount>>,
     meters: Arc<Meters>,
     queue: VecDeque<Reply>,
     /// Maximum number of unread event replies.
     events_max: usize,
     /// Maximum number of unread replies to requests.
-    control_max: usize,
+    control_replies_max: usize,
     /// The outbox rejects further events once this many bytes of events are unread.
     bytes_max: usize,
     /// The number of queued replies to requests.
-    control: usize,
+    control_replies: usize,
     /// The bytes of unread events.
     bytes: usize,
     /// Whether an event reply was rejected, so the hub must be notified when there is room.
-    refused: bool,
-    end: Option<StreamEnd>,
+    is_hub_waiting: bool,
+    end: Option<StreamCloseReason>,
     reader: Option<Waker>,
     /// Wakers of the client requests that are blocked in `wait_for_room`.
     writers: Vec<Waker>,
@@ -59,7 +59,7 @@ pub enum Reply {
 
 impl Reply {
     /// The number of events, each counted once for each watcher.
-    fn events(&self) -> u64 {
+    fn event_count(&self) -> u64 {
         match self {
             Reply::Events(reply, _) => (reply.events.len() * reply.watch_ids.len()) as u64,
             Reply::Control(_) => 0,
@@ -68,17 +68,17 @@ impl Reply {
 
     fn bytes(&self) -> usize {
         match self {
-            Reply::Events(reply, _) => reply.events.size() + reply.watch_ids.len() * ID_BYTES,
+            Reply::Events(reply, _) => reply.events.size_bytes() + reply.watch_ids.len() * WATCH_ID_BYTES,
             Reply::Control(_) => 0,
         }
     }
 }
 
-pub enum Next {
+pub enum OutboxItem {
     Reply {
         reply: Reply,
         /// Whether to notify the hub: the outbox rejected events earlier, and now has room.
-        room: bool,
+        has_room_again: bool,
     },
     End(ClientError),
 }
@@ -88,18 +88,18 @@ impl Outbox {
         events_max: usize,
         limits: &Limits,
         meters: Arc<Meters>,
-        account: Option<Arc<Account>>,
+        account: Option<Arc<StreamAccount>>,
     ) -> Outbox {
         let outbox = Outbox(Arc::new(Mutex::new(Inner {
             meters,
             account: account.clone(),
             queue: VecDeque::new(),
             events_max,
-            control_max: limits.watch_unread_answers,
+            control_replies_max: limits.watch_unread_answers,
             bytes_max: limits.watch_unread_bytes,
-            control: 0,
+            control_replies: 0,
             bytes: 0,
-            refused: false,
+            is_hub_waiting: false,
             end: None,
             reader: None,
             writers: Vec::new(),
@@ -115,11 +115,12 @@ impl Outbox {
     fn cancel(&self) {
         let mut inner = self.lock();
         let dropped = std::mem::take(&mut inner.queue);
-        inner.meters.events_pending.sub(dropped.iter().map(Reply::events).sum());
+        inner.meters.events_pending.sub(dropped.iter().map(Reply::event_count).sum());
         // Close the stream under the same lock, so that no later reply can follow the dropped replies.
-        (inner.bytes, inner.control, inner.end) = (0, 0, Some(StreamEnd(ClientError::Unread)));
+        (inner.bytes, inner.control_replies, inner.end) =
+            (0, 0, Some(StreamCloseReason(ClientError::Unread)));
         drop(inner);
-        self.end(StreamEnd(ClientError::Unread));
+        self.end(StreamCloseReason(ClientError::Unread));
     }
 
     /// Returns true if the stream has unread replies or is closed. The hub is then notified once the client has made
@@ -127,7 +128,7 @@ impl Outbox {
     pub fn refuse_unless_idle(&self) -> bool {
         let mut inner = self.lock();
         let is_busy = !inner.queue.is_empty() || inner.end.is_some();
-        inner.refused |= is_busy;
+        inner.is_hub_waiting |= is_busy;
         is_busy
     }
 
@@ -141,7 +142,7 @@ impl Outbox {
     }
 
     /// Queues events, and returns the reader for the caller to wake. Returns the events if the outbox is full.
-    pub fn events(
+    pub fn push_events(
         &self,
         reply: SharedReply,
         charge: Option<Arc<Charge>>,
@@ -155,18 +156,18 @@ impl Outbox {
     }
 
     /// Queues the reply to a request.
-    pub fn control(&self, response: WatchResponse) {
+    pub fn push_control(&self, response: WatchResponse) {
         let mut inner = self.lock();
         if inner.end.is_some() {
             return;
         }
-        inner.control += 1;
+        inner.control_replies += 1;
         inner.push(Reply::Control(response));
         wake(inner);
     }
 
     /// Closes the stream. The reader gets the queued replies first, then the error in `end`.
-    pub fn end(&self, end: StreamEnd) {
+    pub fn end(&self, end: StreamCloseReason) {
         let mut inner = self.lock();
         inner.end = Some(end);
         let writers = std::mem::take(&mut inner.writers);
@@ -178,7 +179,7 @@ impl Outbox {
     pub async fn wait_for_room(&self) {
         poll_fn(|cx| {
             let mut inner = self.lock();
-            if inner.control < inner.control_max || inner.end.is_some() {
+            if inner.control_replies < inner.control_replies_max || inner.end.is_some() {
                 return Poll::Ready(());
             }
             if !inner.writers.iter().any(|writer| writer.will_wake(cx.waker())) {
@@ -189,18 +190,18 @@ impl Outbox {
         .await
     }
 
-    pub fn poll_next(&self, cx: &mut Context<'_>) -> Poll<Next> {
+    pub fn poll_next(&self, cx: &mut Context<'_>) -> Poll<OutboxItem> {
         let mut inner = self.lock();
         if let Some(account) = &inner.account {
             // The reply about to be returned stays counted as unread until the next poll.
-            account.set_queued(inner.bytes as u64);
+            account.set_queued_bytes(inner.bytes as u64);
             account.note_progress();
         }
         let Some(reply) = inner.queue.pop_front() else {
-            if let Some(StreamEnd(why)) = inner.end.clone() {
-                return Poll::Ready(Next::End(why));
+            if let Some(StreamCloseReason(reason)) = inner.end.clone() {
+                return Poll::Ready(OutboxItem::End(reason));
             }
-            if inner.queue.capacity() > KEPT_MAX {
+            if inner.queue.capacity() > IDLE_CAPACITY_MAX {
                 inner.queue = VecDeque::new();
             }
             match &mut inner.reader {
@@ -209,35 +210,36 @@ impl Outbox {
             }
             return Poll::Pending;
         };
-        let events = reply.events();
+        let events = reply.event_count();
         inner.meters.events_pending.sub(events);
-        inner.meters.events.add(events);
+        inner.meters.events_sent.add(events);
         inner.bytes -= reply.bytes();
         let is_control = matches!(reply, Reply::Control(_));
-        inner.control -= usize::from(is_control);
+        inner.control_replies -= usize::from(is_control);
         let is_half_read = inner.queue.len() <= inner.events_max / 2 && inner.bytes <= inner.bytes_max / 2;
-        let room = inner.refused && is_half_read;
-        inner.refused &= !room;
+        let has_room_again = inner.is_hub_waiting && is_half_read;
+        inner.is_hub_waiting &= !has_room_again;
         let writers = if is_control { std::mem::take(&mut inner.writers) } else { Vec::new() };
         drop(inner);
         writers.into_iter().for_each(Waker::wake);
-        Poll::Ready(Next::Reply { reply, room })
+        Poll::Ready(OutboxItem::Reply { reply, has_room_again })
     }
 }
 
 impl Inner {
     /// Whether the outbox accepts no more events. If so, also records that the hub is waiting for room.
     fn is_full(&mut self) -> bool {
-        let is_full = self.queue.len() >= self.events_max + self.control || self.bytes >= self.bytes_max;
-        self.refused |= is_full;
+        let is_full =
+            self.queue.len() >= self.events_max + self.control_replies || self.bytes >= self.bytes_max;
+        self.is_hub_waiting |= is_full;
         is_full
     }
 
     fn push(&mut self, reply: Reply) {
-        self.meters.events_pending.add(reply.events());
+        self.meters.events_pending.add(reply.event_count());
         self.bytes += reply.bytes();
         if let Some(account) = &self.account {
-            account.set_queued(self.bytes as u64);
+            account.set_queued_bytes(self.bytes as u64);
         }
         self.queue.push_back(reply);
     }
@@ -245,7 +247,7 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.meters.events_pending.sub(self.queue.iter().map(Reply::events).sum());
+        self.meters.events_pending.sub(self.queue.iter().map(Reply::event_count).sum());
     }
 }
 
@@ -260,15 +262,15 @@ fn wake(mut inner: MutexGuard<'_, Inner>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sync::woken::Woken;
+    use crate::sync::woken::CountingWaker;
     use std::{pin::pin, sync::atomic::Ordering};
 
     #[test]
     fn all_requests_that_wait_for_room_are_woken() {
         let limits = Limits { watch_unread_answers: 1, ..Limits::default() };
         let outbox = Outbox::new(1, &limits, Arc::default(), None);
-        outbox.control(WatchResponse::default());
-        let woken = [Arc::<Woken>::default(), Arc::default()];
+        outbox.push_control(WatchResponse::default());
+        let woken = [Arc::<CountingWaker>::default(), Arc::default()];
         let (mut one, mut two) = (pin!(outbox.wait_for_room()), pin!(outbox.wait_for_room()));
         for (waiting, woken) in [one.as_mut(), two.as_mut()].into_iter().zip(&woken) {
             let waker = Waker::from(woken.clone());

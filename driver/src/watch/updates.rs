@@ -4,13 +4,13 @@ use detcd_core::{Span, StateUpdate};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Bounds the updates in a hub's inbox. The core never waits for a hub, and each update holds a view.
-pub struct Backlog<T = Arc<StateUpdate>> {
-    waiting_max: usize,
+pub struct UpdateBacklog<T = Arc<StateUpdate>> {
+    queued_max: usize,
     inner: Mutex<Inner<T>>,
 }
 
 struct Inner<T> {
-    waiting: usize,
+    queued: usize,
     /// The newest update since the inbox overflowed.
     newest: Option<T>,
 }
@@ -25,9 +25,9 @@ pub enum Admission {
     Skipped,
 }
 
-impl<T: Clone> Backlog<T> {
-    pub fn new(waiting_max: usize) -> Backlog<T> {
-        Backlog { waiting_max, inner: Mutex::new(Inner { waiting: 0, newest: None }) }
+impl<T: Clone> UpdateBacklog<T> {
+    pub fn new(queued_max: usize) -> UpdateBacklog<T> {
+        UpdateBacklog { queued_max, inner: Mutex::new(Inner { queued: 0, newest: None }) }
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<T>> {
@@ -36,16 +36,16 @@ impl<T: Clone> Backlog<T> {
 
     pub fn admit(&self, update: &T) -> Admission {
         let mut inner = self.lock();
-        if inner.newest.is_none() && inner.waiting < self.waiting_max {
-            inner.waiting += 1;
+        if inner.newest.is_none() && inner.queued < self.queued_max {
+            inner.queued += 1;
             return Admission::Queued;
         }
         inner.newest.replace(update.clone()).map_or(Admission::FirstSkipped, |_| Admission::Skipped)
     }
 
     /// Records that the hub has dequeued an update.
-    pub fn note_taken(&self) {
-        self.lock().waiting -= 1;
+    pub fn note_dequeued(&self) {
+        self.lock().queued -= 1;
     }
 
     /// Takes the newest skipped update. Called when the hub reaches the skip marker.
@@ -56,7 +56,7 @@ impl<T: Clone> Backlog<T> {
 
 /// Frees a large update on a worker thread, so that its last holder does not stall while dropping every record. Readers
 /// and hubs release it soon after the next update; a holder that keeps it for seconds frees it itself.
-pub fn retire<R: Runtime>(rt: &R, update: Arc<StateUpdate>) {
+pub fn free_on_worker<R: Runtime>(rt: &R, update: Arc<StateUpdate>) {
     let timer = rt.clone();
     rt.spawn_worker("update-reaper", async move {
         for doublings in 0..10 {
@@ -74,13 +74,13 @@ mod tests {
 
     #[test]
     fn no_update_overtakes_a_skipped_one() {
-        let backlog = Backlog::new(2);
+        let backlog = UpdateBacklog::new(2);
         assert_eq!(
             [1, 2, 3, 4].map(|update| backlog.admit(&update)),
             [Queued, Queued, FirstSkipped, Skipped]
         );
-        backlog.note_taken();
-        backlog.note_taken();
+        backlog.note_dequeued();
+        backlog.note_dequeued();
         assert_eq!(backlog.admit(&5), Skipped);
         assert_eq!(backlog.take_newest(), Some(5));
         assert_eq!(backlog.admit(&6), Queued);

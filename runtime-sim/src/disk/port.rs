@@ -7,7 +7,7 @@ use crate::{
     world::{Life, World, WorldHandle},
 };
 use bytes::Bytes;
-use detcd_driver::{Disk, File, Usage};
+use detcd_driver::{DirUsage, Disk, File};
 use std::{future::pending, io, sync::Arc};
 
 #[derive(Clone)]
@@ -103,7 +103,7 @@ impl Disk for SimDisk {
         if found { Ok(()) } else { Err(not_found(name)) }
     }
 
-    fn usage(&self, folder: &str) -> io::Result<Usage> {
+    fn usage(&self, folder: &str) -> io::Result<DirUsage> {
         self.handle
             .enter(|world| world.disk(self.life.member).usage(folder))
             .ok_or(io::ErrorKind::Unsupported.into())
@@ -164,7 +164,7 @@ impl File for SimFile {
         bytes.await
     }
 
-    async fn map(&mut self) -> io::Result<Bytes> {
+    async fn mmap(&mut self) -> io::Result<Bytes> {
         // Some file systems have no mapped files. A disk of a fixed size keeps its kind, on which a memory limit relies.
         let SimDisk { handle, life } = &self.disk;
         if life.number.is_multiple_of(4) && handle.enter(|world| world.disk(life.member).space.size.is_none())

@@ -1,6 +1,6 @@
 //! Disks of a fixed size. A removed file keeps its space while a handle or a mapping holds it.
 use super::{DiskContents, Inode, folder_of};
-use detcd_driver::Usage;
+use detcd_driver::DirUsage;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
@@ -55,14 +55,14 @@ impl DiskContents {
         overflows
     }
 
-    pub(super) fn usage(&self, folder: &str) -> Option<Usage> {
+    pub(super) fn usage(&self, folder: &str) -> Option<DirUsage> {
         let lens = self.cached(folder).map(|(_, bytes)| bytes.len() as u64);
-        Some(Usage {
+        Some(DirUsage {
             total: self.space.size?,
             free: self.free_bytes()?,
             files: self.list(folder).into_iter().zip(lens).collect(),
-            unlinked: self.unlinked().filter(|(of, _)| *of == folder).map(|(_, bytes)| bytes).sum(),
-            ..Usage::default()
+            unlinked_bytes: self.unlinked().filter(|(of, _)| *of == folder).map(|(_, bytes)| bytes).sum(),
+            ..DirUsage::default()
         })
     }
 }

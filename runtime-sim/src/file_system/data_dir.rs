@@ -3,7 +3,7 @@ use super::MemoryFileSystem;
 use bytes::Bytes;
 use detcd_driver::{
     Disk, File,
-    startup::{Access, FileSystem as _, FileType, OpenFile},
+    startup::{FileSystem as _, FileType, OpenFile, OpenMode},
 };
 use std::{io, path::PathBuf};
 
@@ -23,7 +23,7 @@ impl Disk for MemoryDataDir {
     type File = ReadOnly;
 
     async fn open(&self, name: &str) -> io::Result<ReadOnly> {
-        self.system.open(&self.root.join(name), Access::Read).map(ReadOnly)
+        self.system.open(&self.root.join(name), OpenMode::Read).map(ReadOnly)
     }
 
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
@@ -58,7 +58,7 @@ impl File for ReadOnly {
     }
 
     async fn read_at(&mut self, offset: u64, len: usize) -> io::Result<Bytes> {
-        let all = self.0.map()?;
+        let all = self.0.mmap()?;
         let rest = all.slice(all.len().min(offset as usize)..);
         Ok(rest.slice(..len.min(rest.len())))
     }

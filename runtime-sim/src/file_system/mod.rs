@@ -9,7 +9,7 @@ pub use data_dir::MemoryDataDir;
 
 use crate::Rng;
 use bytes::Bytes;
-use detcd_driver::startup::{Access, FileSystem, FileType, Metadata, OpenFile, Scratch};
+use detcd_driver::startup::{FileSystem, FileType, Metadata, OpenFile, OpenMode, Scratch};
 use std::{
     io::{self, ErrorKind},
     path::{Path, PathBuf},
@@ -67,7 +67,7 @@ impl State {
 
     fn facts(&self, inode: Inode) -> Metadata {
         let facts = self.tree.nodes[inode].facts;
-        Metadata { born: facts.born.filter(|_| self.features.birth_times), ..facts }
+        Metadata { birth_time: facts.birth_time.filter(|_| self.features.birth_times), ..facts }
     }
 }
 
@@ -247,14 +247,14 @@ impl FileSystem for MemoryFileSystem {
         Ok(())
     }
 
-    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn OpenFile>> {
+    fn open(&self, path: &Path, access: OpenMode) -> io::Result<Box<dyn OpenFile>> {
         let mut state = self.state();
         let found = state.tree.find(path, true)?;
         let inode = match (found.inode, access) {
-            (None, Access::Create | Access::Truncate) => {
+            (None, OpenMode::Create | OpenMode::Truncate) => {
                 state.step("create", path, true)?.create(&found, FileType::File, Bytes::new())?
             }
-            (Some(inode), Access::Truncate) => {
+            (Some(inode), OpenMode::Truncate) => {
                 state.step("truncate", path, false)?.write(inode, Bytes::new());
                 inode
             }
@@ -284,7 +284,7 @@ impl OpenFile for MemoryFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let data = self.map()?;
+        let data = self.mmap()?;
         io::Read::read(&mut data.get(offset as usize..).unwrap_or_default(), buffer)
     }
 
@@ -305,7 +305,7 @@ impl OpenFile for MemoryFile {
         if self.system.state().features.flock { Ok(()) } else { Err(io::Error::other("No locks available")) }
     }
 
-    fn map(&self) -> io::Result<Bytes> {
+    fn mmap(&self) -> io::Result<Bytes> {
         Ok(self.system.state().tree.nodes[self.inode].data.clone())
     }
 }

@@ -147,8 +147,15 @@ impl Tree {
 
     fn allocate(&mut self, kind: FileType, device: u64, data: Bytes) -> Inode {
         let (inode, len, now) = (self.nodes.len(), data.len() as u64, self.now + TICK);
-        let facts =
-            Metadata { kind, len, device, inode: inode as u64, born: Some(now), modified: now, changed: now };
+        let facts = Metadata {
+            kind,
+            len,
+            device,
+            inode: inode as u64,
+            birth_time: Some(now),
+            mtime: now,
+            ctime: now,
+        };
         let (entries, synced_entries) = Default::default();
         self.nodes.push(Node { facts, synced_data: data.clone(), data, entries, synced_entries });
         inode
@@ -158,9 +165,9 @@ impl Tree {
         self.now += TICK;
         for ((directory, name), inode) in &names {
             set(&mut self.nodes[*directory].entries, name, *inode);
-            self.nodes[*directory].facts.modified = self.now;
+            self.nodes[*directory].facts.mtime = self.now;
             if let Some(inode) = inode {
-                self.nodes[*inode].facts.changed = self.now;
+                self.nodes[*inode].facts.ctime = self.now;
             }
         }
         self.unsynced.push(Change { names, replaced });
@@ -169,7 +176,7 @@ impl Tree {
     pub fn write(&mut self, inode: Inode, data: Bytes) {
         self.now += TICK;
         let node = &mut self.nodes[inode];
-        node.facts = Metadata { len: data.len() as u64, modified: self.now, changed: self.now, ..node.facts };
+        node.facts = Metadata { len: data.len() as u64, mtime: self.now, ctime: self.now, ..node.facts };
         node.data = data;
     }
 

@@ -13,7 +13,7 @@ use crate::{
 use bytes::Bytes;
 use detcd_core::MemberId;
 use detcd_driver::{
-    Arrival,
+    PeerEvent,
     transport::{ConnectionId, Failure, Refusal, Sender, Settings, Stream, Transport},
 };
 use std::{
@@ -36,7 +36,7 @@ pub(crate) struct Endpoint {
     pub sockets: BTreeMap<ConnectionId, Socket>,
     /// Handled only when the member reads, so not while it boots or is paused.
     pub packets: Mailbox<Packet>,
-    pub arrivals: VecDeque<Arrival>,
+    pub arrivals: VecDeque<PeerEvent>,
     /// The peers whose last news to the member was `Linked`.
     pub linked: BTreeSet<MemberId>,
     /// The number of requests for a tick. Only the last request counts.
@@ -119,7 +119,7 @@ impl World {
                     self.close(member, id);
                 }
                 Command::Close(id) => self.close(member, id),
-                Command::Deliver(Arrival::Message(message)) => {
+                Command::Deliver(PeerEvent::Message(message)) => {
                     self.decoded(source.expect("messages come from bytes"), member, message);
                 }
                 Command::Deliver(news) => self.tell(member, news),
@@ -146,12 +146,12 @@ impl World {
         });
     }
 
-    pub(super) fn tell(&mut self, member: Slot, arrival: Arrival) {
+    pub(super) fn tell(&mut self, member: Slot, arrival: PeerEvent) {
         let endpoint = self.endpoint(member);
         let change = match arrival {
-            Arrival::Linked(peer) => endpoint.linked.insert(peer).then_some((peer, true)),
-            Arrival::Lost(peer) => endpoint.linked.remove(&peer).then_some((peer, false)),
-            Arrival::Message(_) | Arrival::Expelled(_) => None,
+            PeerEvent::Linked(peer) => endpoint.linked.insert(peer).then_some((peer, true)),
+            PeerEvent::Lost(peer) => endpoint.linked.remove(&peer).then_some((peer, false)),
+            PeerEvent::Message(_) | PeerEvent::Expelled(_) => None,
         };
         endpoint.arrivals.push_back(arrival);
         endpoint.packets.wake();
@@ -163,7 +163,7 @@ impl World {
     }
 
     /// The next arrival for a member. A dead member waits for ever.
-    pub(crate) fn poll_arrival(&mut self, life: &Life, cx: &Context<'_>) -> Poll<Arrival> {
+    pub(crate) fn poll_arrival(&mut self, life: &Life, cx: &Context<'_>) -> Poll<PeerEvent> {
         while self.is_alive(life) {
             let endpoint = self.endpoint(life.member);
             if let Some(arrival) = endpoint.arrivals.pop_front() {
@@ -184,13 +184,13 @@ impl World {
             Packet::Opened { reader, writer } => match self.socket(reader).map(|socket| &mut socket.state) {
                 Some(state @ &mut State::Requesting { is_broken, .. }) => {
                     *state = State::Reading { writer, is_broken };
-                    self.transport(member).opened(reader.id);
+                    self.transport(member).on_opened(reader.id);
                 }
                 Some(State::Reading { .. } | State::Writing(_)) | None => self.reset(writer),
             },
             Packet::Chunk { reader, writer, bytes } => {
                 self.chunk_left(writer);
-                self.transport(member).received(reader.id, &bytes);
+                self.transport(member).on_received(reader.id, &bytes);
                 return Some(writer.member);
             }
             Packet::Writable(id) => self.flush(member, id),
@@ -198,8 +198,8 @@ impl World {
                 self.accept_post(member, client, body);
                 return Some(client.member);
             }
-            Packet::Posted(client) => self.transport(member).posted(client.id),
-            Packet::Failed(socket, failure) => self.transport(member).failed(socket.id, &failure),
+            Packet::Posted(client) => self.transport(member).on_posted(client.id),
+            Packet::Failed(socket, failure) => self.transport(member).on_failed(socket.id, &failure),
         }
         None
     }
@@ -213,7 +213,7 @@ impl World {
         let late: Vec<_> = sockets.filter(|(_, socket)| is_late(socket)).map(|(id, _)| *id).collect();
         for id in late {
             self.count("net: request timed out");
-            self.transport(member).failed(id, &Failure::Other("timed out".into()));
+            self.transport(member).on_failed(id, &Failure::Other("timed out".into()));
         }
         self.transport(member).tick();
     }

@@ -5,7 +5,7 @@ use crate::{
     event::Event, event::WorldEvent, links::Frame, slot::Slot, transcript::StableHasher, world::World,
 };
 use detcd_core::MemberId;
-use detcd_driver::Arrival;
+use detcd_driver::PeerEvent;
 use detcd_proto::{
     Message as _,
     raftpb::{Entry, Message, MessageType},
@@ -112,7 +112,7 @@ impl World {
         }
         self.record(&Event::Deliver { from, to, kind: frame.message.r#type, sum: frame.sum });
         self.count("net: message delivered");
-        self.tell(to, Arrival::Message(frame.message));
+        self.tell(to, PeerEvent::Message(frame.message));
     }
 }
 

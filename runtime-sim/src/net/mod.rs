@@ -16,10 +16,10 @@ use crate::{
     slot::Slot,
     world::{Life, Thread, World, WorldHandle},
 };
-use detcd_core::{Member, MemberId, checkpoint::Beginning};
+use detcd_core::{Member, MemberId, checkpoint::ImagePrefix};
 use detcd_driver::{
-    Arrival, CallFailed, Inbound, Net, PeerAnswer, PeerCall, StreamFailed, runtime::pipe::PipeOut,
-    transport::Stream,
+    CallFailed, InboundSnapshot, Net, PeerCall, PeerEvent, PeerResponse, StreamFailed,
+    runtime::pipe::PipeReader, transport::Stream,
 };
 use detcd_proto::raftpb;
 use endpoint::State;
@@ -66,11 +66,11 @@ impl Net for SimNet {
         });
     }
 
-    async fn recv(&self) -> Arrival {
+    async fn recv(&self) -> PeerEvent {
         poll_fn(|cx| self.handle.enter(|world| world.poll_arrival(&self.life, cx))).await
     }
 
-    async fn call(&self, to: MemberId, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
+    async fn call(&self, to: MemberId, call: PeerCall) -> Result<PeerResponse, CallFailed> {
         let from = self.life.member;
         let Some((to, deadline)) = self.handle.enter(|world| {
             if !world.is_alive(&self.life) {
@@ -100,13 +100,13 @@ impl Net for SimNet {
     async fn stream_to(
         &self,
         message: raftpb::Message,
-        skipped: Beginning,
-        body: PipeOut,
+        skipped: ImagePrefix,
+        body: PipeReader,
     ) -> Result<(), StreamFailed> {
         self.send_stream(message, skipped, body).await
     }
 
-    async fn next_stream(&self) -> Inbound {
+    async fn next_stream(&self) -> InboundSnapshot {
         poll_fn(|cx| {
             self.handle.enter(|world| match world.is_alive(&self.life) {
                 true => world.members[self.life.member].streams.poll_next(cx),

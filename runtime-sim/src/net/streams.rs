@@ -8,10 +8,10 @@ use crate::{
     world::World,
 };
 use bytes::Bytes;
-use detcd_core::{MemberId, checkpoint::Beginning};
+use detcd_core::{MemberId, checkpoint::ImagePrefix};
 use detcd_driver::{
-    Inbound, StreamFailed,
-    runtime::pipe::{PipeIn, PipeOut, ack, pipe},
+    InboundSnapshot, StreamFailed,
+    runtime::pipe::{PipeReader, PipeWriter, ack, pipe},
 };
 use detcd_proto::{Message as _, raftpb};
 use std::future::pending;
@@ -39,8 +39,8 @@ impl SimNet {
     pub(crate) async fn send_stream(
         &self,
         message: raftpb::Message,
-        skipped: Beginning,
-        mut body: PipeOut,
+        skipped: ImagePrefix,
+        mut body: PipeReader,
     ) -> Result<(), StreamFailed> {
         let from = self.life.member;
         let Some(to) = self.handle.enter(|world| {
@@ -75,7 +75,7 @@ impl SimNet {
             self.handle.sleep(delay).await;
         }
         self.handle.enter(|world| {
-            let inbound = Inbound { message, skipped, body: inbound_body, ack };
+            let inbound = InboundSnapshot { message, skipped, body: inbound_body, ack };
             world.members[to].streams.push(inbound);
         });
         let mut at = 0;
@@ -111,7 +111,7 @@ impl SimNet {
             self.leave_hanging(from, to, writer);
             return Err(StreamFailed::Broken);
         }
-        writer.end();
+        writer.finish();
         self.handle.enter(|world| world.count("net: stream arrived"));
         let answer = receiver.recv().await;
         self.carry(to, from, index, at, &[]).await.map_err(broken)?;
@@ -154,7 +154,7 @@ impl SimNet {
     }
 
     /// Keeps the connection half-open if the link is cut: its reader must not notice.
-    fn leave_hanging(&self, from: Slot, to: Slot, writer: PipeIn) {
+    fn leave_hanging(&self, from: Slot, to: Slot, writer: PipeWriter) {
         self.handle.enter(|world| {
             if world.links.is_cut(from, to) {
                 world.count("net: stream left hanging");

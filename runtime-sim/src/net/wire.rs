@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use detcd_core::{MemberId, Moment};
 use detcd_driver::{
-    Arrival,
+    PeerEvent,
     transport::{ConnectionId, Note, Stream, Wire},
 };
 use std::collections::VecDeque;
@@ -22,7 +22,7 @@ pub(crate) enum Command {
     Flush(ConnectionId),
     Finish(ConnectionId, Bytes),
     Close(ConnectionId),
-    Deliver(Arrival),
+    Deliver(PeerEvent),
     Dropped(MemberId, &'static str),
     Count(&'static str),
 }
@@ -56,7 +56,7 @@ impl Wire for SimWire {
         self.commands.push_back(Command::Close(id));
     }
 
-    fn deliver(&mut self, arrival: Arrival) {
+    fn deliver(&mut self, arrival: PeerEvent) {
         self.commands.push_back(Command::Deliver(arrival));
     }
 

@@ -90,7 +90,7 @@ impl WorldHandle {
         };
         world.time.forget();
         // Observers run inside the tasks of members, and read their state.
-        meter::exempt(|| f(&mut world))
+        meter::unmetered(|| f(&mut world))
     }
 
     pub fn now(&self) -> u64 {

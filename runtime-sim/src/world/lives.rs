@@ -6,7 +6,7 @@ use crate::{
     fuse::{Effect, Fuse},
     net::Endpoint,
 };
-use detcd_core::{MemberId, Moment, store::CHANGED_VALUE};
+use detcd_core::{MemberId, Moment, store::CORRUPT_VALUE_MESSAGE};
 use std::{
     collections::BTreeMap,
     sync::{
@@ -181,12 +181,12 @@ impl World {
         if self.members[member].lives != life || self.members[member].life.is_none() {
             return;
         }
-        if what.contains(CHANGED_VALUE)
+        if what.contains(CORRUPT_VALUE_MESSAGE)
             && self.disk(member).has_changed_pages()
             && let Some(life) = self.members[member].life.clone()
         {
             self.count("member: stopped at a changed page");
-            return self.halt(&life, CHANGED_VALUE);
+            return self.halt(&life, CORRUPT_VALUE_MESSAGE);
         }
         self.record(&Event::Panicked { member, what });
         let before = self.violations.len();

@@ -28,8 +28,8 @@ use crate::{
 };
 use detcd_core::MemberId;
 use detcd_driver::{
-    Archiving, CallFailed, Fault, Inbound, PeerAnswer, PeerCall, recorder::Recording, runtime::pipe::PipeIn,
-    transport,
+    ArchiveTarget, CallFailed, Fault, InboundSnapshot, PeerCall, PeerResponse, recorder::RecordingOptions,
+    runtime::pipe::PipeWriter, transport,
 };
 use observers::Observers;
 use std::{
@@ -50,7 +50,7 @@ type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub(crate) type Boot = Arc<dyn Fn(WorldHandle, Arc<Life>) -> Pending<Result<(), Fault>> + Send + Sync>;
 
 /// Answers the calls of peers.
-pub type Serve = Arc<dyn Fn(PeerCall) -> Pending<Result<PeerAnswer, CallFailed>> + Send + Sync>;
+pub type Serve = Arc<dyn Fn(PeerCall) -> Pending<Result<PeerResponse, CallFailed>> + Send + Sync>;
 
 /// Shuts a member down, and returns when it has stopped.
 pub type Stop = Arc<dyn Fn() -> Pending<()> + Send + Sync>;
@@ -59,7 +59,7 @@ pub type Stop = Arc<dyn Fn() -> Pending<()> + Send + Sync>;
 pub type TransferLeadership = Arc<dyn Fn(MemberId) -> Pending<()> + Send + Sync>;
 
 /// Makes a recorder for a life that begins.
-pub type MakeRecording = Arc<dyn Fn(Slot) -> Recording + Send + Sync>;
+pub type MakeRecording = Arc<dyn Fn(Slot) -> RecordingOptions + Send + Sync>;
 
 pub struct Setup {
     pub seed: u64,
@@ -113,7 +113,7 @@ pub(crate) struct Machine {
     threads: Threads,
     pub(crate) disk: DiskContents,
     pub(crate) endpoint: Endpoint,
-    pub(crate) streams: Mailbox<Inbound>,
+    pub(crate) streams: Mailbox<InboundSnapshot>,
     serve: Option<Serve>,
     stop: Option<Stop>,
     transfer_leadership: Option<TransferLeadership>,
@@ -188,7 +188,7 @@ pub struct World {
     /// Set by an observer of a delivery, to delay the message.
     pub(crate) delay_ns: Option<u64>,
     /// The writing ends of streams whose readers must not notice that the connection is lost.
-    pub(crate) hanging: Vec<PipeIn>,
+    pub(crate) hanging: Vec<PipeWriter>,
     pub(crate) disk_rng: Rng,
     entropy: Rng,
     secrets: Rng,
@@ -204,7 +204,7 @@ pub struct World {
     /// Members that start from now on are recorded.
     pub record_life: Option<MakeRecording>,
     /// Members that start from now on write to this archive.
-    pub archive: Option<Arc<dyn Fn(Slot) -> Archiving + Send + Sync>>,
+    pub archive: Option<Arc<dyn Fn(Slot) -> ArchiveTarget + Send + Sync>>,
     /// Members that start from now on show every step of Raft.
     pub traces_raft: bool,
     /// Violations by other checkers are ignored.

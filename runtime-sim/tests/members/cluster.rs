@@ -129,7 +129,7 @@ impl Cluster {
                         let node = node.clone();
                         sim.serve_peers(Arc::new(move |call| {
                             let node = node.clone();
-                            Box::pin(async move { node.peer(call).await })
+                            Box::pin(async move { node.serve_peer_call(call).await })
                         }));
                     }
                     sender.send(started.as_ref().map(Clone::clone).map_err(|fault| fault.0.clone()));
@@ -291,7 +291,7 @@ impl Cluster {
 fn member(slot: Slot) -> Member {
     let peer_urls = vec![peer_url(slot)];
     Member {
-        id: MemberId::of_bootstrap(&peer_urls, "test"),
+        id: MemberId::for_initial_member(&peer_urls, "test"),
         name: format!("m{slot}"),
         peer_urls,
         client_urls: vec![],
@@ -306,7 +306,7 @@ pub fn peer_url(slot: Slot) -> String {
 /// The configurations of a new cluster of this many members.
 pub fn configs(size: usize) -> Vec<Config> {
     let members: Vec<Member> = (0..size).map(member).collect();
-    let cluster_id = ClusterId::of_members(members.iter().map(|member| member.id));
+    let cluster_id = ClusterId::from_members(members.iter().map(|member| member.id));
     let config = |(number, member): (usize, &Member)| {
         let client_urls = vec![format!("http://127.0.0.1:{}", 2379 + number * 100)];
         Config::new(Member { client_urls, ..member.clone() }, cluster_id, members.clone())

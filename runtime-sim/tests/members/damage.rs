@@ -9,7 +9,7 @@ use crate::{
 };
 use detcd_core::{
     Config, Span,
-    checkpoint::{Loaded, SalvageOptions, Salvaged, salvage},
+    checkpoint::{LoadedState, SalvageOptions, SalvagedState, salvage},
 };
 use detcd_proto::etcdserverpb as pb;
 use std::{collections::BTreeMap, fmt};
@@ -452,11 +452,11 @@ async fn start_on(cluster: &Cluster, config: &Config, disk: Files) -> (Does, Str
 /// `writes`: the index of each write's entry in the log. The first entries may have been removed.
 fn saved(disk: &Files, writes: &BTreeMap<usize, u64>) -> Saves {
     let (image, wal) = (|| disk.newest_sound_image(), disk.wal());
-    let options = |until_lost| SalvageOptions { until_lost, ..SalvageOptions::default() };
-    let load = |salvaged: Salvaged| {
-        let Salvaged { view, log_position, account, .. } = salvaged;
-        let (revision, found) = files::contents(&Loaded { view, log_position, storage_version: None });
-        (revision, found, account.lost)
+    let options = |stop_at_first_loss| SalvageOptions { stop_at_first_loss, ..SalvageOptions::default() };
+    let load = |salvaged: SalvagedState| {
+        let SalvagedState { view, log_position, report, .. } = salvaged;
+        let (revision, found) = files::contents(&LoadedState { view, log_position, storage_version: None });
+        (revision, found, report.lost_ranges)
     };
     let Some((revision, found, lost)) = salvage(image(), &wal, options(false)).unwrap().map(load) else {
         return Saves::Nothing;

@@ -2,8 +2,8 @@
 use bytes::Bytes;
 use detcd_core::{
     KeyRange, SeededBugs,
-    checkpoint::{Loaded, Loader, Summing, Sums},
-    wal::{Base, SegmentName, account},
+    checkpoint::{Checksummer, Checksums, LoadedState, Loader},
+    wal::{SalvageBase, SegmentName, salvage_analysis},
 };
 use std::{collections::BTreeMap, fs, ops::Range, path::Path};
 
@@ -105,20 +105,20 @@ impl Files {
         let image = self.newest_image();
         let at = image.windows(value.len()).rposition(|found| found == value.as_bytes()).unwrap();
         image[at + value.len() - 1] ^= 1;
-        let mut sums = Summing::default();
+        let mut sums = Checksummer::default();
         sums.feed(image);
         *self.newest_sums() = sums.finish().encode();
     }
 
     /// The input of `etcdutl salvage`: the newest undamaged image.
-    pub fn newest_sound_image(&self) -> Option<Loaded> {
+    pub fn newest_sound_image(&self) -> Option<LoadedState> {
         self.images().iter().rev().find_map(|name| {
-            let (image, sums) = (&self.0[name], Sums::decode(self.0.get(&format!("{name}.sums"))?)?);
+            let (image, sums) = (&self.0[name], Checksums::decode(self.0.get(&format!("{name}.sums"))?)?);
             let is_sound = |block| {
-                let (offset, len) = sums.place(block);
+                let (offset, len) = sums.block_extent(block);
                 image
                     .get(offset as usize..offset as usize + len)
-                    .is_some_and(|bytes| sums.is_sound(block, bytes))
+                    .is_some_and(|bytes| sums.is_block_valid(block, bytes))
             };
             let is_whole = sums.image_len() == image.len() as u64 && (0..sums.blocks()).all(is_sound);
             is_whole.then(|| load(image))
@@ -132,7 +132,9 @@ impl Files {
             let digits = data[at..].iter().take_while(|byte| byte.is_ascii_digit()).copied().collect();
             String::from_utf8(digits).ok()?.parse().ok()
         };
-        let entries = account(&self.wal(), &Base::default(), false, SeededBugs::NONE).kept.into_iter();
+        let entries = salvage_analysis(&self.wal(), &SalvageBase::default(), false, SeededBugs::NONE)
+            .kept_entries
+            .into_iter();
         entries.filter_map(|entry| Some((number(entry.data.as_ref()?)?, entry.index))).collect()
     }
 
@@ -143,17 +145,17 @@ impl Files {
     }
 }
 
-fn load(image: &[u8]) -> Loaded {
+fn load(image: &[u8]) -> LoadedState {
     let mut loader = Loader::new(image.len() as u64, SeededBugs::NONE);
-    while let Some((offset, len)) = loader.wants() {
+    while let Some((offset, len)) = loader.next_read() {
         let rest = &image[(offset as usize).min(image.len())..];
-        loader.give(&rest[..len.min(rest.len())]).unwrap();
+        loader.feed(&rest[..len.min(rest.len())]).unwrap();
     }
     loader.finish().unwrap()
 }
 
 /// The revision and the pairs in an image.
-pub fn contents(loaded: &Loaded) -> (i64, BTreeMap<String, String>) {
+pub fn contents(loaded: &LoadedState) -> (i64, BTreeMap<String, String>) {
     let keyspace = &loaded.view.keyspace;
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let pairs = keyspace.range(&KeyRange::all(), 0);

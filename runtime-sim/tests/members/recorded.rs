@@ -3,7 +3,9 @@
 use crate::cluster::{configs, simulate};
 use bytes::Bytes;
 use detcd_core::Span;
-use detcd_driver::recorder::{Group, MemorySink, NamedFile, Recording, Replayer, Unreadable, read_head};
+use detcd_driver::recorder::{
+    MemorySink, NamedFile, RecordingOptions, Replayer, TurnGroup, UnreadableRecording, read_header,
+};
 use detcd_runtime_sim::{Slot, World};
 use std::sync::{Arc, Mutex};
 
@@ -21,7 +23,10 @@ impl Lives {
         world.record_life = Some(Arc::new(move |slot: Slot| {
             let sink = MemorySink::new(GROUP_BYTES);
             lives.0.lock().unwrap().push(sink.clone());
-            Recording { sink: Box::new(sink), hidden_by: (slot % 2 == 1).then_some([slot as u8; 32]) }
+            RecordingOptions {
+                sink: Box::new(sink),
+                redaction_key: (slot % 2 == 1).then_some([slot as u8; 32]),
+            }
         }));
     }
 
@@ -37,7 +42,7 @@ impl Lives {
 
 /// Plays a life, which must decide as before.
 fn replay(files: &[NamedFile]) -> u64 {
-    let read = |(name, file): &NamedFile| Group::read(&Bytes::copy_from_slice(file)).expect(name);
+    let read = |(name, file): &NamedFile| TurnGroup::read(&Bytes::copy_from_slice(file)).expect(name);
     let Some((first, rest)) = files.split_first() else { return 0 };
     let (mut replayer, mut rest, mut turns) = (Replayer::new(read(first)), rest.iter(), 0);
     loop {
@@ -51,8 +56,8 @@ fn replay(files: &[NamedFile]) -> u64 {
         assert!(!replayer.is_torn());
         let Some(next) = rest.next() else { return turns };
         let (name, group) = (&next.0, read(next));
-        assert!(replayer.is_followed_by(&group.head), "{name}");
-        assert_eq!(replayer.follow(group), None, "before turn {turns}, in {name}");
+        assert!(replayer.is_followed_by(&group.header), "{name}");
+        assert_eq!(replayer.continue_with(group), None, "before turn {turns}, in {name}");
     }
 }
 
@@ -66,9 +71,9 @@ fn a_recording_ends_where_its_file_does() {
         cluster.lives().files()
     });
     let file = Bytes::from(files[0][0].1.clone());
-    let (head, _) = read_head(&file).unwrap();
-    assert_eq!((head.group, head.turn, head.hides_values), (0, 0, false));
-    let turns = |len: usize| -> Result<u32, Unreadable> {
+    let (head, _) = read_header(&file).unwrap();
+    assert_eq!((head.group, head.turn, head.is_redacted), (0, 0, false));
+    let turns = |len: usize| -> Result<u32, UnreadableRecording> {
         let mut replayer = Replayer::open(&file.slice(..len))?;
         let mut turns = 0;
         while let Some(turn) = replayer.next_turn().unwrap() {
@@ -86,7 +91,7 @@ fn a_recording_ends_where_its_file_does() {
                 assert!((before..=all).contains(&turns), "{len} bytes");
                 (before, readable) = (turns, readable + 1);
             }
-            Err(why) => assert!(readable == 0 && why != Unreadable::Damaged, "{len} bytes: {why}"),
+            Err(why) => assert!(readable == 0 && why != UnreadableRecording::Damaged, "{len} bytes: {why}"),
         }
     }
     assert!(readable > 10);
@@ -128,21 +133,21 @@ fn the_recording_of_an_earlier_version_is_read() {
         std::fs::write(FIXTURE, &files[0][0].1).unwrap();
     }
     let replayer = replayed(&std::fs::read(FIXTURE).expect("UPDATE=1 writes the file"));
-    assert!(replayer.replica().update().view.keyspace.get(b"k", 0).is_some());
+    assert!(replayer.replica().last_update().view.keyspace.get(b"k", 0).is_some());
 }
 
 /// A real server of layout 2 wrote it: twelve large values, which move to several checkpoints at the pace of that version.
 #[test]
 fn a_recording_with_large_values_of_an_earlier_version_is_read() {
     let replayer = replayed(include_bytes!("layout-2.recording"));
-    assert_eq!(replayer.replica().update().view.keyspace.len(), 12);
+    assert_eq!(replayer.replica().last_update().view.keyspace.len(), 12);
 }
 
 /// A real server of layout 3 wrote it: twelve small values and several checkpoints.
 #[test]
 fn a_recording_from_before_checkpoints_awaited_bursts_is_read() {
     let replayer = replayed(include_bytes!("layout-3.recording"));
-    assert_eq!(replayer.replica().update().view.keyspace.len(), 12);
+    assert_eq!(replayer.replica().last_update().view.keyspace.len(), 12);
 }
 
 /// Simulated members wrote them. That of layout 4 compacts, spills and writes checkpoints at the pace of its version; that of
@@ -150,7 +155,7 @@ fn a_recording_from_before_checkpoints_awaited_bursts_is_read() {
 #[test]
 fn recordings_with_background_work_are_read() {
     for file in [&include_bytes!("layout-4.recording")[..], include_bytes!("layout-5.recording")] {
-        assert!(replayed(file).replica().update().view.keyspace.revision() > 1);
+        assert!(replayed(file).replica().last_update().view.keyspace.revision() > 1);
     }
 }
 
@@ -158,7 +163,7 @@ fn recordings_with_background_work_are_read() {
 #[test]
 fn a_recording_with_budgets_is_read() {
     let replayer = replayed(include_bytes!("layout-6.recording"));
-    assert_eq!(replayer.replica().update().view.keyspace.len(), 12);
+    assert_eq!(replayer.replica().last_update().view.keyspace.len(), 12);
 }
 
 fn replayed(file: &[u8]) -> Replayer {

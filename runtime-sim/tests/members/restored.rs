@@ -7,7 +7,7 @@ use crate::{
 };
 use detcd_core::{
     Config, Member, MemberId, Span, View,
-    checkpoint::{Image, Loaded, LogPosition, new_cluster, salvage, snap},
+    checkpoint::{Image, LoadedState, LogPosition, new_cluster, salvage, snap},
 };
 use detcd_proto::etcdserverpb::{self as pb, AlarmMember, AlarmType};
 use std::collections::BTreeMap;
@@ -30,14 +30,15 @@ fn old_state() -> View {
 
 /// The data directory that `snapshot restore` makes for a member.
 fn restored(view: &View, config: &Config, skip: Option<i64>) -> BTreeMap<String, Vec<u8>> {
-    let loaded = Loaded { view: view.clone(), log_position: LogPosition::default(), storage_version: None };
+    let loaded =
+        LoadedState { view: view.clone(), log_position: LogPosition::default(), storage_version: None };
     let founding = new_cluster(loaded, config.bootstrap.clone(), config.me.id, skip).unwrap();
     let (mut image, mut backend) = (Image::new(founding.view, &founding.log_position), Vec::new());
-    while image.next(1 << 20, &mut backend) {}
+    while image.write_next(1 << 20, &mut backend) {}
     let (segment, log) = founding.segment;
     BTreeMap::from([
         (BACKEND.to_string(), backend),
-        (format!("{}/{}", snap::FOLDER, founding.snap.0), founding.snap.1),
+        (format!("{}/{}", snap::SNAP_DIR, founding.snap.0), founding.snap.1),
         (format!("member/wal/{}", segment.file_name()), log.to_vec()),
     ])
 }
@@ -123,7 +124,7 @@ fn an_unfinished_copy_of_the_restored_state_does_not_prevent_a_start() {
         let mut files = restored(&view, &config, None);
         let small = files.keys().find(|name| name.ends_with(".snap")).unwrap().clone();
         let index = small.rsplit('-').next().unwrap();
-        files.insert(format!("{}/{index}.db", snap::FOLDER), files[BACKEND].clone());
+        files.insert(format!("{}/{index}.db", snap::SNAP_DIR), files[BACKEND].clone());
         cluster.replace_files(config.me.id, files);
         for _ in 0..2 {
             let node = cluster.ready(&config).await;

@@ -129,7 +129,7 @@ fn a_removed_follower_ends_as_soon_as_the_others_know() {
         let id = configs[removed].me.id.0;
         nodes[led].member_remove(pb::MemberRemoveRequest { id }).await.unwrap();
         let began = cluster.now();
-        nodes[removed].expelled().await;
+        nodes[removed].wait_for_removal().await;
         assert!(cluster.now() - began < Span::millis(500));
     });
 }

@@ -4,12 +4,12 @@ use crate::{
         arguments::arguments,
         clock,
         profile::{
-            ROOT, Samples, cpu,
-            encode::{self, Kind},
+            PATH_PREFIX, Samples, cpu,
+            encode::{self, ProfileKind},
             heap,
         },
     },
-    protocol::response::{self, Answer, plain},
+    protocol::response::{self, HttpResponse, plain_text},
     transport::percent,
 };
 use http::{HeaderValue, Request, StatusCode, header};
@@ -18,33 +18,33 @@ use std::{error::Error, fmt::Write as _, time::Duration};
 use tokio::{task::spawn_blocking, time::sleep};
 
 /// The default duration of a CPU profile, as in Go.
-const CPU_TIME: Duration = Duration::from_secs(30);
+const DEFAULT_CPU_PROFILE_DURATION: Duration = Duration::from_secs(30);
 
 /// Maximum body size of a `/debug/pprof/symbol` request.
-const NAMES_MAX: usize = 1 << 20;
+const SYMBOL_REQUEST_BYTES_MAX: usize = 1 << 20;
 
-const CPU: Kind = Kind {
-    values: &[("samples", "count"), ("cpu", "nanoseconds")],
-    shown: 1,
+const CPU_PROFILE: ProfileKind = ProfileKind {
+    sample_types: &[("samples", "count"), ("cpu", "nanoseconds")],
+    default_type_index: 1,
     period: ("cpu", "nanoseconds"),
-    dropped: "",
+    drop_frames: "",
 };
 
-const HEAP: Kind = Kind {
-    values: &[
+const HEAP_PROFILE: ProfileKind = ProfileKind {
+    sample_types: &[
         ("alloc_objects", "count"),
         ("alloc_space", "bytes"),
         ("inuse_objects", "count"),
         ("inuse_space", "bytes"),
     ],
-    shown: 3,
+    default_type_index: 3,
     period: ("space", "bytes"),
-    dropped: "<?alloc::(alloc|raw_vec)::.*|.*__rust_(re)?alloc(_zeroed)?|.*Sampled.*GlobalAlloc.*",
+    drop_frames: "<?alloc::(alloc|raw_vec)::.*|.*__rust_(re)?alloc(_zeroed)?|.*Sampled.*GlobalAlloc.*",
 };
 
-const ALLOCS: Kind = Kind { shown: 1, ..HEAP };
+const ALLOCS_PROFILE: ProfileKind = ProfileKind { default_type_index: 1, ..HEAP_PROFILE };
 
-const INDEX: &str = "<!DOCTYPE html>
+const INDEX_HTML: &str = "<!DOCTYPE html>
 <title>/debug/pprof/</title>
 <h1>Profiles</h1>
 <p><code>go tool pprof http://&lt;this address&gt;/debug/pprof/heap</code> opens a profile.</p>
@@ -57,7 +57,7 @@ const INDEX: &str = "<!DOCTYPE html>
 </ul>
 ";
 
-pub async fn answer<B>(request: Request<B>) -> Answer
+pub async fn respond<B>(request: Request<B>) -> HttpResponse
 where
     B: hyper::body::Body,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
@@ -65,74 +65,89 @@ where
     let path = request.uri().path().to_string();
     let query = request.uri().query().unwrap_or_default().to_string();
     let seconds = query.split('&').find_map(|pair| pair.strip_prefix("seconds=")?.parse().ok());
-    let time = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    let time = time.filter(|time| !time.is_zero());
-    match path.strip_prefix(ROOT) {
+    let duration = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let duration = duration.filter(|duration| !duration.is_zero());
+    match path.strip_prefix(PATH_PREFIX) {
         None => response::not_found(),
         Some("") => {
-            let mut answer = plain(StatusCode::OK, INDEX.to_string());
+            let mut response = plain_text(StatusCode::OK, INDEX_HTML.to_string());
             let html = HeaderValue::from_static("text/html; charset=utf-8");
-            answer.headers_mut().insert(header::CONTENT_TYPE, html);
-            answer
+            response.headers_mut().insert(header::CONTENT_TYPE, html);
+            response
         }
         Some("profile") => {
-            let time = time.unwrap_or(CPU_TIME);
-            match cpu::samples(time).await {
-                Ok(samples) => file("profile", &CPU, samples, cpu::INTERVAL.as_nanos() as i64, time).await,
-                Err(why) => {
-                    let line = format!("Could not enable CPU profiling: {why}");
-                    response::text(StatusCode::INTERNAL_SERVER_ERROR, &line)
+            let duration = duration.unwrap_or(DEFAULT_CPU_PROFILE_DURATION);
+            match cpu::samples(duration).await {
+                Ok(samples) => {
+                    attachment(
+                        "profile",
+                        &CPU_PROFILE,
+                        samples,
+                        cpu::SAMPLE_INTERVAL.as_nanos() as i64,
+                        duration,
+                    )
+                    .await
+                }
+                Err(reason) => {
+                    let line = format!("Could not enable CPU profiling: {reason}");
+                    response::text_line(StatusCode::INTERNAL_SERVER_ERROR, &line)
                 }
             }
         }
         Some(name @ ("heap" | "allocs")) => {
-            let kind = if name == "heap" { &HEAP } else { &ALLOCS };
-            let time = time.unwrap_or_default();
-            let before = if time.is_zero() { Samples::new() } else { heap::samples() };
-            sleep(time).await;
+            let kind = if name == "heap" { &HEAP_PROFILE } else { &ALLOCS_PROFILE };
+            let duration = duration.unwrap_or_default();
+            let before = if duration.is_zero() { Samples::new() } else { heap::samples() };
+            sleep(duration).await;
             let mut samples = heap::samples();
             for (stack, values) in &mut samples {
                 let before = before.get(stack).into_iter().flatten();
                 values.iter_mut().zip(before).for_each(|(value, before)| *value -= before);
             }
-            file(name, kind, samples, heap::INTERVAL, time).await
+            attachment(name, kind, samples, heap::SAMPLE_INTERVAL_BYTES, duration).await
         }
-        Some("symbol") => symbols(request, &query).await,
-        Some("cmdline") => plain(StatusCode::OK, arguments().join("\0")),
-        Some("goroutine" | "threadcreate") => threads(),
+        Some("symbol") => resolve_symbols(request, &query).await,
+        Some("cmdline") => plain_text(StatusCode::OK, arguments().join("\0")),
+        Some("goroutine" | "threadcreate") => list_threads(),
         Some(name @ ("block" | "mutex" | "trace")) => {
             let line = format!("This server is not written in Go and has no {name} profile.");
-            response::text(StatusCode::NOT_IMPLEMENTED, &line)
+            response::text_line(StatusCode::NOT_IMPLEMENTED, &line)
         }
-        Some(_) => response::text(StatusCode::NOT_FOUND, "Unknown profile"),
+        Some(_) => response::text_line(StatusCode::NOT_FOUND, "Unknown profile"),
     }
 }
 
 /// Encodes a profile as a file download. `period` is the sampling interval, in nanoseconds or bytes.
-async fn file(name: &str, kind: &'static Kind, mut samples: Samples, period: i64, time: Duration) -> Answer {
+async fn attachment(
+    name: &str,
+    kind: &'static ProfileKind,
+    mut samples: Samples,
+    period: i64,
+    duration: Duration,
+) -> HttpResponse {
     samples.retain(|_, values| values.iter().any(|value| *value != 0));
-    let times = (clock::wall_nanos(), u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));
+    let times = (clock::wall_nanos(), u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
     let profile = spawn_blocking(move || encode::encode(kind, samples, period, times)).await;
     let Ok(profile) = profile else { return response::empty(StatusCode::SERVICE_UNAVAILABLE) };
-    let mut answer = plain(StatusCode::OK, String::new()).map(|_| profile.into());
-    let headers = answer.headers_mut();
+    let mut response = plain_text(StatusCode::OK, String::new()).map(|_| profile.into());
+    let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-    if let Ok(file) = HeaderValue::try_from(format!("attachment; filename=\"{name}\"")) {
-        headers.insert(header::CONTENT_DISPOSITION, file);
+    if let Ok(attachment) = HeaderValue::try_from(format!("attachment; filename=\"{name}\"")) {
+        headers.insert(header::CONTENT_DISPOSITION, attachment);
     }
-    answer
+    response
 }
 
 /// Resolves addresses like `0x1f+0x2e`, from the body or the query, to function names.
-async fn symbols<B>(request: Request<B>, query: &str) -> Answer
+async fn resolve_symbols<B>(request: Request<B>, query: &str) -> HttpResponse
 where
     B: hyper::body::Body,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let body = Limited::new(request.into_body(), NAMES_MAX).collect().await;
+    let body = Limited::new(request.into_body(), SYMBOL_REQUEST_BYTES_MAX).collect().await;
     let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-    let asked = if body.is_empty() { percent::decode(query) } else { String::from_utf8_lossy(&body) };
-    let addresses = asked.split('+').filter_map(|word| {
+    let address_list = if body.is_empty() { percent::decode(query) } else { String::from_utf8_lossy(&body) };
+    let addresses = address_list.split('+').filter_map(|word| {
         let digits = word.trim().strip_prefix("0x")?;
         usize::from_str_radix(digits, 16).ok()
     });
@@ -141,22 +156,22 @@ where
         // `num_symbols` only tells pprof whether any symbols are available.
         let mut lines = "num_symbols: 1\n".to_string();
         for address in addresses {
-            if let Some(frame) = encode::frames(address).pop() {
+            if let Some(frame) = encode::resolved_frames(address).pop() {
                 lines += &format!("{address:#x} {}\n", frame.name);
             }
         }
-        encode::forget_symbols();
+        encode::clear_symbol_cache();
         lines
     });
-    plain(StatusCode::OK, lines.await.unwrap_or_default())
+    plain_text(StatusCode::OK, lines.await.unwrap_or_default())
 }
 
 /// The list of threads, in place of Go's goroutines.
-fn threads() -> Answer {
+fn list_threads() -> HttpResponse {
     let mut lines = String::new();
     for thread in detcd_platform::thread_stats() {
         writeln!(lines, "{} {} {} {}ms", thread.id, thread.state, thread.name, thread.cpu_ms)
             .expect("a growing text has room");
     }
-    plain(StatusCode::OK, format!("Threads: ID, state, name, CPU time\n{lines}"))
+    plain_text(StatusCode::OK, format!("Threads: ID, state, name, CPU time\n{lines}"))
 }

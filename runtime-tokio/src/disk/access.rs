@@ -6,10 +6,10 @@ use std::{
     path::Path,
 };
 
-pub const PRIVATE: u32 = 0o700;
+pub const PRIVATE_DIR_MODE: u32 = 0o700;
 
 /// A member's directories in the order in which etcd checks them, each with etcd's error message.
-const FOLDERS: [(&str, &str); 4] = [
+const CHECKED_DIRS: [(&str, &str); 4] = [
     ("", "cannot access data directory"),
     ("member", "cannot access member directory"),
     ("member/snap", "cannot access snapshot directory"),
@@ -18,41 +18,42 @@ const FOLDERS: [(&str, &str); 4] = [
 
 /// Warns about directories whose mode is not 0700. Fails if this process cannot write to a directory.
 pub fn check(root: &Path) -> io::Result<()> {
-    for (name, trouble) in FOLDERS {
-        let folder = if name.is_empty() { root.to_path_buf() } else { root.join(name) };
-        let Ok(facts) = fs::metadata(&folder) else { continue };
-        let mode = facts.permissions().mode();
-        if mode & 0o777 != PRIVATE {
+    for (name, error_prefix) in CHECKED_DIRS {
+        let dir = if name.is_empty() { root.to_path_buf() } else { root.join(name) };
+        let Ok(metadata) = fs::metadata(&dir) else { continue };
+        let mode = metadata.permissions().mode();
+        if mode & 0o777 != PRIVATE_DIR_MODE {
             let error = format!(
                 "directory {:?} exist, but the permission is {:?}. The recommended permission is \"-rwx------\" to \
                  prevent possible unprivileged access to the data",
-                folder,
-                shown(mode)
+                dir,
+                format_mode(mode)
             );
             tracing::warn!(error, "check file permission");
         }
-        touch(&folder).map_err(|error| io::Error::new(error.kind(), format!("{trouble}: {error}")))?;
+        check_writable(&dir)
+            .map_err(|error| io::Error::new(error.kind(), format!("{error_prefix}: {error}")))?;
     }
     Ok(())
 }
 
 /// Writes and removes a file: the mode alone does not tell whether this process may write.
-fn touch(folder: &Path) -> io::Result<()> {
-    let path = folder.join(".touch");
-    let made = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
-    match made.and_then(|_| fs::remove_file(&path)) {
+fn check_writable(dir: &Path) -> io::Result<()> {
+    let path = dir.join(".touch");
+    let created = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path);
+    match created.and_then(|_| fs::remove_file(&path)) {
         // Another starting process removed the probe file first.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         // A member with a full disk starts anyway and waits for space.
         Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
             Ok(())
         }
-        done => done.map_err(super::with_path(&path)),
+        result => result.map_err(super::with_path(&path)),
     }
 }
 
 /// Formats a directory's mode as Go does: `dgrwxrwxr-x`.
-fn shown(mode: u32) -> String {
+fn format_mode(mode: u32) -> String {
     let special = [(0o4000, 'u'), (0o2000, 'g'), (0o1000, 't')];
     let special = special.into_iter().filter(|(bit, _)| mode & bit != 0).map(|(_, letter)| letter);
     let plain = (0..9).map(|at| if mode & (0o400 >> at) != 0 { ['r', 'w', 'x'][at % 3] } else { '-' });
@@ -72,22 +73,22 @@ mod tests {
             (0o41_777, "dtrwxrwxrwx"),
             (0o47_005, "dugt------r-x"),
         ] {
-            assert_eq!(shown(mode), text);
+            assert_eq!(format_mode(mode), text);
         }
     }
 
     #[test]
     fn a_check_keeps_the_mode_and_leaves_no_file() {
-        let folder = TempDir::new("access");
+        let dir = TempDir::new("access");
         for mode in [0o755, 0o2775, 0o700] {
-            fs::set_permissions(folder.path(), fs::Permissions::from_mode(mode)).unwrap();
-            check(folder.path()).unwrap();
-            let now = fs::metadata(folder.path()).unwrap().permissions().mode();
+            fs::set_permissions(dir.path(), fs::Permissions::from_mode(mode)).unwrap();
+            check(dir.path()).unwrap();
+            let now = fs::metadata(dir.path()).unwrap().permissions().mode();
             assert_eq!(now & 0o7777, mode);
         }
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
-        fs::write(folder.path().join("member"), "a file").unwrap();
-        let error = check(folder.path()).unwrap_err().to_string();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+        fs::write(dir.path().join("member"), "a file").unwrap();
+        let error = check(dir.path()).unwrap_err().to_string();
         assert!(error.starts_with("cannot access member directory: "), "{error}");
     }
 }

@@ -1,7 +1,7 @@
 //! The real `FileSystem`, used by start-up and the offline tools.
-use super::{access::PRIVATE, lock, map};
+use super::{access::PRIVATE_DIR_MODE, lock, map};
 use bytes::Bytes;
-use detcd_driver::startup::{Access, FileSystem, FileType, Metadata, OpenFile, Scratch};
+use detcd_driver::startup::{FileSystem, FileType, Metadata, OpenFile, OpenMode, Scratch};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
@@ -39,7 +39,7 @@ impl FileSystem for OsFileSystem {
     }
 
     fn mkdir(&self, path: &Path) -> io::Result<()> {
-        DirBuilder::new().mode(PRIVATE).create(path)
+        DirBuilder::new().mode(PRIVATE_DIR_MODE).create(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -62,13 +62,13 @@ impl FileSystem for OsFileSystem {
         File::open(directory)?.sync_all()
     }
 
-    fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn OpenFile>> {
+    fn open(&self, path: &Path, access: OpenMode) -> io::Result<Box<dyn OpenFile>> {
         let mut options = OpenOptions::new();
         match access {
-            Access::Read => &mut options,
-            Access::Append => options.append(true),
-            Access::Create => options.append(true).create(true),
-            Access::Truncate => options.write(true).create(true).truncate(true),
+            OpenMode::Read => &mut options,
+            OpenMode::Append => options.append(true),
+            OpenMode::Create => options.append(true).create(true),
+            OpenMode::Truncate => options.write(true).create(true).truncate(true),
         };
         Ok(Box::new(OsFile { file: options.read(true).mode(0o600).open(path)?, path: path.to_path_buf() }))
     }
@@ -127,28 +127,28 @@ impl OpenFile for OsFile {
         Ok(self.file.try_lock()?)
     }
 
-    fn map(&self) -> io::Result<Bytes> {
+    fn mmap(&self) -> io::Result<Bytes> {
         map(&self.file, &self.path)
     }
 }
 
-fn metadata(facts: fs::Metadata) -> Metadata {
+fn metadata(stat: fs::Metadata) -> Metadata {
     let nanos = |seconds: i64, nanos: i64| {
         u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000_000_000).saturating_add(nanos.unsigned_abs())
     };
-    let born = facts.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
+    let born = stat.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
     Metadata {
-        kind: match facts.file_type() {
+        kind: match stat.file_type() {
             kind if kind.is_dir() => FileType::Directory,
             kind if kind.is_symlink() => FileType::Symlink,
             _ => FileType::File,
         },
-        len: facts.len(),
-        device: facts.dev(),
-        inode: facts.ino(),
-        born: born.and_then(|born| u64::try_from(born.as_nanos()).ok()),
-        modified: nanos(facts.mtime(), facts.mtime_nsec()),
-        changed: nanos(facts.ctime(), facts.ctime_nsec()),
+        len: stat.len(),
+        device: stat.dev(),
+        inode: stat.ino(),
+        birth_time: born.and_then(|born| u64::try_from(born.as_nanos()).ok()),
+        mtime: nanos(stat.mtime(), stat.mtime_nsec()),
+        ctime: nanos(stat.ctime(), stat.ctime_nsec()),
     }
 }
 
@@ -158,13 +158,13 @@ mod tests {
     use detcd_test_cluster::TempDir;
 
     #[test]
-    fn a_lock_ends_with_its_file_although_a_forked_child_has_the_descriptor() {
-        let folder = TempDir::new("unlock");
-        let path = folder.path().join("db");
+    fn drop_unlocks_even_if_a_forked_child_has_the_descriptor() {
+        let dir = TempDir::new("unlock");
+        let path = dir.path().join("db");
         let locked = OsFile { file: File::create(&path).unwrap(), path: path.clone() };
         locked.try_lock().unwrap();
         let _inherited = locked.file.try_clone().unwrap();
-        let next = OsFileSystem.open(&path, Access::Append).unwrap();
+        let next = OsFileSystem.open(&path, OpenMode::Append).unwrap();
         assert_eq!(next.try_lock().unwrap_err().kind(), io::ErrorKind::WouldBlock);
         drop(locked);
         next.try_lock().unwrap();

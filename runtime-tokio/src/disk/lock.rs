@@ -9,30 +9,30 @@ use std::{
     path::Path,
 };
 
-const BACKEND: &str = "member/snap/db";
+const BACKEND_PATH: &str = "member/snap/db";
 
 /// The locks of one data directory, released on drop.
 #[derive(Debug)]
 pub struct Locks {
     /// The `flock` on the data directory itself. `None` on network file systems that lack it; the WAL segment locks
     /// still apply there.
-    _folder: Option<File>,
+    _dir: Option<File>,
     /// The `flock` on `member/snap/db`, which a running etcd also holds.
     backend: Option<File>,
 }
 
 impl Locks {
     /// Errors: `WouldBlock` if another process has locked the data directory.
-    pub fn take(root: &Path) -> io::Result<Locks> {
-        let folder = File::open(root).map_err(with_path(root))?;
-        let folder = flock(folder, root)?;
-        let path = root.join(BACKEND);
+    pub fn acquire(root: &Path) -> io::Result<Locks> {
+        let dir = File::open(root).map_err(with_path(root))?;
+        let dir = flock(dir, root)?;
+        let path = root.join(BACKEND_PATH);
         let backend = match OpenOptions::new().read(true).write(true).open(&path) {
             Ok(file) => flock(file, &path)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(with_path(&path)(error)),
         };
-        Ok(Locks { _folder: folder, backend })
+        Ok(Locks { _dir: dir, backend })
     }
 
     pub fn release_backend(&mut self) {
@@ -50,14 +50,14 @@ pub fn release(file: &File) {
 /// Locks a WAL segment until the returned file is closed.
 ///
 /// Errors: `WouldBlock` if another process holds the lock.
-pub fn segment(path: &Path) -> io::Result<File> {
+pub fn lock_segment(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().read(true).write(true).open(path).map_err(with_path(path))?;
     match detcd_platform::try_ofd_lock(&file) {
         Ok(()) => Ok(file),
         // Like etcd, fall back to `flock` where OFD locks are unsupported.
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-            let again = file.try_clone().map_err(with_path(path))?;
-            flock(again, path)?;
+            let duplicate = file.try_clone().map_err(with_path(path))?;
+            flock(duplicate, path)?;
             Ok(file)
         }
         Err(error) if matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::EACCES)) => {
@@ -80,7 +80,7 @@ fn flock(file: File, path: &Path) -> io::Result<Option<File>> {
 }
 
 fn already_locked(path: &Path) -> io::Error {
-    let what =
+    let message =
         format!("{}: file already locked; does another process use this data directory?", path.display());
-    io::Error::new(io::ErrorKind::WouldBlock, what)
+    io::Error::new(io::ErrorKind::WouldBlock, message)
 }

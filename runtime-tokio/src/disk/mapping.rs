@@ -24,29 +24,29 @@ use std::{
 
 /// Maximum number of mmapped files. Readers of old views keep mappings alive, and start-up maps every WAL segment. When
 /// all slots are in use, values are not relocated.
-const FILES_MAX: usize = 1024;
+const MAPPINGS_MAX: usize = 1024;
 /// Seconds to wait for a SIGBUS to be logged before exiting anyway. The faulting thread may hold a lock that logging
 /// needs.
-const LOG_TIMEOUT: u32 = 10;
+const LOG_TIMEOUT_SECS: u32 = 10;
 
 /// The address range of an mmapped file; `end` is 0 in a free slot. The signal handler reads slots without a lock, so
 /// `start` is stored before `end`, and loaded after it.
-struct Slot {
+struct MappingSlot {
     start: AtomicUsize,
     end: AtomicUsize,
 }
 
-static SLOTS: [Slot; FILES_MAX] =
-    [const { Slot { start: AtomicUsize::new(0), end: AtomicUsize::new(0) } }; FILES_MAX];
+static SLOTS: [MappingSlot; MAPPINGS_MAX] =
+    [const { MappingSlot { start: AtomicUsize::new(0), end: AtomicUsize::new(0) } }; MAPPINGS_MAX];
 /// The path of the file in each of `SLOTS`. This mutex also serializes the allocation of slots.
-static PATHS: Mutex<[Option<PathBuf>; FILES_MAX]> = Mutex::new([const { None }; FILES_MAX]);
+static PATHS: Mutex<[Option<PathBuf>; MAPPINGS_MAX]> = Mutex::new([const { None }; MAPPINGS_MAX]);
 static HANDLER: OnceLock<Handler> = OnceLock::new();
 
 struct Handler {
     /// The previously installed SIGBUS handler. Faults outside the mmapped files are forwarded to it.
     previous: libc::sigaction,
     /// The signal handler writes the index of the faulting slot to this pipe.
-    faults: PipeWriter,
+    fault_pipe: PipeWriter,
 }
 
 struct Mapping {
@@ -81,7 +81,7 @@ impl Drop for Mapping {
     }
 }
 
-fn paths() -> MutexGuard<'static, [Option<PathBuf>; FILES_MAX]> {
+fn paths() -> MutexGuard<'static, [Option<PathBuf>; MAPPINGS_MAX]> {
     PATHS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -105,11 +105,11 @@ pub fn release_mapped_pages() {
 ///
 /// Errors: `Unsupported` if the caller should read the file into memory instead; OS errors.
 pub fn map(file: &File, path: &Path) -> io::Result<Bytes> {
-    map_with(file, path, libc::MADV_NORMAL)
+    map_with_advice(file, path, libc::MADV_NORMAL)
 }
 
 /// Like [`map`], with an `madvise` hint for the access pattern.
-pub fn map_with(file: &File, path: &Path, advice: c_int) -> io::Result<Bytes> {
+pub fn map_with_advice(file: &File, path: &Path, advice: c_int) -> io::Result<Bytes> {
     let len = usize::try_from(file.metadata()?.len()).map_err(|_| io::ErrorKind::Unsupported)?;
     if detcd_platform::is_on_network_file_system(file)? {
         return Err(io::ErrorKind::Unsupported.into());
@@ -119,7 +119,7 @@ pub fn map_with(file: &File, path: &Path, advice: c_int) -> io::Result<Bytes> {
     }
     let mut paths = paths();
     let slot = paths.iter().position(Option::is_none).ok_or(io::ErrorKind::Unsupported)?;
-    handle_faults()?;
+    install_sigbus_handler()?;
     // SAFETY: the kernel chooses the address, so no other memory is affected.
     let address =
         unsafe { libc::mmap(ptr::null_mut(), len, libc::PROT_READ, libc::MAP_SHARED, file.as_raw_fd(), 0) };
@@ -137,12 +137,12 @@ pub fn map_with(file: &File, path: &Path, advice: c_int) -> io::Result<Bytes> {
 
 /// Whether all pages of these bytes are in the page cache, by `mincore(2)`. False if that fails.
 pub fn is_resident(mapped: &[u8]) -> bool {
-    const PAGES: usize = 64;
+    const PAGES_PER_CALL: usize = 64;
     // SAFETY: `sysconf` has no preconditions.
-    let page = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).expect("pages have a size");
+    let page_size = usize::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).expect("pages have a size");
     let end = mapped.as_ptr_range().end.addr();
-    (mapped.as_ptr().addr() / page * page..end).step_by(PAGES * page).all(|start| {
-        let (len, mut states) = ((end - start).min(PAGES * page), [1u8; PAGES]);
+    (mapped.as_ptr().addr() / page_size * page_size..end).step_by(PAGES_PER_CALL * page_size).all(|start| {
+        let (len, mut states) = ((end - start).min(PAGES_PER_CALL * page_size), [1u8; PAGES_PER_CALL]);
         // SAFETY: `mincore` reads no memory, and writes one byte for each of at most `PAGES_PER_CALL` pages.
         let failed =
             unsafe { libc::mincore(ptr::without_provenance_mut(start), len, states.as_mut_ptr().cast()) };
@@ -160,19 +160,19 @@ pub fn had_major_fault() -> bool {
 }
 
 /// Updates the path of a renamed file's mappings, so that a SIGBUS report names the right file.
-pub fn renamed(from: &Path, to: &Path) {
+pub fn record_rename(from: &Path, to: &Path) {
     for path in paths().iter_mut().flatten().filter(|path| *path == from) {
         *path = to.to_path_buf();
     }
 }
 
 /// Installs the SIGBUS handler and starts the reporting thread, once. The caller must hold the `PATHS` lock.
-fn handle_faults() -> io::Result<()> {
+fn install_sigbus_handler() -> io::Result<()> {
     if HANDLER.get().is_some() {
         return Ok(());
     }
-    let (reader, faults) = io::pipe()?;
-    thread::Builder::new().name("mapped-files".to_string()).spawn(move || report(reader))?;
+    let (reader, fault_pipe) = io::pipe()?;
+    thread::Builder::new().name("mapped-files".to_string()).spawn(move || report_fault(reader))?;
     let handler: extern "C" fn(c_int, *mut libc::siginfo_t, *mut c_void) = on_bus_error;
     // SAFETY: zeros are a valid `sigaction`: an empty mask and no flags.
     let [mut action, mut previous]: [libc::sigaction; 2] = unsafe { MaybeUninit::zeroed().assume_init() };
@@ -184,7 +184,7 @@ fn handle_faults() -> io::Result<()> {
         if libc::sigaction(libc::SIGBUS, ptr::null(), &raw mut previous) == -1 {
             return Err(io::Error::last_os_error());
         }
-        HANDLER.get_or_init(|| Handler { previous, faults });
+        HANDLER.get_or_init(|| Handler { previous, fault_pipe });
         if libc::sigaction(libc::SIGBUS, &raw const action, ptr::null_mut()) == -1 {
             return Err(io::Error::last_os_error());
         }
@@ -192,7 +192,7 @@ fn handle_faults() -> io::Result<()> {
     Ok(())
 }
 
-fn report(mut faults: PipeReader) {
+fn report_fault(mut faults: PipeReader) {
     let mut slot = [0; 2];
     if faults.read_exact(&mut slot).is_ok() {
         let path = paths()[usize::from(u16::from_ne_bytes(slot))].take().unwrap_or_default();
@@ -205,29 +205,29 @@ extern "C" fn on_bus_error(signal: c_int, info: *mut libc::siginfo_t, context: *
     let Some(handler) = HANDLER.get() else { return };
     // SAFETY: the kernel passes a valid `siginfo_t`.
     let address = unsafe { (*info).si_addr() }.addr();
-    let contains = |slot: &Slot| {
+    let contains = |slot: &MappingSlot| {
         let end = slot.end.load(Ordering::Acquire);
         (slot.start.load(Ordering::Acquire)..end).contains(&address)
     };
     let Some(slot) = SLOTS.iter().position(contains) else {
         // SAFETY: the arguments come unchanged from the kernel.
-        return unsafe { forward(&handler.previous, signal, info, context) };
+        return unsafe { forward_signal(&handler.previous, signal, info, context) };
     };
     let slot = slot as u16;
     // SAFETY: these functions are async-signal-safe, and the pipe is never closed.
     unsafe {
-        libc::write(handler.faults.as_raw_fd(), (&raw const slot).cast(), size_of::<u16>());
-        let mut left = LOG_TIMEOUT;
-        while left > 0 {
+        libc::write(handler.fault_pipe.as_raw_fd(), (&raw const slot).cast(), size_of::<u16>());
+        let mut seconds_left = LOG_TIMEOUT_SECS;
+        while seconds_left > 0 {
             // Another signal can interrupt the sleep.
-            left = libc::sleep(left);
+            seconds_left = libc::sleep(seconds_left);
         }
         libc::_exit(1);
     }
 }
 
 /// Forwards a signal to the previously installed handler.
-unsafe fn forward(
+unsafe fn forward_signal(
     previous: &libc::sigaction,
     signal: c_int,
     info: *mut libc::siginfo_t,

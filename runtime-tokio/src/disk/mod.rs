@@ -9,12 +9,12 @@ mod scratch;
 mod usage;
 
 use bytes::Bytes;
-use detcd_driver::{Disk, File, Usage};
+use detcd_driver::{DirUsage, Disk, File};
 pub use file_system::OsFileSystem;
 use mapping::map;
 pub use mapping::release_mapped_pages;
-use presence::Presence;
-use reserve::Reserve;
+use presence::PathCheck;
+use reserve::Preallocation;
 use rustix::{buffer::spare_capacity, io::Errno};
 use std::{
     collections::BTreeMap,
@@ -27,17 +27,17 @@ use std::{
 };
 
 /// The interval between attempts to lock a data directory that another process holds.
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-const LOG_AFTER: Duration = Duration::from_secs(10);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+const LOCK_WAIT_LOG_THRESHOLD: Duration = Duration::from_secs(10);
 
 pub struct DataDir {
     root: PathBuf,
     locks: lock::Locks,
     /// WAL segment locks by file name. etcd takes the same locks, so neither program opens segments that the other is
     /// using.
-    segments: Mutex<BTreeMap<String, fs::File>>,
-    held: Mutex<usage::Held>,
-    is_synced: bool,
+    segment_locks: Mutex<BTreeMap<String, fs::File>>,
+    open_files: Mutex<usage::OpenFiles>,
+    is_fsync_enabled: bool,
 }
 
 impl DataDir {
@@ -53,21 +53,21 @@ impl DataDir {
     /// writing.
     pub async fn open_when_free(root: &Path) -> io::Result<DataDir> {
         prepare(root)?;
-        let (begun, mut is_logged) = (Instant::now(), false);
+        let (started_at, mut is_logged) = (Instant::now(), false);
         loop {
             match DataDir::lock(root) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                done => return done.map_err(no_access),
+                result => return result.map_err(access_error),
             }
-            if !is_logged && begun.elapsed() >= LOG_AFTER {
+            if !is_logged && started_at.elapsed() >= LOCK_WAIT_LOG_THRESHOLD {
                 is_logged = true;
                 tracing::info!(
                     path = %root.display(),
-                    took = ?begun.elapsed(),
+                    took = ?started_at.elapsed(),
                     "db file is flocked by another process, or taking too long"
                 );
             }
-            tokio::time::sleep(RETRY_INTERVAL).await;
+            tokio::time::sleep(LOCK_RETRY_INTERVAL).await;
         }
     }
 
@@ -77,18 +77,18 @@ impl DataDir {
     }
 
     /// Turns fsync off: acknowledged writes can be lost when the machine fails.
-    pub fn without_sync(self) -> DataDir {
-        DataDir { is_synced: false, ..self }
+    pub fn without_fsync(self) -> DataDir {
+        DataDir { is_fsync_enabled: false, ..self }
     }
 
     fn lock(root: &Path) -> io::Result<DataDir> {
-        let locks = lock::Locks::take(root)?;
+        let locks = lock::Locks::acquire(root)?;
         Ok(DataDir {
             root: root.to_path_buf(),
             locks,
-            segments: Mutex::default(),
-            held: Mutex::default(),
-            is_synced: true,
+            segment_locks: Mutex::default(),
+            open_files: Mutex::default(),
+            is_fsync_enabled: true,
         })
     }
 
@@ -96,25 +96,25 @@ impl DataDir {
         self.root.join(name)
     }
 
-    fn held(&self) -> MutexGuard<'_, usage::Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    fn open_files(&self) -> MutexGuard<'_, usage::OpenFiles> {
+        self.open_files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock_segment(&self, name: &str, path: &Path) -> io::Result<()> {
-        let mut segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
-        if !segments.contains_key(name) {
-            segments.insert(name.to_string(), lock::segment(path)?);
+        let mut segment_locks = self.segment_locks.lock().unwrap_or_else(PoisonError::into_inner);
+        if !segment_locks.contains_key(name) {
+            segment_locks.insert(name.to_string(), lock::lock_segment(path)?);
         }
         Ok(())
     }
 }
 
 fn prepare(root: &Path) -> io::Result<()> {
-    make_folder(root).map_err(no_access)?;
+    create_dir_durably(root).map_err(access_error)?;
     access::check(root)
 }
 
-fn no_access(error: io::Error) -> io::Error {
+fn access_error(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot access data directory: {error}"))
 }
 
@@ -124,14 +124,14 @@ fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error + '_ {
 }
 
 /// Creates a directory and its missing ancestors, and fsyncs each parent to make the new entry durable.
-fn make_folder(folder: &Path) -> io::Result<()> {
-    if folder.as_os_str().is_empty() || folder.is_dir() {
+fn create_dir_durably(dir: &Path) -> io::Result<()> {
+    if dir.as_os_str().is_empty() || dir.is_dir() {
         return Ok(());
     }
-    let parent = folder.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    make_folder(parent)?;
-    match fs::DirBuilder::new().mode(access::PRIVATE).create(folder) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(with_path(folder)(error)),
+    let parent = dir.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    create_dir_durably(parent)?;
+    match fs::DirBuilder::new().mode(access::PRIVATE_DIR_MODE).create(dir) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(with_path(dir)(error)),
         _ => {}
     }
     match fs::File::open(parent) {
@@ -147,8 +147,8 @@ impl Disk for DataDir {
 
     async fn open(&self, name: &str) -> io::Result<DataFile> {
         let path = self.path(name);
-        if let Some(folder) = path.parent() {
-            make_folder(folder)?;
+        if let Some(dir) = path.parent() {
+            create_dir_durably(dir)?;
         }
         let is_segment = name.ends_with(".wal");
         let mut options = fs::OpenOptions::new();
@@ -159,18 +159,18 @@ impl Disk for DataDir {
             file.seek(SeekFrom::End(0)).map_err(with_path(&path))?;
         }
         Ok(DataFile {
-            holder: self.held().opened(&path),
-            presence: is_segment.then(|| Presence::of(&file, &path)).flatten(),
+            file_ref: self.open_files().record_open(&path),
+            path_check: is_segment.then(|| PathCheck::new(&file, &path)).flatten(),
             file,
             path,
-            is_synced: self.is_synced,
-            reserve: Reserve::new(is_segment && self.is_synced),
-            unsynced: crate::process::seeded_bugs::Unsynced::default(),
+            is_fsync_enabled: self.is_fsync_enabled,
+            preallocation: Preallocation::new(is_segment && self.is_fsync_enabled),
+            unsynced: crate::process::seeded_bugs::UnsyncedWrites::default(),
         })
     }
 
-    async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
-        let path = self.path(folder);
+    async fn list(&self, dir: &str) -> io::Result<Vec<String>> {
+        let path = self.path(dir);
         let entries = match fs::read_dir(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             other => other.map_err(with_path(&path))?,
@@ -189,48 +189,48 @@ impl Disk for DataDir {
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path(from), self.path(to)).map_err(with_path(&self.path(from)))?;
-        self.held().renamed(&self.path(from), self.path(to));
-        mapping::renamed(&self.path(from), &self.path(to));
-        let mut segments = self.segments.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(lock) = segments.remove(from) {
-            segments.insert(to.to_string(), lock);
+        self.open_files().record_rename(&self.path(from), self.path(to));
+        mapping::record_rename(&self.path(from), &self.path(to));
+        let mut segment_locks = self.segment_locks.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(lock) = segment_locks.remove(from) {
+            segment_locks.insert(to.to_string(), lock);
         }
         Ok(())
     }
 
     async fn remove(&self, name: &str) -> io::Result<()> {
         let path = self.path(name);
-        let bytes = fs::metadata(&path).map_or(0, |facts| facts.len());
+        let bytes = fs::metadata(&path).map_or(0, |metadata| metadata.len());
         fs::remove_file(&path).map_err(with_path(&path))?;
-        self.held().removed(path, bytes);
-        self.segments.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+        self.open_files().record_unlink(path, bytes);
+        self.segment_locks.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
         Ok(())
     }
 
-    fn usage(&self, folder: &str) -> io::Result<Usage> {
-        let path = self.path(folder);
-        let unlinked = self.held().unlinked_bytes(&path);
-        Ok(Usage { unlinked, ..usage::of(&path)? })
+    fn usage(&self, dir: &str) -> io::Result<DirUsage> {
+        let path = self.path(dir);
+        let unlinked_bytes = self.open_files().unlinked_bytes(&path);
+        Ok(DirUsage { unlinked_bytes, ..usage::measure(&path)? })
     }
 
-    async fn sync_dir(&self, folder: &str) -> io::Result<()> {
-        if !self.is_synced {
+    async fn sync_dir(&self, dir: &str) -> io::Result<()> {
+        if !self.is_fsync_enabled {
             return Ok(());
         }
-        let path = self.path(folder);
+        let path = self.path(dir);
         fs::File::open(&path).and_then(|dir| dir.sync_all()).map_err(with_path(&path))
     }
 }
 
 pub struct DataFile {
-    holder: usage::Holder,
+    file_ref: usage::FileRef,
     file: fs::File,
     path: PathBuf,
-    is_synced: bool,
+    is_fsync_enabled: bool,
     /// Detects that the file was moved or deleted. Set only for WAL segments.
-    presence: Option<Presence>,
-    reserve: Reserve,
-    unsynced: crate::process::seeded_bugs::Unsynced,
+    path_check: Option<PathCheck>,
+    preallocation: Preallocation,
+    unsynced: crate::process::seeded_bugs::UnsyncedWrites,
 }
 
 impl Drop for DataFile {
@@ -245,13 +245,13 @@ impl File for DataFile {
     async fn len(&mut self) -> io::Result<u64> {
         self.unsynced.write_to(&mut self.file)?;
         let whole = self.file.metadata().map_err(with_path(&self.path))?.len();
-        Ok(whole.saturating_sub(self.reserve.left()))
+        Ok(whole.saturating_sub(self.preallocation.bytes_left()))
     }
 
     async fn read_at(&mut self, offset: u64, len: usize) -> io::Result<Bytes> {
         // `len` may exceed the rest of the file by far; allocate only for bytes that exist.
-        let there = self.len().await?.saturating_sub(offset);
-        let wanted = len.min(usize::try_from(there).unwrap_or(usize::MAX));
+        let available = self.len().await?.saturating_sub(offset);
+        let wanted = len.min(usize::try_from(available).unwrap_or(usize::MAX));
         let mut bytes = Vec::with_capacity(wanted);
         while bytes.len() < wanted {
             let at = offset + bytes.len() as u64;
@@ -266,25 +266,25 @@ impl File for DataFile {
         Ok(bytes.into())
     }
 
-    async fn map(&mut self) -> io::Result<Bytes> {
+    async fn mmap(&mut self) -> io::Result<Bytes> {
         #[cfg(feature = "seeded-bugs")]
         self.unsynced.write_to(&mut self.file)?;
         map(&self.file, &self.path)
-            .map(|mapped| usage::holding(mapped, &self.holder))
+            .map(|mapped| usage::track_mapping(mapped, &self.file_ref))
             .map_err(with_path(&self.path))
     }
 
-    async fn map_for_random_reads(&mut self) -> io::Result<Bytes> {
-        mapping::map_with(&self.file, &self.path, libc::MADV_RANDOM)
-            .map(|mapped| usage::holding(mapped, &self.holder))
+    async fn mmap_for_random_reads(&mut self) -> io::Result<Bytes> {
+        mapping::map_with_advice(&self.file, &self.path, libc::MADV_RANDOM)
+            .map(|mapped| usage::track_mapping(mapped, &self.file_ref))
             .map_err(with_path(&self.path))
     }
 
     async fn append(&mut self, bytes: Bytes) -> io::Result<()> {
-        if self.unsynced.takes(&bytes) {
+        if self.unsynced.try_buffer(&bytes) {
             return Ok(());
         }
-        self.reserve.append(&mut self.file, &bytes).map_err(with_path(&self.path))
+        self.preallocation.append(&mut self.file, &bytes).map_err(with_path(&self.path))
     }
 
     async fn truncate(&mut self, len: u64) -> io::Result<()> {
@@ -292,7 +292,7 @@ impl File for DataFile {
         if len >= self.len().await? {
             return Ok(());
         }
-        self.reserve.clear();
+        self.preallocation.clear();
         self.file.set_len(len).map_err(with_path(&self.path))?;
         self.file.seek(SeekFrom::Start(len)).map_err(with_path(&self.path))?;
         Ok(())
@@ -300,10 +300,10 @@ impl File for DataFile {
 
     async fn sync(&mut self) -> io::Result<()> {
         self.unsynced.sync_to(&mut self.file)?;
-        if self.is_synced {
+        if self.is_fsync_enabled {
             self.file.sync_data().map_err(with_path(&self.path))?;
         }
-        self.presence.as_ref().map_or(Ok(()), Presence::check).map_err(with_path(&self.path))
+        self.path_check.as_ref().map_or(Ok(()), PathCheck::check).map_err(with_path(&self.path))
     }
 }
 
@@ -313,15 +313,15 @@ mod tests {
     use detcd_test_cluster::TempDir;
     use std::os::unix::fs::PermissionsExt as _;
 
-    fn now<T>(future: impl Future<Output = T>) -> T {
+    fn block_on<T>(future: impl Future<Output = T>) -> T {
         tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
     }
 
     #[test]
     fn appended_bytes_are_read_back_and_truncation_cuts_the_end() {
-        let folder = TempDir::new("disk");
-        let disk = DataDir::open(&folder.path().join("a/b")).unwrap();
-        now(async {
+        let dir = TempDir::new("disk");
+        let disk = DataDir::open(&dir.path().join("a/b")).unwrap();
+        block_on(async {
             let mut file = disk.open("member/wal/0").await.unwrap();
             file.append(Bytes::from_static(b"hello ")).await.unwrap();
             file.append(Bytes::from_static(b"world")).await.unwrap();
@@ -334,21 +334,21 @@ mod tests {
             file.truncate(7).await.unwrap();
             file.append(Bytes::from_static(b"!")).await.unwrap();
             drop(file);
-            let mut again = disk.open("member/wal/0").await.unwrap();
-            assert_eq!(&again.read_at(0, 100).await.unwrap()[..], b"hello w!");
-            let mode = fs::metadata(folder.path().join("a/b/member/wal/0")).unwrap().permissions().mode();
+            let mut reopened = disk.open("member/wal/0").await.unwrap();
+            assert_eq!(&reopened.read_at(0, 100).await.unwrap()[..], b"hello w!");
+            let mode = fs::metadata(dir.path().join("a/b/member/wal/0")).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600);
-            let mode = fs::metadata(folder.path().join("a/b/member/wal")).unwrap().permissions().mode();
+            let mode = fs::metadata(dir.path().join("a/b/member/wal")).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o700);
         });
     }
 
     #[test]
-    fn records_overwrite_the_zeros_behind_a_segment() {
-        let folder = TempDir::new("disk");
-        let disk = DataDir::open(folder.path()).unwrap();
-        let path = folder.path().join("0.wal");
-        now(async {
+    fn records_overwrite_a_segments_preallocated_zeros() {
+        let dir = TempDir::new("disk");
+        let disk = DataDir::open(dir.path()).unwrap();
+        let path = dir.path().join("0.wal");
+        block_on(async {
             let mut file = disk.open("0.wal").await.unwrap();
             let mut content: Vec<u8> = Vec::new();
             let mut append = async |file: &mut DataFile, len: usize| {
@@ -377,20 +377,20 @@ mod tests {
             assert_eq!(&file.read_at(48, 9).await.unwrap()[..], b"aaend");
             drop(file);
             // Reopen as after a restart: the preallocated zeros count as content until WAL recovery truncates them.
-            let mut again = disk.open("0.wal").await.unwrap();
-            assert!(again.len().await.unwrap() > 53);
-            again.truncate(53).await.unwrap();
-            again.append(Bytes::from_static(b"!")).await.unwrap();
-            assert_eq!(&again.read_at(50, 9).await.unwrap()[..], b"end!");
+            let mut reopened = disk.open("0.wal").await.unwrap();
+            assert!(reopened.len().await.unwrap() > 53);
+            reopened.truncate(53).await.unwrap();
+            reopened.append(Bytes::from_static(b"!")).await.unwrap();
+            assert_eq!(&reopened.read_at(50, 9).await.unwrap()[..], b"end!");
         });
     }
 
     #[test]
-    fn a_segment_that_has_left_its_path_cannot_be_synced() {
-        let folder = TempDir::new("disk");
-        let disk = DataDir::open(folder.path()).unwrap().without_sync();
-        let (here, away) = (folder.path().join("wal"), folder.path().join("away"));
-        now(async {
+    fn fsync_fails_for_a_moved_or_replaced_segment() {
+        let dir = TempDir::new("disk");
+        let disk = DataDir::open(dir.path()).unwrap().without_fsync();
+        let (here, away) = (dir.path().join("wal"), dir.path().join("away"));
+        block_on(async {
             let mut file = disk.open("wal/0.wal").await.unwrap();
             fs::rename(&here, &away).unwrap();
             assert_eq!(file.sync().await.unwrap_err().kind(), io::ErrorKind::NotFound);
@@ -404,15 +404,15 @@ mod tests {
 
     #[test]
     fn the_file_system_keeps_its_contract() {
-        let folder = TempDir::new("file-system");
-        detcd_driver::conformance::file_system(&OsFileSystem, &folder.path().canonicalize().unwrap());
+        let dir = TempDir::new("file-system");
+        detcd_driver::conformance::file_system(&OsFileSystem, &dir.path().canonicalize().unwrap());
     }
 
     #[test]
     fn a_listing_is_sorted_and_follows_renames_and_removals() {
-        let folder = TempDir::new("disk");
-        let disk = DataDir::open(folder.path()).unwrap();
-        now(async {
+        let dir = TempDir::new("disk");
+        let disk = DataDir::open(dir.path()).unwrap();
+        block_on(async {
             assert!(disk.list("member/wal").await.unwrap().is_empty());
             for name in ["member/wal/b.wal", "member/wal/a.wal", "member/wal/c.tmp"] {
                 disk.open(name).await.unwrap();
@@ -428,23 +428,23 @@ mod tests {
 
     #[test]
     fn a_second_owner_is_rejected_until_the_first_releases_the_lock() {
-        let folder = TempDir::new("disk");
-        let first = DataDir::open(folder.path()).unwrap();
-        let refused = DataDir::open(folder.path()).err().unwrap();
+        let dir = TempDir::new("disk");
+        let first = DataDir::open(dir.path()).unwrap();
+        let refused = DataDir::open(dir.path()).err().unwrap();
         assert_eq!(refused.kind(), io::ErrorKind::WouldBlock);
         assert!(refused.to_string().contains("another process"), "{refused}");
         drop(first);
-        DataDir::open(folder.path()).unwrap();
+        DataDir::open(dir.path()).unwrap();
     }
 
     #[test]
     fn a_second_owner_waits_for_the_first() {
-        let folder = TempDir::new("disk");
-        let first = DataDir::open(folder.path()).unwrap();
+        let dir = TempDir::new("disk");
+        let first = DataDir::open(dir.path()).unwrap();
         tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
-            let root = folder.path().to_path_buf();
+            let root = dir.path().to_path_buf();
             let second = tokio::spawn(async move { DataDir::open_when_free(&root).await.map(|_| ()) });
-            tokio::time::sleep(2 * RETRY_INTERVAL).await;
+            tokio::time::sleep(2 * LOCK_RETRY_INTERVAL).await;
             assert!(!second.is_finished());
             drop(first);
             second.await.unwrap().unwrap();
@@ -454,31 +454,31 @@ mod tests {
     /// etcd locks its backend file and its WAL segments, not the directory.
     #[test]
     fn files_locked_by_a_real_etcd_are_not_opened() {
-        let folder = TempDir::new("disk");
-        let snaps = folder.path().join("member/snap");
+        let dir = TempDir::new("disk");
+        let snaps = dir.path().join("member/snap");
         fs::create_dir_all(&snaps).unwrap();
         let backend = fs::File::create(snaps.join("db")).unwrap();
         backend.lock().unwrap();
-        assert_eq!(DataDir::open(folder.path()).err().unwrap().kind(), io::ErrorKind::WouldBlock);
+        assert_eq!(DataDir::open(dir.path()).err().unwrap().kind(), io::ErrorKind::WouldBlock);
         drop(backend);
-        let disk = DataDir::open(folder.path()).unwrap();
+        let disk = DataDir::open(dir.path()).unwrap();
         assert!(fs::File::open(snaps.join("db")).unwrap().try_lock().is_err(), "it is ours now");
 
-        let path = folder.path().join("0.wal");
+        let path = dir.path().join("0.wal");
         fs::File::create(&path).unwrap();
-        let theirs = lock::segment(&path).unwrap();
-        assert_eq!(now(disk.open("0.wal")).err().unwrap().kind(), io::ErrorKind::WouldBlock);
-        drop(theirs);
+        let etcd_lock = lock::lock_segment(&path).unwrap();
+        assert_eq!(block_on(disk.open("0.wal")).err().unwrap().kind(), io::ErrorKind::WouldBlock);
+        drop(etcd_lock);
         // The lock outlives the file handle.
-        drop(now(disk.open("0.wal")).unwrap());
-        assert_eq!(lock::segment(&path).err().unwrap().kind(), io::ErrorKind::WouldBlock);
+        drop(block_on(disk.open("0.wal")).unwrap());
+        assert_eq!(lock::lock_segment(&path).err().unwrap().kind(), io::ErrorKind::WouldBlock);
     }
 
     #[test]
     fn without_sync_no_call_waits_for_the_disk() {
-        let folder = TempDir::new("disk");
-        let disk = DataDir::open(folder.path()).unwrap().without_sync();
-        now(async {
+        let dir = TempDir::new("disk");
+        let disk = DataDir::open(dir.path()).unwrap().without_fsync();
+        block_on(async {
             let mut file = disk.open("a").await.unwrap();
             file.append(Bytes::from_static(b"a")).await.unwrap();
             file.sync().await.unwrap();

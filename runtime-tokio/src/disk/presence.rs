@@ -2,15 +2,15 @@
 use detcd_platform::{FileId, file_id, file_id_at};
 use std::{ffi::CString, fs::File, io, os::unix::ffi::OsStrExt as _, path::Path};
 
-pub struct Presence {
+pub struct PathCheck {
     path: CString,
     identity: FileId,
 }
 
-impl Presence {
+impl PathCheck {
     /// Returns `None` if the OS cannot report the file's identity.
-    pub fn of(file: &File, path: &Path) -> Option<Presence> {
-        Some(Presence {
+    pub fn new(file: &File, path: &Path) -> Option<PathCheck> {
+        Some(PathCheck {
             path: CString::new(path.as_os_str().as_bytes()).ok()?,
             identity: file_id(file).ok()?,
         })
@@ -23,8 +23,8 @@ impl Presence {
             Ok(identity) => identity != self.identity,
             Err(error) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
         };
-        let text = "the WAL is no longer at this path: its directory was deleted, moved or unmounted while the member ran. \
+        let message = "the WAL is no longer at this path: its directory was deleted, moved or unmounted while the member ran. \
                     Put it back, or replace this member with `etcdctl member replace`";
-        if is_gone { Err(io::Error::new(io::ErrorKind::NotFound, text)) } else { Ok(()) }
+        if is_gone { Err(io::Error::new(io::ErrorKind::NotFound, message)) } else { Ok(()) }
     }
 }

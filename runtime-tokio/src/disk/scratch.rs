@@ -20,11 +20,11 @@ pub struct ScratchFiles {
 
 impl ScratchFiles {
     pub fn new(directory: &Path, memory: Option<MemoryBudget>) -> io::Result<ScratchFiles> {
-        Ok(ScratchFiles { directory: directory.into(), file: create(directory)?, memory })
+        Ok(ScratchFiles { directory: directory.into(), file: create_unlinked(directory)?, memory })
     }
 }
 
-fn create(directory: &Path) -> io::Result<BufWriter<File>> {
+fn create_unlinked(directory: &Path) -> io::Result<BufWriter<File>> {
     let mut number = 1_u64;
     loop {
         let path = directory.join(format!(".detcd-scratch-{}.{number}", process::id()));
@@ -48,7 +48,7 @@ impl Write for ScratchFiles {
 
 impl Scratch for ScratchFiles {
     fn seal(&mut self) -> io::Result<Bytes> {
-        let mut file = mem::replace(&mut self.file, create(&self.directory)?).into_inner()?;
+        let mut file = mem::replace(&mut self.file, create_unlinked(&self.directory)?).into_inner()?;
         mapping::map(&file, &self.directory).or_else(|_| {
             let mut bytes = Vec::new();
             file.rewind()?;

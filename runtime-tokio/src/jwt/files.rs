@@ -1,6 +1,6 @@
 //! JWT key files, which are reloaded while the member runs.
 use super::{Method, keys::Keys};
-use crate::process::reload::FromFiles;
+use crate::process::reload::Reloadable;
 use std::{fmt, fs, path::PathBuf, time::Duration};
 
 /// The JWT options. The paths name PEM files; see [`Jwt::new`](super::Jwt::new).
@@ -23,8 +23,8 @@ pub enum KeyError {
 
 impl fmt::Display for KeyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (KeyError::File(why) | KeyError::Key(why)) = self;
-        f.write_str(why)
+        let (KeyError::File(reason) | KeyError::Key(reason)) = self;
+        f.write_str(reason)
     }
 }
 
@@ -45,31 +45,31 @@ impl JwtFiles {
 /// The JWT keys in use: either fixed, or reloaded when their files change.
 pub enum CurrentKeys {
     Fixed(Keys),
-    InFiles(FromFiles<Keys, KeyError>),
+    Reloadable(Reloadable<Keys, KeyError>),
 }
 
 impl CurrentKeys {
     pub fn open(files: JwtFiles) -> Result<CurrentKeys, KeyError> {
         let paths = [&files.public, &files.private].into_iter().flatten().cloned().collect();
-        Ok(CurrentKeys::InFiles(FromFiles::open(paths, move || files.read())?))
+        Ok(CurrentKeys::Reloadable(Reloadable::open(paths, move || files.read())?))
     }
 
     pub fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         match self {
             CurrentKeys::Fixed(keys) => keys.sign(message),
-            CurrentKeys::InFiles(files) => files.current().sign(message),
+            CurrentKeys::Reloadable(files) => files.current().sign(message),
         }
     }
 
     pub fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
         match self {
             CurrentKeys::Fixed(keys) => keys.verify(message, signature),
-            CurrentKeys::InFiles(files) => files.current().verify(message, signature),
+            CurrentKeys::Reloadable(files) => files.current().verify(message, signature),
         }
     }
 
     pub fn reload(&self, is_forced: bool) {
-        if let CurrentKeys::InFiles(files) = self {
+        if let CurrentKeys::Reloadable(files) = self {
             files.reload_and_log(is_forced, "the keys of signed tokens");
         }
     }
@@ -87,7 +87,7 @@ mod tests {
     use std::path::Path;
 
     /// A private key and its public key, in PEM.
-    fn pair() -> (String, String) {
+    fn generate_key_pair() -> (String, String) {
         let pem = |label: &str, der: &[u8]| {
             format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(der))
         };
@@ -110,9 +110,10 @@ mod tests {
 
     #[test]
     fn tokens_of_the_previous_key_stay_valid_while_its_public_key_is_listed() {
-        let folder = TempDir::new("jwt");
-        let (public, private) = (folder.path().join("public.pem"), folder.path().join("private.pem"));
-        let ((old_private, old_public), (new_private, new_public)) = (pair(), pair());
+        let dir = TempDir::new("jwt");
+        let (public, private) = (dir.path().join("public.pem"), dir.path().join("private.pem"));
+        let ((old_private, old_public), (new_private, new_public)) =
+            (generate_key_pair(), generate_key_pair());
         fs::write(&public, &old_public).unwrap();
         fs::write(&private, &old_private).unwrap();
         let keys = open(Some(public.clone()), private.clone());

@@ -11,11 +11,11 @@ use aws_lc_rs::{
 };
 
 pub struct Keys {
-    private: Option<Private>,
+    private: Option<PrivateKey>,
     public: Vec<ParsedPublicKey>,
 }
 
-enum Private {
+enum PrivateKey {
     Secret(Box<hmac::Key>),
     Rsa(RsaKeyPair, &'static alg::RsaSignatureEncoding),
     Ecdsa(EcdsaKeyPair),
@@ -23,12 +23,12 @@ enum Private {
 }
 
 /// `MISSING_KEY` and `KEY_MISMATCH` are etcd's error messages.
-const MISSING: &str = "auth: missing key data";
-const MISMATCH: &str = "auth: public and private keys don't match";
-const PRIVATE_UNFIT: &str = "the private key does not fit this sign-method";
-const PUBLIC_UNFIT: &str = "a public key does not fit this sign-method";
-const TOO_SHORT: &str = "the RSA key is too short for this sign-method";
-const TOO_SHORT_TO_SIGN: &str = "the RSA key is too short to sign tokens: it needs 2048 bits";
+const MISSING_KEY: &str = "auth: missing key data";
+const KEY_MISMATCH: &str = "auth: public and private keys don't match";
+const UNSUITABLE_PRIVATE_KEY: &str = "the private key does not fit this sign-method";
+const UNSUITABLE_PUBLIC_KEY: &str = "a public key does not fit this sign-method";
+const RSA_KEY_TOO_SHORT: &str = "the RSA key is too short for this sign-method";
+const RSA_KEY_TOO_SHORT_TO_SIGN: &str = "the RSA key is too short to sign tokens: it needs 2048 bits";
 
 /// For tokens from etcd before 3.5, which used the longest possible PSS salt. Later versions use the hash's length, as
 /// RFC 7518, section 3.5, requires.
@@ -42,11 +42,11 @@ const fn long_salt(parameters: alg::RsaParameters) -> alg::RsaParameters {
 
 impl Keys {
     pub fn read(method: Method, public: Option<&[u8]>, private: Option<&[u8]>) -> Result<Keys, String> {
-        let files = Files { public, private };
+        let files = KeyFileContents { public, private };
         match method {
-            Method::Hs256 => files.secret(hmac::HMAC_SHA256),
-            Method::Hs384 => files.secret(hmac::HMAC_SHA384),
-            Method::Hs512 => files.secret(hmac::HMAC_SHA512),
+            Method::Hs256 => files.parse_hmac_secret(hmac::HMAC_SHA256),
+            Method::Hs384 => files.parse_hmac_secret(hmac::HMAC_SHA384),
+            Method::Hs512 => files.parse_hmac_secret(hmac::HMAC_SHA512),
             // RS256 and RS512 verify with keys of at least 1024 bits. The other RSA methods need 2048.
             Method::Rs256 => {
                 files.rsa(&alg::RSA_PKCS1_SHA256, &[&alg::RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY])
@@ -81,19 +81,19 @@ impl Keys {
     pub fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
         let random = SystemRandom::new();
         let signature = match self.private.as_ref()? {
-            Private::Secret(key) => Ok(hmac::sign(key, message).as_ref().to_vec()),
-            Private::Rsa(key, encoding) => {
+            PrivateKey::Secret(key) => Ok(hmac::sign(key, message).as_ref().to_vec()),
+            PrivateKey::Rsa(key, encoding) => {
                 let mut signature = vec![0; key.public_modulus_len()];
                 key.sign(*encoding, &random, message, &mut signature).map(|()| signature)
             }
-            Private::Ecdsa(key) => key.sign(&random, message).map(|signature| signature.as_ref().to_vec()),
-            Private::Ed25519(key) => Ok(key.sign(message).as_ref().to_vec()),
+            PrivateKey::Ecdsa(key) => key.sign(&random, message).map(|signature| signature.as_ref().to_vec()),
+            PrivateKey::Ed25519(key) => Ok(key.sign(message).as_ref().to_vec()),
         };
         Some(signature.expect("the key was checked when it was read"))
     }
 
     pub fn verify(&self, message: &[u8], signature: &[u8]) -> bool {
-        if let Some(Private::Secret(key)) = &self.private {
+        if let Some(PrivateKey::Secret(key)) = &self.private {
             return hmac::verify(key, message, signature).is_ok();
         }
         self.public.iter().any(|key| key.verify_sig(message, signature).is_ok())
@@ -101,7 +101,7 @@ impl Keys {
 }
 
 /// The contents of the key files.
-struct Files<'a> {
+struct KeyFileContents<'a> {
     public: Option<&'a [u8]>,
     private: Option<&'a [u8]>,
 }
@@ -109,11 +109,11 @@ struct Files<'a> {
 /// A public key as `SubjectPublicKeyInfo` in DER; equal keys have equal bytes.
 type Spki = Vec<u8>;
 
-impl Files<'_> {
-    fn secret(&self, algorithm: hmac::Algorithm) -> Result<Keys, String> {
-        let key = self.private.filter(|key| !key.is_empty()).ok_or(MISSING)?;
+impl KeyFileContents<'_> {
+    fn parse_hmac_secret(&self, algorithm: hmac::Algorithm) -> Result<Keys, String> {
+        let key = self.private.filter(|key| !key.is_empty()).ok_or(MISSING_KEY)?;
         let key = Box::new(hmac::Key::new(algorithm, key));
-        Ok(Keys { private: Some(Private::Secret(key)), public: Vec::new() })
+        Ok(Keys { private: Some(PrivateKey::Secret(key)), public: Vec::new() })
     }
 
     fn rsa(
@@ -123,27 +123,28 @@ impl Files<'_> {
     ) -> Result<Keys, String> {
         let read_private = |der: &[u8]| {
             // `RsaKeyPair::from_pkcs8` rejects keys marked for PSS.
-            let key = RsaKeyPair::from_der(pem::unwrapped(der).unwrap_or(der));
-            let key = key.map_err(|why| match why.description_() {
-                "TooSmall" => TOO_SHORT_TO_SIGN,
-                _ => PRIVATE_UNFIT,
+            let key = RsaKeyPair::from_der(pem::unwrap_pkcs8(der).unwrap_or(der));
+            let key = key.map_err(|reason| match reason.description_() {
+                "TooSmall" => RSA_KEY_TOO_SHORT_TO_SIGN,
+                _ => UNSUITABLE_PRIVATE_KEY,
             })?;
-            Ok((spki(key.public_key()), Private::Rsa(key, signing)))
+            Ok((spki(key.public_key()), PrivateKey::Rsa(key, signing)))
         };
         let read_public = |der: &[u8]| {
-            let key = alg::RsaSubjectPublicKey::from_der(der).map_err(|_| PUBLIC_UNFIT)?;
-            let bits = alg::RsaParameters::public_modulus_len(key.as_ref()).map_err(|_| PUBLIC_UNFIT)?;
+            let key = alg::RsaSubjectPublicKey::from_der(der).map_err(|_| UNSUITABLE_PUBLIC_KEY)?;
+            let bits =
+                alg::RsaParameters::public_modulus_len(key.as_ref()).map_err(|_| UNSUITABLE_PUBLIC_KEY)?;
             if verifying.iter().any(|algorithm| bits > algorithm.max_modulus_len()) {
-                return Err(PUBLIC_UNFIT);
+                return Err(UNSUITABLE_PUBLIC_KEY);
             }
             if verifying.iter().any(|algorithm| bits < algorithm.min_modulus_len()) {
-                return Err(TOO_SHORT);
+                return Err(RSA_KEY_TOO_SHORT);
             }
             Ok(spki(&key))
         };
         let verifying: Vec<&'static dyn VerificationAlgorithm> =
             verifying.iter().map(|algorithm| *algorithm as _).collect();
-        self.pair(&verifying, read_private, read_public)
+        self.parse_key_pair(&verifying, read_private, read_public)
     }
 
     fn ecdsa(
@@ -152,47 +153,49 @@ impl Files<'_> {
         verifying: &'static alg::EcdsaVerificationAlgorithm,
     ) -> Result<Keys, String> {
         let read_private = |der: &[u8]| {
-            let key = EcdsaKeyPair::from_private_key_der(signing, der).map_err(|_| PRIVATE_UNFIT)?;
-            Ok((spki(key.public_key()), Private::Ecdsa(key)))
+            let key = EcdsaKeyPair::from_private_key_der(signing, der).map_err(|_| UNSUITABLE_PRIVATE_KEY)?;
+            Ok((spki(key.public_key()), PrivateKey::Ecdsa(key)))
         };
-        self.pair(&[verifying], read_private, |der| read_public(verifying, der))
+        self.parse_key_pair(&[verifying], read_private, |der| read_public(verifying, der))
     }
 
     fn ed25519(&self) -> Result<Keys, String> {
         let read_private = |der: &[u8]| {
-            let key = Ed25519KeyPair::from_pkcs8(der).map_err(|_| PRIVATE_UNFIT)?;
-            Ok((spki(key.public_key()), Private::Ed25519(key)))
+            let key = Ed25519KeyPair::from_pkcs8(der).map_err(|_| UNSUITABLE_PRIVATE_KEY)?;
+            Ok((spki(key.public_key()), PrivateKey::Ed25519(key)))
         };
-        self.pair(&[&alg::ED25519], read_private, |der| read_public(&alg::ED25519, der))
+        self.parse_key_pair(&[&alg::ED25519], read_private, |der| read_public(&alg::ED25519, der))
     }
 
     /// Parses the private key, if given, and all public keys, and checks that they match. `read_private` and
     /// `read_public` take DER.
-    fn pair(
+    fn parse_key_pair(
         &self,
         verifying: &[&'static dyn VerificationAlgorithm],
-        read_private: impl Fn(&[u8]) -> Result<(Spki, Private), &'static str>,
+        read_private: impl Fn(&[u8]) -> Result<(Spki, PrivateKey), &'static str>,
         read_public: impl Fn(&[u8]) -> Result<Spki, &'static str>,
     ) -> Result<Keys, String> {
         let private = match blocks(self.private)? {
             None => None,
-            Some(blocks) => Some(read_private(&blocks.first().ok_or(PRIVATE_UNFIT)?.der)?),
+            Some(blocks) => Some(read_private(&blocks.first().ok_or(UNSUITABLE_PRIVATE_KEY)?.der)?),
         };
-        let mut publics = Vec::new();
+        let mut public_spkis = Vec::new();
         for der in blocks(self.public)?.as_deref().into_iter().flat_map(public_keys) {
-            publics.push(read_public(&der)?);
+            public_spkis.push(read_public(&der)?);
         }
         match &private {
-            Some((ours, _)) if publics.is_empty() => publics.push(ours.clone()),
-            Some((ours, _)) if !publics.contains(ours) => return Err(MISMATCH.to_string()),
+            Some((derived_public, _)) if public_spkis.is_empty() => public_spkis.push(derived_public.clone()),
+            Some((derived_public, _)) if !public_spkis.contains(derived_public) => {
+                return Err(KEY_MISMATCH.to_string());
+            }
             Some(_) => {}
-            None if publics.is_empty() => return Err(MISSING.to_string()),
+            None if public_spkis.is_empty() => return Err(MISSING_KEY.to_string()),
             None => {}
         }
         let mut public = Vec::new();
-        for key in &publics {
+        for key in &public_spkis {
             for algorithm in verifying {
-                public.push(ParsedPublicKey::new(*algorithm, key).map_err(|_| PUBLIC_UNFIT)?);
+                public.push(ParsedPublicKey::new(*algorithm, key).map_err(|_| UNSUITABLE_PUBLIC_KEY)?);
             }
         }
         Ok(Keys { private: private.map(|(_, key)| key), public })
@@ -200,7 +203,7 @@ impl Files<'_> {
 }
 
 fn read_public(algorithm: &'static dyn VerificationAlgorithm, der: &[u8]) -> Result<Spki, &'static str> {
-    ParsedPublicKey::new(algorithm, der).map(|key| spki(&key)).map_err(|_| PUBLIC_UNFIT)
+    ParsedPublicKey::new(algorithm, der).map(|key| spki(&key)).map_err(|_| UNSUITABLE_PUBLIC_KEY)
 }
 
 fn spki(key: &impl AsDer<PublicKeyX509Der<'static>>) -> Spki {
@@ -219,7 +222,7 @@ fn blocks(file: Option<&[u8]>) -> Result<Option<Vec<pem::Block>>, String> {
 fn public_keys(blocks: &[pem::Block]) -> Vec<Vec<u8>> {
     let Some(first) = blocks.first() else { return vec![Vec::new()] };
     if first.is_certificate {
-        return vec![pem::certified_key(&first.der).unwrap_or_default()];
+        return vec![pem::certificate_public_key(&first.der).unwrap_or_default()];
     }
     blocks.iter().filter(|block| !block.is_certificate).map(|block| block.der.clone()).collect()
 }

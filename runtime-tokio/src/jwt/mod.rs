@@ -12,7 +12,7 @@ mod tests;
 use crate::process::reload::Reload;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use detcd_core::{ClientError, auth::Principal};
-use detcd_driver::Signer;
+use detcd_driver::TokenSigner;
 use files::CurrentKeys;
 pub use files::{JwtFiles, KeyError};
 use keys::Keys;
@@ -60,8 +60,8 @@ impl Method {
         (Method::EdDsa, "EdDSA"),
     ];
 
-    pub fn named(name: &str) -> Option<Method> {
-        Method::ALL.into_iter().find_map(|(method, its_name)| (its_name == name).then_some(method))
+    pub fn from_name(name: &str) -> Option<Method> {
+        Method::ALL.into_iter().find_map(|(method, method_name)| (method_name == name).then_some(method))
     }
 
     fn name(self) -> &'static str {
@@ -88,9 +88,10 @@ impl Jwt {
         Ok(Jwt { method: files.method, ttl: files.ttl, keys: CurrentKeys::open(files)? })
     }
 
-    fn claims(&self, token: &str) -> Option<Value> {
-        let (signed, signature) = token.rsplit_once('.')?;
-        let (header, payload) = signed.split_once('.').filter(|(_, payload)| !payload.contains('.'))?;
+    fn verified_claims(&self, token: &str) -> Option<Value> {
+        let (signing_input, signature) = token.rsplit_once('.')?;
+        let (header, payload) =
+            signing_input.split_once('.').filter(|(_, payload)| !payload.contains('.'))?;
         let read = |part: &str| -> Option<Value> {
             serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
         };
@@ -99,7 +100,7 @@ impl Jwt {
             return None;
         }
         let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-        if !self.keys.verify(signed.as_bytes(), &signature) {
+        if !self.keys.verify(signing_input.as_bytes(), &signature) {
             return None;
         }
         read(payload)
@@ -112,25 +113,27 @@ impl Reload for Jwt {
     }
 }
 
-impl Signer for Jwt {
-    fn sign(&self, who: &Principal, now_secs: u64) -> Result<String, ClientError> {
+impl TokenSigner for Jwt {
+    fn sign(&self, principal: &Principal, now_secs: u64) -> Result<String, ClientError> {
         let header = json!({ "alg": self.method.name(), "typ": "JWT" });
         let exp = now_secs.saturating_add(self.ttl.as_secs());
-        let claims = json!({ "exp": exp, "revision": who.revision, "username": who.name });
+        let claims = json!({ "exp": exp, "revision": principal.revision, "username": principal.name });
         let part = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());
-        let signed = format!("{}.{}", part(header), part(claims));
-        let signature = self.keys.sign(signed.as_bytes()).ok_or(ClientError::VerifyOnly)?;
-        Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)))
+        let signing_input = format!("{}.{}", part(header), part(claims));
+        let signature = self.keys.sign(signing_input.as_bytes()).ok_or(ClientError::VerifyOnly)?;
+        Ok(format!("{signing_input}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
     fn verify(&self, token: &str, now_secs: u64) -> Option<Principal> {
-        let claims = self.claims(token)?;
+        let claims = self.verified_claims(token)?;
         // A NumericDate can be fractional. A missing `exp` or `nbf` claim sets no limit; a non-numeric claim is
         // invalid.
         let time = |name: &str| claims.get(name).map_or(Some(None), |time| time.as_f64().map(Some));
         let now = now_secs as f64;
-        let (end, begin) = (time("exp")?, time("nbf")?);
-        if end.is_some_and(|end| end <= now) || begin.is_some_and(|begin| begin > now) {
+        let (expires_at, not_before) = (time("exp")?, time("nbf")?);
+        if expires_at.is_some_and(|expires_at| expires_at <= now)
+            || not_before.is_some_and(|not_before| not_before > now)
+        {
             return None;
         }
         let name = claims.get("username")?.as_str()?.to_string();

@@ -16,8 +16,8 @@ pub fn blocks(text: &str) -> Vec<Block> {
     for rest in text.split("-----BEGIN ").skip(1) {
         let Some((label, rest)) = rest.split_once("-----") else { continue };
         let Some((body, _)) = rest.split_once(&format!("-----END {label}-----")) else { continue };
-        let letters: String = body.chars().filter(|letter| !letter.is_whitespace()).collect();
-        if let Ok(der) = STANDARD.decode(letters) {
+        let encoded: String = body.chars().filter(|letter| !letter.is_whitespace()).collect();
+        if let Ok(der) = STANDARD.decode(encoded) {
             blocks.push(Block { is_certificate: label == "CERTIFICATE", der });
         }
     }
@@ -26,7 +26,7 @@ pub fn blocks(text: &str) -> Vec<Block> {
 
 /// Extracts `subjectPublicKeyInfo` (RFC 5280, section 4.1). Like etcd, checks neither signature nor validity, because
 /// the operator supplies the file.
-pub fn certified_key(certificate: &[u8]) -> Option<Vec<u8>> {
+pub fn certificate_public_key(certificate: &[u8]) -> Option<Vec<u8>> {
     let mut fields = Reader(certificate).read(SEQUENCE)?.read(SEQUENCE)?;
     fields.optional(constructed(0))?;
     // Skip the serial number, algorithm, issuer, validity and subject.
@@ -37,7 +37,7 @@ pub fn certified_key(certificate: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Extracts the private key from PKCS#8 (RFC 5208). `None` if the input is not PKCS#8.
-pub fn unwrapped(private: &[u8]) -> Option<&[u8]> {
+pub fn unwrap_pkcs8(private: &[u8]) -> Option<&[u8]> {
     let mut fields = Reader(private).read(SEQUENCE)?;
     // Skip the version and the algorithm.
     fields.any()?;
@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn an_invalid_certificate_has_no_key() {
         for der in [&[][..], &[0x30, 0], &[0x30, 2, 0x30, 0], &[0x30, 4, 0x30, 2, 2, 0], &[0xff; 40]] {
-            assert_eq!(certified_key(der), None, "{der:?}");
+            assert_eq!(certificate_public_key(der), None, "{der:?}");
         }
     }
 }

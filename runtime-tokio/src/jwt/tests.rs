@@ -27,7 +27,7 @@ fn jwt(method: Method) -> Jwt {
     Jwt::new(method, public, Some(private), TTL).unwrap()
 }
 
-fn ann() -> Principal {
+fn test_user() -> Principal {
     Principal { name: "ann".to_string(), revision: 7 }
 }
 
@@ -35,9 +35,10 @@ fn ann() -> Principal {
 fn a_token_identifies_its_user_until_it_expires() {
     for (method, name) in Method::ALL {
         let jwt = jwt(method);
-        let token = jwt.sign(&ann(), NOW).unwrap();
-        for (now, who) in [(NOW, Some(ann())), (NOW + 299, Some(ann())), (NOW + 300, None)] {
-            assert_eq!(jwt.verify(&token, now), who, "{name} at {now}");
+        let token = jwt.sign(&test_user(), NOW).unwrap();
+        for (now, principal) in [(NOW, Some(test_user())), (NOW + 299, Some(test_user())), (NOW + 300, None)]
+        {
+            assert_eq!(jwt.verify(&token, now), principal, "{name} at {now}");
         }
         let (signed, signature) = token.rsplit_once('.').unwrap();
         let (header, _) = signed.split_once('.').unwrap();
@@ -60,14 +61,14 @@ fn a_token_identifies_its_user_until_it_expires() {
 #[test]
 fn a_token_cannot_choose_its_method() {
     for (method, _) in Method::ALL {
-        let token = jwt(method).sign(&ann(), NOW).unwrap();
+        let token = jwt(method).sign(&test_user(), NOW).unwrap();
         for (other, _) in Method::ALL.into_iter().filter(|(other, _)| *other != method) {
             assert_eq!(jwt(other).verify(&token, NOW), None, "{method:?} as {other:?}");
         }
     }
     // Algorithm confusion: the RSA public key is used as an HMAC secret.
     let public = file!("rsa.pub.pem");
-    let forged = Jwt::new(Method::Hs256, None, Some(public), TTL).unwrap().sign(&ann(), NOW).unwrap();
+    let forged = Jwt::new(Method::Hs256, None, Some(public), TTL).unwrap().sign(&test_user(), NOW).unwrap();
     assert_eq!(jwt(Method::Rs256).verify(&forged, NOW), None);
 }
 
@@ -77,11 +78,11 @@ fn tokens_of_etcd_are_valid() {
     let tokens = std::str::from_utf8(file!("etcd-3.5.1-tokens.txt")).unwrap();
     for line in tokens.lines() {
         let (method, token) = line.split_once(' ').unwrap();
-        let jwt = jwt(Method::named(method).unwrap());
+        let jwt = jwt(Method::from_name(method).unwrap());
         assert_eq!(jwt.verify(token, NOW), Some(root.clone()), "{method}");
-        let ours = jwt.sign(&root, 5_395_626_000).unwrap();
-        let head = |token: &str| token.split_once('.').map(|(head, _)| head.to_string());
-        assert_eq!(head(&ours), head(token), "the same header");
+        let our_token = jwt.sign(&root, 5_395_626_000).unwrap();
+        let header = |token: &str| token.split_once('.').map(|(header, _)| header.to_string());
+        assert_eq!(header(&our_token), header(token), "the same header");
     }
     assert_eq!(tokens.lines().count(), 6);
 }
@@ -91,10 +92,10 @@ fn public_keys_verify_and_cannot_sign() {
     for (method, name) in Method::ALL {
         let (public, private) = keys(method);
         let Some(public) = public else { continue };
-        let token = jwt(method).sign(&ann(), NOW).unwrap();
-        let checker = Jwt::new(method, Some(public), None, TTL).unwrap();
-        assert_eq!(checker.verify(&token, NOW), Some(ann()), "{name}");
-        assert_eq!(checker.sign(&ann(), NOW), Err(ClientError::VerifyOnly));
+        let token = jwt(method).sign(&test_user(), NOW).unwrap();
+        let verifier = Jwt::new(method, Some(public), None, TTL).unwrap();
+        assert_eq!(verifier.verify(&token, NOW), Some(test_user()), "{name}");
+        assert_eq!(verifier.sign(&test_user(), NOW), Err(ClientError::VerifyOnly));
         assert!(
             Jwt::new(method, None, Some(private), TTL).is_ok(),
             "the public key follows from the private one"
@@ -105,9 +106,9 @@ fn public_keys_verify_and_cannot_sign() {
 #[test]
 fn every_public_key_of_a_file_verifies() {
     let both = [file!("rsa-other.pub.pem"), file!("rsa.pub.pem")].concat();
-    let checker = Jwt::new(Method::Rs256, Some(&both), None, TTL).unwrap();
-    let token = jwt(Method::Rs256).sign(&ann(), NOW).unwrap();
-    assert_eq!(checker.verify(&token, NOW), Some(ann()));
+    let verifier = Jwt::new(Method::Rs256, Some(&both), None, TTL).unwrap();
+    let token = jwt(Method::Rs256).sign(&test_user(), NOW).unwrap();
+    assert_eq!(verifier.verify(&token, NOW), Some(test_user()));
     assert!(Jwt::new(Method::Rs256, Some(&both), Some(file!("rsa.pem")), TTL).is_ok());
     let other = Jwt::new(Method::Rs256, Some(file!("rsa-other.pub.pem")), None, TTL).unwrap();
     assert_eq!(other.verify(&token, NOW), None);
@@ -124,12 +125,12 @@ fn a_certificate_replaces_a_public_key() {
         (Method::Es512, file!("p521.cert.pem")),
         (Method::EdDsa, file!("ed25519.cert.pem")),
     ] {
-        let token = jwt(method).sign(&ann(), NOW).unwrap();
+        let token = jwt(method).sign(&test_user(), NOW).unwrap();
         // Only the key of a chain's leaf certificate is used.
         let chain = [certificate, file!("rsa-other.pub.pem"), file!("p256.cert.pem")].concat();
         for file in [certificate, &chain] {
-            let checker = Jwt::new(method, Some(file), None, TTL).unwrap();
-            assert_eq!(checker.verify(&token, NOW), Some(ann()), "{method:?}");
+            let verifier = Jwt::new(method, Some(file), None, TTL).unwrap();
+            assert_eq!(verifier.verify(&token, NOW), Some(test_user()), "{method:?}");
         }
         assert!(Jwt::new(method, Some(certificate), Some(keys(method).1), TTL).is_ok(), "{method:?}");
     }
@@ -139,19 +140,20 @@ fn a_certificate_replaces_a_public_key() {
 
 #[test]
 fn unsuitable_keys_are_errors() {
-    let why = |method, public, private| Jwt::new(method, public, private, TTL).map(|_| ()).unwrap_err();
+    let error_message =
+        |method, public, private| Jwt::new(method, public, private, TTL).map(|_| ()).unwrap_err();
     for (method, _) in Method::ALL {
-        assert_eq!(why(method, None, None), "auth: missing key data", "{method:?}");
-        assert_eq!(why(method, Some(b""), Some(b"")), "auth: missing key data", "{method:?}");
+        assert_eq!(error_message(method, None, None), "auth: missing key data", "{method:?}");
+        assert_eq!(error_message(method, Some(b""), Some(b"")), "auth: missing key data", "{method:?}");
     }
     let other = Some(file!("rsa-other.pub.pem"));
     let mismatch = "auth: public and private keys don't match";
-    assert_eq!(why(Method::Rs256, other, Some(file!("rsa.pem"))), mismatch);
+    assert_eq!(error_message(Method::Rs256, other, Some(file!("rsa.pem"))), mismatch);
     let wrong = "the private key does not fit this sign-method";
-    assert_eq!(why(Method::Es384, None, Some(file!("p256.pem"))), wrong);
-    assert_eq!(why(Method::EdDsa, None, Some(b"nonsense")), wrong);
-    assert_eq!(why(Method::EdDsa, None, Some(b"\xff")), "a key file is not in PEM");
-    assert_eq!(why(Method::Rs256, Some(b"x"), None), "a public key does not fit this sign-method");
+    assert_eq!(error_message(Method::Es384, None, Some(file!("p256.pem"))), wrong);
+    assert_eq!(error_message(Method::EdDsa, None, Some(b"nonsense")), wrong);
+    assert_eq!(error_message(Method::EdDsa, None, Some(b"\xff")), "a key file is not in PEM");
+    assert_eq!(error_message(Method::Rs256, Some(b"x"), None), "a public key does not fit this sign-method");
     assert!(Jwt::new(Method::Es256, None, Some(file!("p256-sec1.pem")), TTL).is_ok());
 }
 
@@ -164,7 +166,7 @@ fn missing_or_invalid_claims_identify_no_user() {
         let signature = jwt.keys.sign(signed.as_bytes()).unwrap();
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
     };
-    for (claims, is_good) in [
+    for (claims, is_valid) in [
         (r#"{"username":"ann","revision":7}"#, true),
         (r#"{"username":"ann","revision":7.0,"exp":1800000000.5}"#, true),
         (r#"{"username":"ann","revision":7,"nbf":1800000000}"#, true),
@@ -177,27 +179,31 @@ fn missing_or_invalid_claims_identify_no_user() {
         ("[]", false),
         ("", false),
     ] {
-        assert_eq!(jwt.verify(&token(claims), NOW), is_good.then(ann), "{claims}");
+        assert_eq!(jwt.verify(&token(claims), NOW), is_valid.then(test_user), "{claims}");
     }
 }
 
 #[test]
 fn short_rsa_keys_verify_and_cannot_sign() {
     let (public, private) = (file!("rsa-1024.pub.pem"), file!("rsa-1024.pem"));
-    let why = |method, public, private| Jwt::new(method, public, private, TTL).map(|_| ()).unwrap_err();
+    let error_message =
+        |method, public, private| Jwt::new(method, public, private, TTL).map(|_| ()).unwrap_err();
     let token = std::str::from_utf8(file!("rsa-1024-token.txt")).unwrap().trim();
-    let checker = Jwt::new(Method::Rs256, Some(public), None, TTL).unwrap();
-    assert_eq!(checker.verify(token, NOW), Some(ann()));
+    let verifier = Jwt::new(Method::Rs256, Some(public), None, TTL).unwrap();
+    assert_eq!(verifier.verify(token, NOW), Some(test_user()));
     assert!(Jwt::new(Method::Rs512, Some(public), None, TTL).is_ok());
     for method in [Method::Rs384, Method::Ps256, Method::Ps384, Method::Ps512] {
-        assert_eq!(why(method, Some(public), None), "the RSA key is too short for this sign-method");
+        assert_eq!(
+            error_message(method, Some(public), None),
+            "the RSA key is too short for this sign-method"
+        );
     }
     let too_short = "the RSA key is too short to sign tokens: it needs 2048 bits";
-    assert_eq!(why(Method::Rs256, Some(public), Some(private)), too_short);
+    assert_eq!(error_message(Method::Rs256, Some(public), Some(private)), too_short);
 }
 
 #[test]
-fn the_salt_of_a_pss_signature_has_the_length_of_the_hash_or_the_longest() {
+fn a_pss_salt_must_have_the_hash_length_or_the_maximum_length() {
     use aws_lc_rs::{rand::SystemRandom, signature as alg};
     let private = pem::blocks(std::str::from_utf8(file!("rsa.pem")).unwrap());
     let key = alg::RsaKeyPair::from_pkcs8(&private[0].der).unwrap();
@@ -207,11 +213,11 @@ fn the_salt_of_a_pss_signature_has_the_length_of_the_hash_or_the_longest() {
         (Method::Ps512, alg::RSA_PSS_SHA512, 64),
     ] {
         let longest = 256 - hash - 2;
-        for (salt, is_good) in [(hash, true), (longest, true), (20, false)] {
+        for (salt, is_valid) in [(hash, true), (longest, true), (20, false)] {
             let encoding = encoding.copy_with_pss_salt_length(alg::RsaPssSaltLength::Custom(salt));
             let mut signature = vec![0; key.public_modulus_len()];
             key.sign(&encoding, &SystemRandom::new(), b"x", &mut signature).unwrap();
-            assert_eq!(jwt(method).keys.verify(b"x", &signature), is_good, "{method:?}, {salt}");
+            assert_eq!(jwt(method).keys.verify(b"x", &signature), is_valid, "{method:?}, {salt}");
         }
     }
 }

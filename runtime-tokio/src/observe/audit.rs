@@ -21,18 +21,18 @@ use std::{
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// Maximum number of queued audit lines. Further lines are dropped.
-const WAITING_MAX: usize = 16 * 1024;
+const QUEUED_LINES_MAX: usize = 16 * 1024;
 /// The delay between attempts to enqueue a flush while the queue is full.
-const FULL_PAUSE: Duration = Duration::from_millis(10);
+const FLUSH_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The string and bytes fields of requests that hold no secrets and may be logged. Numbers and booleans are always
 /// logged.
-const TEXTS: [&str; 7] = ["key", "name", "peerURLs", "range_end", "role", "user", "version"];
+const LOGGED_STRING_FIELDS: [&str; 7] = ["key", "name", "peerURLs", "range_end", "role", "user", "version"];
 
 /// One audit log line. The request's `key` and `range_end` follow the method, and its other fields are nested in
 /// `request`.
 #[derive(Debug, Default, Serialize)]
-pub struct Line<'a> {
+pub struct AuditLine<'a> {
     /// The time at which the call began.
     pub ts: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -56,42 +56,42 @@ pub struct Line<'a> {
     pub duration_ms: Option<f64>,
 }
 
-impl Line<'_> {
+impl AuditLine<'_> {
     /// Builds an audit line from a method and its encoded request, which may be empty.
-    pub fn of(method: &MethodDescriptor, request: &[u8]) -> Self {
+    pub fn from_request(method: &MethodDescriptor, request: &[u8]) -> Self {
         let request = DynamicMessage::decode(method.input(), request);
-        let mut request = request.map(|request| shown(&request)).unwrap_or_default();
+        let mut request = request.map(|request| loggable_fields(&request)).unwrap_or_default();
         // A watch request nests its fields in `create_request`.
         if let Some(Json::Object(create)) = request.remove("create_request") {
             request = create;
         }
         let (keys, request) = request.into_iter().partition(|(name, _)| {
-            let name = name.strip_suffix(BASE64).unwrap_or(name);
+            let name = name.strip_suffix(BASE64_SUFFIX).unwrap_or(name);
             name == "key" || name == "range_end"
         });
-        Line { method: descriptors::path(method), keys, request, ..Line::default() }
+        AuditLine { method: descriptors::path(method), keys, request, ..AuditLine::default() }
     }
 }
 
 /// Appended to the name of a field that is base64-encoded because it is not UTF-8.
-const BASE64: &str = "_base64";
+const BASE64_SUFFIX: &str = "_base64";
 
-fn shown(message: &DynamicMessage) -> Map<String, Json> {
-    let mut all = Map::new();
+fn loggable_fields(message: &DynamicMessage) -> Map<String, Json> {
+    let mut fields = Map::new();
     for (field, value) in message.fields() {
         let mut name = field.name().to_string();
         if matches!(value, Value::Bytes(bytes) if std::str::from_utf8(bytes).is_err()) {
-            name += BASE64;
+            name += BASE64_SUFFIX;
         }
         if let Some(value) = json(&field, value) {
-            all.insert(name, value);
+            fields.insert(name, value);
         }
     }
-    all
+    fields
 }
 
 fn json(field: &FieldDescriptor, value: &Value) -> Option<Json> {
-    let is_text_shown = || TEXTS.contains(&field.name());
+    let is_loggable = || LOGGED_STRING_FIELDS.contains(&field.name());
     Some(match value {
         Value::Bool(value) => (*value).into(),
         Value::I32(value) => (*value).into(),
@@ -103,12 +103,12 @@ fn json(field: &FieldDescriptor, value: &Value) -> Option<Json> {
             Kind::Enum(kind) => kind.get_value(*number).map_or((*number).into(), |value| value.name().into()),
             _ => (*number).into(),
         },
-        Value::String(text) if is_text_shown() => text.as_str().into(),
-        Value::Bytes(bytes) if is_text_shown() => match std::str::from_utf8(bytes) {
+        Value::String(text) if is_loggable() => text.as_str().into(),
+        Value::Bytes(bytes) if is_loggable() => match std::str::from_utf8(bytes) {
             Ok(text) => text.into(),
             Err(_) => STANDARD.encode(bytes).into(),
         },
-        Value::Message(inner) => shown(inner).into(),
+        Value::Message(inner) => loggable_fields(inner).into(),
         Value::List(items) => items.iter().filter_map(|item| json(field, item)).collect(),
         _ => return None,
     })
@@ -125,42 +125,48 @@ enum Job {
 pub struct AuditLog {
     jobs: SyncSender<Job>,
     budget: ByteBudget,
-    lost: Arc<AtomicU64>,
+    lost_lines: Arc<AtomicU64>,
 }
 
 impl AuditLog {
     /// Starts the writer thread, which passes one line to each `write` call on `output`.
     pub fn start(output: Box<dyn Write + Send>) -> io::Result<AuditLog> {
-        let (jobs, waiting) = sync_channel(WAITING_MAX);
-        let lost = Arc::new(AtomicU64::new(0));
-        let writer = Writer { output, lost: lost.clone(), has_failed: false };
-        thread::Builder::new().name("audit-log".to_string()).spawn(move || writer.run(&waiting))?;
-        Ok(AuditLog { jobs, budget: ByteBudget::new(), lost })
+        let (jobs, receiver) = sync_channel(QUEUED_LINES_MAX);
+        let lost_lines = Arc::new(AtomicU64::new(0));
+        let writer = Writer { output, lost_lines: lost_lines.clone(), has_failed: false };
+        thread::Builder::new().name("audit-log".to_string()).spawn(move || writer.run(&receiver))?;
+        Ok(AuditLog { jobs, budget: ByteBudget::new(), lost_lines })
     }
 
-    pub fn write(&self, line: &Line<'_>) {
+    pub fn write(&self, line: &AuditLine<'_>) {
         let line = serde_json::to_string(line).expect("text and numbers serialize") + "\n";
         let permit = self.budget.reserve(line.len());
         if permit.is_none_or(|permit| self.jobs.try_send(Job::Write(line, permit)).is_err()) {
-            self.lost.fetch_add(1, Ordering::Relaxed);
+            self.lost_lines.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Starts auditing a plain HTTP (non-gRPC) request.
-    pub fn begin(&self, client: Option<SocketAddr>, method: String, key: Option<String>) -> Exchange<'_> {
+    pub fn begin(
+        &self,
+        client: Option<SocketAddr>,
+        method: String,
+        key: Option<String>,
+    ) -> AuditedRequest<'_> {
         let keys = key.map(|key| ("key".to_string(), Json::from(key))).into_iter().collect();
-        let line = Line { ts: clock::rfc3339(clock::wall_nanos(), 6), method, keys, ..Line::default() };
+        let line =
+            AuditLine { ts: clock::rfc3339(clock::wall_nanos(), 6), method, keys, ..AuditLine::default() };
         let client = client.map(|address| address.to_string());
-        Exchange { log: self, begun: Instant::now(), line, client, user: None, status: None }
+        AuditedRequest { log: self, started_at: Instant::now(), line, client, user: None, status: None }
     }
 
     /// Waits until all queued lines are written or dropped.
     pub async fn flush(&self) {
         let (done_sender, done) = oneshot::channel();
         let mut job = Job::Flush(done_sender);
-        while let Err(TrySendError::Full(back)) = self.jobs.try_send(job) {
-            job = back;
-            tokio::time::sleep(FULL_PAUSE).await;
+        while let Err(TrySendError::Full(unsent)) = self.jobs.try_send(job) {
+            job = unsent;
+            tokio::time::sleep(FLUSH_RETRY_DELAY).await;
         }
         done.await.ok();
     }
@@ -168,22 +174,22 @@ impl AuditLog {
 
 /// An audited HTTP request. Its line is written on drop, so it is logged even if the client disconnects before the
 /// response.
-pub struct Exchange<'a> {
+pub struct AuditedRequest<'a> {
     log: &'a AuditLog,
-    begun: Instant,
-    line: Line<'static>,
+    started_at: Instant,
+    line: AuditLine<'static>,
     client: Option<String>,
     pub user: Option<String>,
     pub status: Option<StatusCode>,
 }
 
-impl Drop for Exchange<'_> {
+impl Drop for AuditedRequest<'_> {
     fn drop(&mut self) {
-        self.log.write(&Line {
+        self.log.write(&AuditLine {
             client: self.client.as_deref(),
             user: self.user.as_deref(),
             result: Some(self.status.as_ref().map_or("Canceled", StatusCode::as_str)),
-            duration_ms: Some(self.begun.elapsed().as_micros() as f64 / 1e3),
+            duration_ms: Some(self.started_at.elapsed().as_micros() as f64 / 1e3),
             ..std::mem::take(&mut self.line)
         });
     }
@@ -191,7 +197,7 @@ impl Drop for Exchange<'_> {
 
 struct Writer {
     output: Box<dyn Write + Send>,
-    lost: Arc<AtomicU64>,
+    lost_lines: Arc<AtomicU64>,
     /// Whether the last write failed, which may have left a partial line.
     has_failed: bool,
 }
@@ -205,7 +211,7 @@ impl Writer {
                     drop(permit);
                 }
                 Job::Flush(done_sender) => {
-                    self.report();
+                    self.log_lost_lines();
                     // The flush may have timed out and dropped its receiver.
                     done_sender.send(()).ok();
                 }
@@ -218,20 +224,20 @@ impl Writer {
         match self.output.write_all(line.as_bytes()).and_then(|()| self.output.flush()) {
             Ok(()) => {
                 self.has_failed = false;
-                self.report();
+                self.log_lost_lines();
             }
             Err(error) => {
                 if !std::mem::replace(&mut self.has_failed, true) {
                     tracing::warn!(%error, "cannot write the audit log; calls go on without it");
                 }
-                self.lost.fetch_add(1, Ordering::Relaxed);
+                self.lost_lines.fetch_add(1, Ordering::Relaxed);
             }
         }
     }
 
     /// Logs how many lines were lost since the last report.
-    fn report(&self) {
-        let lines = self.lost.swap(0, Ordering::Relaxed);
+    fn log_lost_lines(&self) {
+        let lines = self.lost_lines.swap(0, Ordering::Relaxed);
         if lines > 0 {
             tracing::warn!(lines, "the audit log lacks lines");
         }
@@ -250,7 +256,7 @@ mod tests {
 
     fn line(service: &str, method: &str, request: &impl detcd_proto::Message) -> Json {
         let method = descriptors::method(&format!("etcdserverpb.{service}"), method).unwrap();
-        serde_json::to_value(Line::of(&method, &request.encode_to_vec())).unwrap()
+        serde_json::to_value(AuditLine::from_request(&method, &request.encode_to_vec())).unwrap()
     }
 
     #[test]
@@ -279,9 +285,9 @@ mod tests {
 
     /// A mock output whose writes fail with `StorageFull` while its flag is set.
     #[derive(Clone, Default)]
-    struct Disk(Arc<Mutex<(bool, Vec<u8>)>>);
+    struct MockDisk(Arc<Mutex<(bool, Vec<u8>)>>);
 
-    impl Write for Disk {
+    impl Write for MockDisk {
         fn write(&mut self, line: &[u8]) -> io::Result<usize> {
             let mut disk = self.0.lock().unwrap();
             if disk.0 {
@@ -297,9 +303,9 @@ mod tests {
     }
 
     /// A mock output whose writes block while its mutex is held, like a pipe that is not read.
-    struct Pipe(Arc<Mutex<()>>);
+    struct BlockingPipe(Arc<Mutex<()>>);
 
-    impl Write for Pipe {
+    impl Write for BlockingPipe {
         fn write(&mut self, line: &[u8]) -> io::Result<usize> {
             drop(self.0.lock().unwrap());
             Ok(line.len())
@@ -311,21 +317,21 @@ mod tests {
     }
 
     #[test]
-    fn an_output_that_hangs_holds_a_limited_number_of_bytes() {
+    fn queued_bytes_are_bounded_while_the_output_blocks() {
         let hanging = Arc::new(Mutex::new(()));
-        let held = hanging.lock().unwrap();
-        let log = AuditLog::start(Box::new(Pipe(hanging.clone()))).unwrap();
-        let line = Line { ts: "x".repeat(1 << 20), ..Line::default() };
+        let guard = hanging.lock().unwrap();
+        let log = AuditLog::start(Box::new(BlockingPipe(hanging.clone()))).unwrap();
+        let line = AuditLine { ts: "x".repeat(1 << 20), ..AuditLine::default() };
         (0..40).for_each(|_| log.write(&line));
-        assert_eq!(log.lost.load(Ordering::Relaxed), 25, "15 lines fit into 16 MiB");
-        drop(held);
+        assert_eq!(log.lost_lines.load(Ordering::Relaxed), 25, "15 lines fit into 16 MiB");
+        drop(guard);
     }
 
     #[tokio::test]
-    async fn a_full_disk_costs_lines_and_nothing_else() {
-        let disk = Disk::default();
+    async fn a_full_disk_only_drops_audit_lines() {
+        let disk = MockDisk::default();
         let log = AuditLog::start(Box::new(disk.clone())).unwrap();
-        let write = |ts: &str| log.write(&Line { ts: ts.to_string(), ..Line::default() });
+        let write = |ts: &str| log.write(&AuditLine { ts: ts.to_string(), ..AuditLine::default() });
         for (is_full, ts) in [(false, "1"), (true, "2"), (false, "3")] {
             disk.0.lock().unwrap().0 = is_full;
             write(ts);
@@ -333,6 +339,6 @@ mod tests {
         }
         let text = String::from_utf8(disk.0.lock().unwrap().1.clone()).unwrap();
         assert_eq!(text, "{\"ts\":\"1\",\"method\":\"\"}\n\n{\"ts\":\"3\",\"method\":\"\"}\n");
-        assert_eq!(log.lost.load(Ordering::Relaxed), 0, "the loss was reported");
+        assert_eq!(log.lost_lines.load(Ordering::Relaxed), 0, "the loss was reported");
     }
 }

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
+const QUEUED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A semaphore with one permit per byte of queue capacity.
 pub struct ByteBudget(Arc<Semaphore>);
 
 impl ByteBudget {
     pub fn new() -> ByteBudget {
-        ByteBudget(Arc::new(Semaphore::new(WAITING_BYTES_MAX)))
+        ByteBudget(Arc::new(Semaphore::new(QUEUED_BYTES_MAX)))
     }
 
     /// Reserves bytes until the permit is dropped. `None` if the queue is full.

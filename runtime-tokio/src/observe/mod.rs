@@ -15,8 +15,8 @@ pub use export::Collector;
 
 use crate::{
     Tokio,
-    process::{clock, steps::Steps},
-    protocol::frames::{HEAD, OVERHEAD_BYTES, first_field, keep_first},
+    process::{clock, steps::CallSteps},
+    protocol::frames::{FRAME_HEADER_BYTES, REQUEST_OVERHEAD_BYTES, append_to_first_frame, first_field},
 };
 use audit::AuditLog;
 use bytes::Bytes;
@@ -24,7 +24,7 @@ use detcd_driver::Node;
 use detcd_proto::{Message as _, etcdserverpb::ResponseHeader};
 use http::{Extensions, HeaderMap};
 use prost_reflect::MethodDescriptor;
-use spans::{Context, Tracer};
+use spans::{TraceContext, Tracer};
 use std::{
     io::Read as _,
     net::{IpAddr, SocketAddr},
@@ -38,7 +38,7 @@ use std::{
 /// How long the audit log and the tracer each get to drain their queue at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// A response's `ResponseHeader` lies within this many leading bytes.
-const HEADER_BYTES: usize = 64;
+const RESPONSE_PREFIX_BYTES: usize = 64;
 
 #[derive(Default)]
 pub struct Observers {
@@ -62,23 +62,23 @@ impl Observers {
         client: Option<SocketAddr>,
         headers: &HeaderMap,
         extensions: &Extensions,
-    ) -> Option<Observed> {
+    ) -> Option<ObservedCall> {
         let trace = self.tracer.as_ref().and_then(|tracer| tracer.begin(headers));
         if trace.is_none() && self.audit.is_none() {
             return None;
         }
-        let through_gateway = || extensions.get().map(|GatewayClient(address)| address.to_string());
-        Some(Observed {
+        let gateway_client = || extensions.get().map(|GatewayClient(address)| address.to_string());
+        Some(ObservedCall {
             observers: self.clone(),
             trace,
-            client: client.map(|address| address.to_string()).or_else(through_gateway),
+            client: client.map(|address| address.to_string()).or_else(gateway_client),
             server: extensions.get().copied(),
-            user: self.audit.as_ref().and_then(|_| node.user()),
+            user: self.audit.as_ref().and_then(|_| node.user_name()),
             node,
             request: Mutex::default(),
             received_bytes: AtomicU64::new(0),
-            reply: OnceLock::new(),
-            served: OnceLock::new(),
+            response_prefix: OnceLock::new(),
+            handler_finished: OnceLock::new(),
         })
     }
 
@@ -94,9 +94,9 @@ impl Observers {
 }
 
 /// The details collected during one call for the audit log and the tracer.
-pub struct Observed {
+pub struct ObservedCall {
     observers: Arc<Observers>,
-    trace: Option<Context>,
+    trace: Option<TraceContext>,
     client: Option<String>,
     server: Option<ServerAddress>,
     /// The authenticated user when the call started. Also `None` if this member did not know the token yet.
@@ -106,15 +106,15 @@ pub struct Observed {
     request: Mutex<Vec<u8>>,
     received_bytes: AtomicU64,
     /// The first bytes of the response, which contain its revision.
-    reply: OnceLock<Bytes>,
+    response_prefix: OnceLock<Bytes>,
     /// The time at which the handler finished, and the timings of its steps.
-    served: OnceLock<(Instant, Steps)>,
+    handler_finished: OnceLock<(Instant, CallSteps)>,
 }
 
 /// The outcome of a call that has ended.
 pub struct CallOutcome<'a> {
     pub method: &'a MethodDescriptor,
-    pub begun: Instant,
+    pub started_at: Instant,
     pub sent_bytes: u64,
     /// The name of the gRPC status code.
     pub code: &'static str,
@@ -122,23 +122,23 @@ pub struct CallOutcome<'a> {
     pub message: &'a str,
 }
 
-impl Observed {
-    pub fn received(&self, bytes: u64, data: &Bytes, is_only_request: bool) {
+impl ObservedCall {
+    pub fn record_request_data(&self, bytes: u64, data: &Bytes, is_only_request: bool) {
         self.received_bytes.fetch_add(bytes, Ordering::Relaxed);
         if is_only_request {
-            keep_first(&mut self.request.lock().unwrap_or_else(PoisonError::into_inner), data);
+            append_to_first_frame(&mut self.request.lock().unwrap_or_else(PoisonError::into_inner), data);
         }
     }
 
-    pub fn served(&self, at: Instant, steps: Steps) {
-        self.served.set((at, steps)).ok();
+    pub fn handler_finished(&self, at: Instant, steps: CallSteps) {
+        self.handler_finished.set((at, steps)).ok();
     }
 
-    pub fn replied(&self, data: &Bytes) {
-        if self.reply.get().is_none() {
+    pub fn record_response_data(&self, data: &Bytes) {
+        if self.response_prefix.get().is_none() {
             // A copy, since a slice would keep the whole response in memory until the call ends.
-            let begin = data.get(..HEADER_BYTES).unwrap_or(data);
-            self.reply.set(Bytes::copy_from_slice(begin)).ok();
+            let begin = data.get(..RESPONSE_PREFIX_BYTES).unwrap_or(data);
+            self.response_prefix.set(Bytes::copy_from_slice(begin)).ok();
         }
     }
 
@@ -146,42 +146,42 @@ impl Observed {
     pub fn log_request(&self, method: &MethodDescriptor, message: &[u8]) {
         if let Some(audit) = &self.observers.audit {
             let user = self.user();
-            audit.write(&audit::Line {
+            audit.write(&audit::AuditLine {
                 ts: clock::rfc3339(clock::wall_nanos(), 6),
                 client: self.client.as_deref(),
                 user: user.as_deref(),
-                ..audit::Line::of(method, message)
+                ..audit::AuditLine::from_request(method, message)
             });
         }
     }
 
     /// Reports the completed call to the audit log and the tracer.
-    pub fn end(&self, end: &CallOutcome<'_>) {
+    pub fn end(&self, outcome: &CallOutcome<'_>) {
         let (now, wall) = (Instant::now(), clock::wall_nanos());
         let wall = |at: Instant| {
-            let before = now.saturating_duration_since(at).as_nanos();
-            wall.saturating_sub(u64::try_from(before).unwrap_or(u64::MAX))
+            let age_nanos = now.saturating_duration_since(at).as_nanos();
+            wall.saturating_sub(u64::try_from(age_nanos).unwrap_or(u64::MAX))
         };
         let request = self.request().unwrap_or_default();
         if let Some(audit) = &self.observers.audit {
             let user = self.user();
-            audit.write(&audit::Line {
-                ts: clock::rfc3339(wall(end.begun), 6),
+            audit.write(&audit::AuditLine {
+                ts: clock::rfc3339(wall(outcome.started_at), 6),
                 client: self.client.as_deref(),
                 user: user.as_deref(),
                 bytes_in: Some(self.received_bytes.load(Ordering::Relaxed)),
-                bytes_out: Some(end.sent_bytes),
-                revision: self.reply.get().and_then(|reply| revision(reply)),
-                result: Some(end.code),
-                duration_ms: Some(now.saturating_duration_since(end.begun).as_micros() as f64 / 1e3),
-                ..audit::Line::of(end.method, &request)
+                bytes_out: Some(outcome.sent_bytes),
+                revision: self.response_prefix.get().and_then(|reply| revision(reply)),
+                result: Some(outcome.code),
+                duration_ms: Some(now.saturating_duration_since(outcome.started_at).as_micros() as f64 / 1e3),
+                ..audit::AuditLine::from_request(outcome.method, &request)
             });
         }
         if let (Some(tracer), Some(context)) = (&self.observers.tracer, &self.trace) {
-            let call = spans::Call {
-                end,
-                ended: now,
-                served: self.served.get().copied(),
+            let call = spans::CompletedCall {
+                outcome,
+                ended_at: now,
+                handler_finished: self.handler_finished.get().copied(),
                 server: self.server.map(|ServerAddress(address)| address),
                 request,
             };
@@ -190,30 +190,30 @@ impl Observed {
     }
 
     fn user(&self) -> Option<String> {
-        self.user.clone().or_else(|| self.node.user())
+        self.user.clone().or_else(|| self.node.user_name())
     }
 
     /// Takes the request message, decompressed and without its gRPC frame header.
     fn request(&self) -> Option<Bytes> {
-        let whole = std::mem::take(&mut *self.request.lock().unwrap_or_else(PoisonError::into_inner));
-        let whole = Bytes::from(whole);
-        let is_compressed = *whole.first()? != 0;
-        let message = whole.get(HEAD..).map(|message| whole.slice_ref(message))?;
+        let frame = std::mem::take(&mut *self.request.lock().unwrap_or_else(PoisonError::into_inner));
+        let frame = Bytes::from(frame);
+        let is_compressed = *frame.first()? != 0;
+        let message = frame.get(FRAME_HEADER_BYTES..).map(|message| frame.slice_ref(message))?;
         if !is_compressed {
             return Some(message);
         }
-        let mut plain = Vec::new();
+        let mut decompressed = Vec::new();
         // Decompress no more than the service's own request size limit.
-        let max = self.node.config().max_request_bytes.saturating_add(OVERHEAD_BYTES);
+        let max = self.node.config().max_request_bytes.saturating_add(REQUEST_OVERHEAD_BYTES);
         let mut decoder = flate2::read::GzDecoder::new(&message[..]).take(max as u64);
-        decoder.read_to_end(&mut plain).ok()?;
-        Some(plain.into())
+        decoder.read_to_end(&mut decompressed).ok()?;
+        Some(decompressed.into())
     }
 }
 
 /// The revision in the header of a response, which is its first field. `None` for a compressed response.
 fn revision(reply: &[u8]) -> Option<i64> {
-    let message = reply.strip_prefix(&[0])?.get(HEAD - 1..)?;
+    let message = reply.strip_prefix(&[0])?.get(FRAME_HEADER_BYTES - 1..)?;
     let header = ResponseHeader::decode(first_field(message)?).ok()?;
     Some(header.revision).filter(|revision| *revision > 0)
 }

@@ -11,7 +11,7 @@ use detcd_proto::{
 };
 
 /// The name and attributes of a call's operation span, or `None` if it has no such span. `path` is `service/method`.
-pub fn of(path: &str, request: Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
+pub fn span_for_request(path: &str, request: Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
     Some(match path {
         "etcdserverpb.KV/Range" => {
             let request = RangeRequest::decode(request).ok()?;
@@ -29,7 +29,7 @@ pub fn of(path: &str, request: Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
             let begin = attribute("range_begin", text(&request.key));
             ("delete_range", vec![begin, attribute("range_end", text(&request.range_end))])
         }
-        "etcdserverpb.KV/Txn" => ("txn", txn(&TxnRequest::decode(request).ok()?)),
+        "etcdserverpb.KV/Txn" => ("txn", txn_attributes(&TxnRequest::decode(request).ok()?)),
         "etcdserverpb.KV/Compact" => {
             let request = CompactionRequest::decode(request).ok()?;
             ("compact", vec![attribute("is_physical", request.physical), attribute("rev", request.revision)])
@@ -51,15 +51,15 @@ pub fn of(path: &str, request: Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
 }
 
 /// Maximum length of a client-controlled string in a span. A collector rejects an oversized batch as a whole.
-const TEXT_BYTES_MAX: usize = 1024;
+const STRING_BYTES_MAX: usize = 1024;
 
 /// Truncates a string to at most `STRING_BYTES_MAX` bytes, at a character boundary.
-pub fn shortened(text: &str) -> String {
-    (0..=TEXT_BYTES_MAX).rev().find_map(|end| text.get(..end)).unwrap_or_default().to_string()
+pub fn truncate(text: &str) -> String {
+    (0..=STRING_BYTES_MAX).rev().find_map(|end| text.get(..end)).unwrap_or_default().to_string()
 }
 
 fn text(key: &[u8]) -> String {
-    shortened(&String::from_utf8_lossy(key.get(..=TEXT_BYTES_MAX).unwrap_or(key)))
+    truncate(&String::from_utf8_lossy(key.get(..=STRING_BYTES_MAX).unwrap_or(key)))
 }
 
 fn range(request: &RangeRequest) -> Vec<KeyValue> {
@@ -72,8 +72,8 @@ fn range(request: &RangeRequest) -> Vec<KeyValue> {
     ]
 }
 
-fn txn(request: &TxnRequest) -> Vec<KeyValue> {
-    let compared = request.compare.iter().find(|compare| !compare.key.is_empty());
+fn txn_attributes(request: &TxnRequest) -> Vec<KeyValue> {
+    let first_compare = request.compare.iter().find(|compare| !compare.key.is_empty());
     let success = request.success.iter().filter_map(|operation| operation.request.as_ref());
     let lease = success.clone().find_map(|operation| match operation {
         Request::RequestPut(put) => Some(put.lease),
@@ -81,9 +81,9 @@ fn txn(request: &TxnRequest) -> Vec<KeyValue> {
     });
     let count = |list: usize| i64::try_from(list).unwrap_or(i64::MAX);
     vec![
-        attribute("compare_first_key", compared.map_or_else(String::new, |compare| text(&compare.key))),
+        attribute("compare_first_key", first_compare.map_or_else(String::new, |compare| text(&compare.key))),
         attribute("success_first_key", first_key(&request.success)),
-        attribute("success_first_type", success.clone().next().map_or("", kind)),
+        attribute("success_first_type", success.clone().next().map_or("", operation_name)),
         attribute("success_first_lease", lease.unwrap_or(-1)),
         attribute("compare_len", count(request.compare.len())),
         attribute("success_len", count(request.success.len())),
@@ -102,7 +102,7 @@ fn first_key(operations: &[RequestOp]) -> String {
     keys.into_iter().find(|key| !key.is_empty()).map_or_else(String::new, |key| text(key))
 }
 
-fn kind(operation: &Request) -> &'static str {
+fn operation_name(operation: &Request) -> &'static str {
     match operation {
         Request::RequestPut(_) => "put",
         Request::RequestRange(_) => "range",

@@ -2,7 +2,7 @@
 use prost::{Enumeration, Message, Oneof};
 
 /// The path of the gRPC method that takes an [`ExportRequest`].
-pub const EXPORT: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+pub const EXPORT_PATH: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
 
 #[derive(Clone, PartialEq, Message)]
 pub struct ExportRequest {
@@ -111,9 +111,9 @@ pub enum Value {
     #[prost(string, tag = "1")]
     Text(String),
     #[prost(bool, tag = "2")]
-    Switch(bool),
+    Bool(bool),
     #[prost(int64, tag = "3")]
-    Number(i64),
+    Int(i64),
 }
 
 macro_rules! value_from {
@@ -129,8 +129,8 @@ macro_rules! value_from {
 value_from! {
     &str => Text;
     String => Text;
-    bool => Switch;
-    i64 => Number;
+    bool => Bool;
+    i64 => Int;
 }
 
 pub fn attribute(key: &str, value: impl Into<Value>) -> KeyValue {

@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use std::{collections::BTreeMap, time::Duration};
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Variables {
+pub struct ExporterSettings {
     /// The headers that are sent with each batch.
     pub headers: HeaderMap,
     /// The OpenTelemetry resource attributes, by name.
@@ -18,28 +18,28 @@ pub struct Variables {
     pub timeout: Duration,
     /// How long spans are collected into a batch. A batch that reaches `batch_spans_max` is sent early.
     pub batch_interval: Duration,
-    pub batch_spans: usize,
+    pub batch_spans_max: usize,
     /// Maximum number of calls whose spans are queued for export. Spans of further calls are dropped.
-    pub waiting_max: usize,
+    pub queued_calls_max: usize,
     /// Maximum number of attributes of one span; `None` for no limit.
     pub attributes_max: Option<usize>,
     /// Maximum number of characters of one attribute; `None` for no limit.
-    pub text_max: Option<usize>,
+    pub attribute_chars_max: Option<usize>,
 }
 
-impl Variables {
-    pub fn of_environment() -> Variables {
-        Variables::parse(|name| std::env::var(name).ok())
+impl ExporterSettings {
+    pub fn from_env() -> ExporterSettings {
+        ExporterSettings::parse(|name| std::env::var(name).ok())
     }
 
     /// Parses the `OTEL_*` variables. Invalid values are logged and ignored.
-    fn parse(variable: impl Fn(&str) -> Option<String>) -> Variables {
-        let given = |name: &str| {
+    fn parse(variable: impl Fn(&str) -> Option<String>) -> ExporterSettings {
+        let env = |name: &str| {
             let value = variable(name).unwrap_or_default().trim().to_string();
             (!value.is_empty()).then_some(value)
         };
         let number = |name: &str| {
-            let text = given(name)?;
+            let text = env(name)?;
             let number = text.parse::<i64>();
             if let Err(error) = &number {
                 tracing::warn!("ignoring {name}={text}: {error}");
@@ -48,8 +48,8 @@ impl Variables {
         };
         // `OTEL_EXPORTER_OTLP_TRACES_*` overrides the generic `OTEL_EXPORTER_OTLP_*`.
         let exporter = |name: &str| {
-            let traces = given(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"));
-            traces.or_else(|| given(&format!("OTEL_EXPORTER_OTLP_{name}")))
+            let traces = env(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"));
+            traces.or_else(|| env(&format!("OTEL_EXPORTER_OTLP_{name}")))
         };
         let exporter_millis = || {
             let traces = number("OTEL_EXPORTER_OTLP_TRACES_TIMEOUT");
@@ -60,7 +60,7 @@ impl Variables {
                 format!("OTEL_EXPORTER_OTLP_{part}CLIENT_CERTIFICATE"),
                 format!("OTEL_EXPORTER_OTLP_{part}CLIENT_KEY"),
             ];
-            given(&files[0]).zip(given(&files[1]))
+            env(&files[0]).zip(env(&files[1]))
         };
         let (cert, key) = pair("TRACES_").or_else(|| pair("")).unwrap_or_default();
         let files = ClientFiles {
@@ -76,18 +76,18 @@ impl Variables {
             exporter_millis().map_or(Some(Duration::from_secs(10)), millis),
             number("OTEL_BSP_EXPORT_TIMEOUT").map_or(Some(Duration::from_secs(30)), millis),
         ];
-        let count = |name: &str, usual: usize| {
+        let count = |name: &str, fallback: usize| {
             let count = number(name).and_then(|number| usize::try_from(number).ok());
-            count.filter(|count| *count > 0).unwrap_or(usual)
+            count.filter(|count| *count > 0).unwrap_or(fallback)
         };
-        let limit = |names: [&str; 2], usual: i64| {
-            let limit = names.into_iter().find_map(number).unwrap_or(usual);
+        let limit = |names: [&str; 2], fallback: i64| {
+            let limit = names.into_iter().find_map(number).unwrap_or(fallback);
             usize::try_from(limit).ok()
         };
-        let attributes = given("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
+        let attributes = env("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
         let decoded = pairs("OTEL_RESOURCE_ATTRIBUTES", &attributes)
             .map(|(name, value)| (name.to_string(), percent::decode(value.trim()).into_owned()));
-        Variables {
+        ExporterSettings {
             headers: exporter("HEADERS").map(|text| headers(&text)).unwrap_or_default(),
             attributes: decoded.filter(|(name, _)| !name.is_empty()).collect(),
             tls: (files != ClientFiles::default()).then_some(files),
@@ -95,10 +95,10 @@ impl Variables {
             timeout: timeouts.into_iter().flatten().min().unwrap_or(Duration::from_secs(60)),
             batch_interval: number("OTEL_BSP_SCHEDULE_DELAY")
                 .map_or(Duration::from_secs(5), |number| millis(number).unwrap_or(Duration::from_millis(1))),
-            batch_spans: count("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 2048),
-            waiting_max: count("OTEL_BSP_MAX_QUEUE_SIZE", 2048),
+            batch_spans_max: count("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 2048),
+            queued_calls_max: count("OTEL_BSP_MAX_QUEUE_SIZE", 2048),
             attributes_max: limit(["OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "OTEL_ATTRIBUTE_COUNT_LIMIT"], 128),
-            text_max: limit(
+            attribute_chars_max: limit(
                 ["OTEL_SPAN_ATTRIBUTE_VALUE_LENGTH_LIMIT", "OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT"],
                 -1,
             ),
@@ -106,11 +106,11 @@ impl Variables {
     }
 
     /// Truncates a span's attributes to the configured count and length.
-    pub fn limit(&self, span: &mut Span) {
+    pub fn truncate_attributes(&self, span: &mut Span) {
         if let Some(max) = self.attributes_max {
             span.attributes.truncate(max);
         }
-        let Some(max) = self.text_max else { return };
+        let Some(max) = self.attribute_chars_max else { return };
         for KeyValue { value, .. } in &mut span.attributes {
             if let Some(Value::Text(text)) = value.as_mut().and_then(|value| value.value.as_mut())
                 && let Some((end, _)) = text.char_indices().nth(max)
@@ -152,29 +152,29 @@ mod tests {
     use super::*;
     use crate::observe::otlp::attribute;
 
-    fn variables(given: &[(&str, &str)]) -> Variables {
-        let find = |name: &str| given.iter().find(|(known, _)| name.strip_prefix("OTEL_") == Some(known));
-        Variables::parse(|name| find(name).map(|(_, value)| value.to_string()))
+    fn variables(env: &[(&str, &str)]) -> ExporterSettings {
+        let find = |name: &str| env.iter().find(|(known, _)| name.strip_prefix("OTEL_") == Some(known));
+        ExporterSettings::parse(|name| find(name).map(|(_, value)| value.to_string()))
     }
 
     #[test]
     fn values_are_decoded() {
-        let found = variables(&[
+        let settings = variables(&[
             ("RESOURCE_ATTRIBUTES", "a=1, b = x%2Cy ,c,=d,a=2"),
             ("EXPORTER_OTLP_HEADERS", "Authorization=Bearer%20x=y, two words=1,b"),
         ]);
         let attributes =
             [("a", "2"), ("b", "x,y")].map(|(name, value)| (name.to_string(), value.to_string()));
-        assert_eq!(found.attributes, attributes.into());
+        assert_eq!(settings.attributes, attributes.into());
         assert_eq!(
-            (found.headers.len(), &found.headers["authorization"]),
+            (settings.headers.len(), &settings.headers["authorization"]),
             (1, &HeaderValue::from_static("Bearer x=y"))
         );
     }
 
     #[test]
-    fn variables_for_traces_come_first() {
-        let found = variables(&[
+    fn trace_variables_override_generic_variables() {
+        let settings = variables(&[
             ("EXPORTER_OTLP_HEADERS", "a=1"),
             ("EXPORTER_OTLP_TRACES_HEADERS", "b=2"),
             ("EXPORTER_OTLP_COMPRESSION", "gzip"),
@@ -185,33 +185,37 @@ mod tests {
             ("EXPORTER_OTLP_CLIENT_KEY", "key"),
             ("EXPORTER_OTLP_TRACES_CLIENT_CERTIFICATE", "without a key"),
         ]);
-        assert!(!found.headers.contains_key("a") && found.headers.contains_key("b") && !found.is_compressed);
-        assert_eq!(found.timeout, Duration::from_millis(7));
+        assert!(
+            !settings.headers.contains_key("a")
+                && settings.headers.contains_key("b")
+                && !settings.is_compressed
+        );
+        assert_eq!(settings.timeout, Duration::from_millis(7));
         let files = ["cert", "key", "ca"].map(str::to_string);
         let [cert, key, cacert] = files;
-        assert_eq!(found.tls, Some(ClientFiles { cert, key, cacert, skip_verify: false }));
+        assert_eq!(settings.tls, Some(ClientFiles { cert, key, cacert, skip_verify: false }));
         assert_eq!(variables(&[]).tls, None);
     }
 
     #[test]
     fn numbers_out_of_range_are_ignored() {
-        let timeout = |given: &[(&str, &str)]| variables(given).timeout.as_millis();
+        let timeout = |env: &[(&str, &str)]| variables(env).timeout.as_millis();
         assert_eq!(timeout(&[("EXPORTER_OTLP_TIMEOUT", "x")]), 10_000);
         assert_eq!(timeout(&[("EXPORTER_OTLP_TIMEOUT", "0")]), 30_000);
         assert_eq!(timeout(&[("EXPORTER_OTLP_TIMEOUT", "0"), ("BSP_EXPORT_TIMEOUT", "-1")]), 60_000);
         assert_eq!(variables(&[("BSP_MAX_QUEUE_SIZE", "-1")]), variables(&[]));
-        assert_eq!(variables(&[("BSP_MAX_QUEUE_SIZE", "5")]).waiting_max, 5);
+        assert_eq!(variables(&[("BSP_MAX_QUEUE_SIZE", "5")]).queued_calls_max, 5);
     }
 
     #[test]
     fn attributes_are_limited() {
-        let given = [("SPAN_ATTRIBUTE_COUNT_LIMIT", "2"), ("ATTRIBUTE_VALUE_LENGTH_LIMIT", "1")];
+        let env = [("SPAN_ATTRIBUTE_COUNT_LIMIT", "2"), ("ATTRIBUTE_VALUE_LENGTH_LIMIT", "1")];
         let attributes = vec![attribute("a", "éé"), attribute("b", 7_i64), attribute("c", "")];
         let mut span = Span { attributes, ..Span::default() };
-        let whole = span.clone();
-        variables(&[]).limit(&mut span);
-        assert_eq!(span, whole);
-        variables(&given).limit(&mut span);
+        let original = span.clone();
+        variables(&[]).truncate_attributes(&mut span);
+        assert_eq!(span, original);
+        variables(&env).truncate_attributes(&mut span);
         assert_eq!(span.attributes, [attribute("a", "é"), attribute("b", 7_i64)]);
     }
 }

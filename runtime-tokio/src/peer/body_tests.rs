@@ -1,6 +1,6 @@
 use super::{
-    Dialer, Identity, Net, Threads, opening, serve,
-    tests::{CLUSTER, Front, listen},
+    Dialer, Identity, Net, Threads, serve, startup_gate,
+    tests::{CLUSTER, MockHandler, listen},
 };
 use crate::{process::stop::stop, transport::tls::Security};
 use detcd_core::MemberId;
@@ -20,13 +20,13 @@ async fn a_stalled_body_fails_after_the_read_timeout() {
     let line = |(name, value): (&_, &http::HeaderValue)| format!("{name}: {}\r\n", value.to_str().unwrap());
     let headers: String = identity.headers().iter().map(line).collect();
     let dialer = Dialer { read_timeout: Duration::from_millis(20), ..Dialer::from(Duration::from_secs(2)) };
-    let ((opener, opened), (_stop, stopping)) = (opening(), stop());
-    opener.open(Net::new(identity, dialer, threads.clone()), Front(Vec::new()));
-    tokio::spawn(serve(listener, Security::Plain, opened, threads, stopping));
+    let ((opener, gate), (_stop, stopping)) = (startup_gate(), stop());
+    opener.open(Net::new(identity, dialer, threads.clone()), MockHandler(Vec::new()));
+    tokio::spawn(serve(listener, Security::Plain, gate, threads, stopping));
     for request in ["POST /raft", "POST /raft/snapshot", "POST /leases", "GET /members/hashkv"] {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let head = format!("{request} HTTP/1.1\r\nHost: x\r\n{headers}Content-Length: 9\r\n\r\n1");
-        stream.write_all(head.as_bytes()).await.unwrap();
+        let partial_request = format!("{request} HTTP/1.1\r\nHost: x\r\n{headers}Content-Length: 9\r\n\r\n1");
+        stream.write_all(partial_request.as_bytes()).await.unwrap();
         let mut status = [0; 12];
         timeout(Duration::from_secs(20), stream.read_exact(&mut status)).await.unwrap().unwrap();
         assert_eq!(&status, b"HTTP/1.1 400", "{request}");

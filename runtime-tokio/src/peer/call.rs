@@ -1,15 +1,15 @@
 //! The client side of non-Raft peer requests, such as lease renewals, promotions and HashKV.
 use super::{
     client::{Connection, ConnectionError},
-    hashes::{COMPACTED, FUTURE_REVISION, HashKvJson, HashKvRequest, REVISION_LOST},
+    hashes::{COMPACTED, FUTURE_REVISION, HashKvJson, HashKvRequest, REVISION_LOST_SUFFIX},
     links::Net,
     members, renewals,
     version::VersionJson,
 };
 use crate::{process::workers, protocol::response};
 use bytes::Bytes;
-use detcd_core::{ClientError, MemberId, checkpoint::Sums};
-use detcd_driver::{CallFailed, PeerAnswer, PeerCall};
+use detcd_core::{ClientError, MemberId, checkpoint::Checksums};
+use detcd_driver::{CallFailed, PeerCall, PeerResponse};
 use detcd_proto::{Message as _, etcdserverpb as pb, leasepb};
 use http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
@@ -20,24 +20,24 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(7);
 /// Timeout of HashKV, which reads the whole keyspace.
 const HASH_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of a response in bytes.
-const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-pub const PROTOBUF: [(HeaderName, HeaderValue); 1] =
+pub const PROTOBUF_HEADERS: [(HeaderName, HeaderValue); 1] =
     [(header::CONTENT_TYPE, HeaderValue::from_static("application/protobuf"))];
 
 /// The path for the checksums of a partly received snapshot; `/<term>-<index>` follows.
-pub const PARTIAL_PATH: &str = "/raft/snapshot/draft";
+pub const PARTIAL_SNAPSHOT_PATH: &str = "/raft/snapshot/draft";
 
 /// etcd's error messages for a rejected learner promotion.
 pub const NOT_LEARNER: &str = "membership: can only promote a learner member";
-pub const NOT_READY: &str = ClientError::LearnerNotReady.text();
+pub const LEARNER_NOT_READY: &str = ClientError::LearnerNotReady.text();
 
 /// Sends one request to a peer. Lease calls are frequent and safe to retry, so they use pooled connections.
-pub async fn call(net: &Net, peer: MemberId, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
+pub async fn call(net: &Net, peer: MemberId, call: PeerCall) -> Result<PeerResponse, CallFailed> {
     let url = net.url(peer).ok_or(CallFailed::Unreachable)?;
-    let lost = |_: ConnectionError| CallFailed::Unreachable;
+    let to_unreachable = |_: ConnectionError| CallFailed::Unreachable;
     // The peer responds to a promotion only after applying it. The caller enforces a separate timeout.
-    let wait_max = match call {
+    let response_timeout = match call {
         PeerCall::Promote { .. } => PROMOTION_TIMEOUT,
         PeerCall::HashKv { .. } => HASH_TIMEOUT,
         _ => net.read_timeout(),
@@ -64,7 +64,7 @@ pub async fn call(net: &Net, peer: MemberId, call: PeerCall) -> Result<PeerAnswe
         PeerCall::Members => (Method::GET, "/members", Vec::new()),
         PeerCall::DowngradeEnabled => (Method::GET, "/downgrade/enabled", Vec::new()),
         PeerCall::Draft { term, index } => {
-            partial = format!("{PARTIAL_PATH}/{term}-{index}");
+            partial = format!("{PARTIAL_SNAPSHOT_PATH}/{term}-{index}");
             (Method::GET, partial.as_str(), Vec::new())
         }
         PeerCall::Promote { id, .. } => {
@@ -79,8 +79,8 @@ pub async fn call(net: &Net, peer: MemberId, call: PeerCall) -> Result<PeerAnswe
         _ => None,
     };
     let token = token.map(|token| [(header::AUTHORIZATION, token)]);
-    let extra: &[_] = match &call {
-        PeerCall::KeepAlive(_) | PeerCall::TimeToLive(_) => &PROTOBUF,
+    let extra_headers: &[_] = match &call {
+        PeerCall::KeepAlive(_) | PeerCall::TimeToLive(_) => &PROTOBUF_HEADERS,
         PeerCall::Renew(_)
         | PeerCall::Version
         | PeerCall::HashKv { .. }
@@ -89,18 +89,18 @@ pub async fn call(net: &Net, peer: MemberId, call: PeerCall) -> Result<PeerAnswe
         | PeerCall::Draft { .. } => &[],
         PeerCall::Promote { .. } => token.as_ref().map_or(&[], |token| &token[..]),
     };
-    let answer = connection
-        .request(net.identity(), method, path, extra, Bytes::from(body), wait_max)
+    let response = connection
+        .request(net.identity(), method, path, extra_headers, Bytes::from(body), response_timeout)
         .await
-        .map_err(lost)?;
-    let status = answer.status();
+        .map_err(to_unreachable)?;
+    let status = response.status();
     // A TimeToLive response can list any number of keys.
     let bytes_max =
-        if matches!(call, PeerCall::TimeToLive(_)) { i32::MAX as usize } else { ANSWER_BYTES_MAX };
-    let body = Limited::new(answer.into_body(), bytes_max).collect();
+        if matches!(call, PeerCall::TimeToLive(_)) { i32::MAX as usize } else { RESPONSE_BYTES_MAX };
+    let body = Limited::new(response.into_body(), bytes_max).collect();
     let body = tokio::time::timeout(net.read_timeout(), body).await.ok().and_then(Result::ok);
     if is_lease && body.is_some() {
-        connection.keep();
+        connection.return_to_pool();
     }
     match status {
         StatusCode::OK | StatusCode::PRECONDITION_FAILED | StatusCode::BAD_REQUEST => {}
@@ -112,34 +112,35 @@ pub async fn call(net: &Net, peer: MemberId, call: PeerCall) -> Result<PeerAnswe
     if status != StatusCode::OK {
         let text = String::from_utf8_lossy(&body);
         return Err(match &call {
-            PeerCall::Promote { .. } if text.contains(NOT_READY) => CallFailed::NotReady,
+            PeerCall::Promote { .. } if text.contains(LEARNER_NOT_READY) => CallFailed::NotReady,
             PeerCall::Promote { .. } if text.contains(NOT_LEARNER) => CallFailed::NotLearner,
             PeerCall::HashKv { .. } if text.contains(COMPACTED) => CallFailed::Compacted,
-            PeerCall::HashKv { .. } if text.contains(REVISION_LOST) => CallFailed::RevisionLost,
+            PeerCall::HashKv { .. } if text.contains(REVISION_LOST_SUFFIX) => CallFailed::RevisionLost,
             PeerCall::HashKv { .. } if text.contains(FUTURE_REVISION) => CallFailed::FutureRevision,
             _ => CallFailed::Refused,
         });
     }
     match call {
-        PeerCall::Promote { .. } => members::read(&body).map(PeerAnswer::Promoted),
-        PeerCall::KeepAlive(_) => pb::LeaseKeepAliveResponse::decode(body).map(PeerAnswer::KeepAlive).ok(),
-        PeerCall::Renew(_) => renewals::read_ttls(&body).map(PeerAnswer::Renewed),
+        PeerCall::Promote { .. } => members::decode(&body).map(PeerResponse::Promoted),
+        PeerCall::KeepAlive(_) => pb::LeaseKeepAliveResponse::decode(body).map(PeerResponse::KeepAlive).ok(),
+        PeerCall::Renew(_) => renewals::read_ttls(&body).map(PeerResponse::Renewed),
         PeerCall::TimeToLive(_) => {
-            let decoded = workers::work_on(body.len(), move || leasepb::LeaseInternalResponse::decode(body));
-            decoded.await.map(PeerAnswer::TimeToLive).ok()
+            let decoded =
+                workers::offload_if_large(body.len(), move || leasepb::LeaseInternalResponse::decode(body));
+            decoded.await.map(PeerResponse::TimeToLive).ok()
         }
-        PeerCall::Draft { .. } => Sums::decode(&body).map(PeerAnswer::Draft),
+        PeerCall::Draft { .. } => Checksums::decode(&body).map(PeerResponse::Draft),
         PeerCall::HashKv { .. } => {
-            serde_json::from_slice::<HashKvJson>(&body).ok().map(|hash| PeerAnswer::HashKv(hash.into()))
+            serde_json::from_slice::<HashKvJson>(&body).ok().map(|hash| PeerResponse::HashKv(hash.into()))
         }
-        PeerCall::Members => members::read(&body).map(PeerAnswer::Members),
+        PeerCall::Members => members::decode(&body).map(PeerResponse::Members),
         PeerCall::DowngradeEnabled => std::str::from_utf8(&body)
             .ok()
             .and_then(|text| text.trim().parse().ok())
-            .map(PeerAnswer::DowngradeEnabled),
+            .map(PeerResponse::DowngradeEnabled),
         PeerCall::Version => serde_json::from_slice::<VersionJson>(&body)
             .ok()
-            .map(|versions| PeerAnswer::Version(versions.into())),
+            .map(|versions| PeerResponse::Version(versions.into())),
     }
     .ok_or(CallFailed::Refused)
 }

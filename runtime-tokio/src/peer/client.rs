@@ -2,7 +2,7 @@
 use super::headers::Identity;
 use crate::transport::{
     forward_proxy::{Proxies, Proxy},
-    socket::{self, Budget, Options, Stream},
+    socket::{self, ConnectionBudget, SocketOptions, Stream},
     tls::{self, Tls},
 };
 use bytes::Bytes;
@@ -33,7 +33,7 @@ pub enum ConnectionError {
     Io(io::Error),
     /// The certificates for this connection cannot be read.
     Tls(String),
-    Http(hyper::Error),
+    HttpConnection(hyper::Error),
     Timeout,
 }
 
@@ -41,9 +41,9 @@ impl fmt::Display for ConnectionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ConnectionError::Url(url) => write!(f, "invalid peer URL {url}"),
-            ConnectionError::Io(error) => write!(f, "{}", tls::go_text(error)),
+            ConnectionError::Io(error) => write!(f, "{}", tls::go_error_message(error)),
             ConnectionError::Tls(error) => write!(f, "{error}"),
-            ConnectionError::Http(error) => write!(f, "{error}"),
+            ConnectionError::HttpConnection(error) => write!(f, "{error}"),
             ConnectionError::Timeout => write!(f, "timed out"),
         }
     }
@@ -57,17 +57,17 @@ impl From<io::Error> for ConnectionError {
 
 impl From<hyper::Error> for ConnectionError {
     fn from(error: hyper::Error) -> ConnectionError {
-        ConnectionError::Http(error)
+        ConnectionError::HttpConnection(error)
     }
 }
 
 /// A connection to a peer. It closes on drop, even with a request in flight.
 pub struct Connection {
-    http: Http,
-    slot: Option<Slot>,
+    http: HttpConnection,
+    slot: Option<PoolSlot>,
 }
 
-struct Http {
+struct HttpConnection {
     requests: SendRequest<Full<Bytes>>,
     route: Route,
     _task: AbortOnDrop,
@@ -76,7 +76,7 @@ struct Http {
 /// Connection pools for non-Raft calls, by peer URL. They are bounded because client load determines the number of
 /// calls.
 #[derive(Clone)]
-pub struct Pools {
+pub struct ConnectionPools {
     capacity: usize,
     by_url: Arc<Mutex<BTreeMap<String, Arc<Pool>>>>,
 }
@@ -86,20 +86,20 @@ struct Pool {
     /// A permit for each busy connection.
     slots: Arc<Semaphore>,
     /// Idle connections with the time of their last use, oldest first.
-    idle: Mutex<Vec<(Http, Instant)>>,
+    idle: Mutex<Vec<(HttpConnection, Instant)>>,
 }
 
-struct Slot {
+struct PoolSlot {
     pool: Arc<Pool>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Pools {
-    pub fn new(capacity: usize) -> Pools {
-        Pools { capacity, by_url: Arc::default() }
+impl ConnectionPools {
+    pub fn new(capacity: usize) -> ConnectionPools {
+        ConnectionPools { capacity, by_url: Arc::default() }
     }
 
-    async fn slot(&self, url: &str) -> Slot {
+    async fn acquire_slot(&self, url: &str) -> PoolSlot {
         let pool = {
             let mut by_url = self.by_url.lock().unwrap_or_else(PoisonError::into_inner);
             by_url.retain(|_, pool| !pool.idle().is_empty() || Arc::strong_count(pool) > 1);
@@ -107,21 +107,22 @@ impl Pools {
             by_url.entry(url.to_string()).or_insert_with(|| Arc::new(new())).clone()
         };
         let permit = pool.slots.clone().acquire_owned().await.expect("the semaphore is never closed");
-        Slot { pool, _permit: permit }
+        PoolSlot { pool, _permit: permit }
     }
 }
 
 impl Pool {
     /// Locks the idle connections and drops any that are about to expire: etcd closes a connection that is idle for
     /// [`DEFAULT_IO_TIMEOUT`].
-    fn idle(&self) -> MutexGuard<'_, Vec<(Http, Instant)>> {
+    fn idle(&self) -> MutexGuard<'_, Vec<(HttpConnection, Instant)>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let expired = idle.partition_point(|(_, since)| since.elapsed() > TIMEOUT - Duration::from_secs(1));
+        let expired =
+            idle.partition_point(|(_, since)| since.elapsed() > DEFAULT_IO_TIMEOUT - Duration::from_secs(1));
         idle.drain(..expired);
         idle
     }
 
-    fn take_newest(&self) -> Option<Http> {
+    fn take_newest(&self) -> Option<HttpConnection> {
         self.idle().pop().map(|(http, _)| http)
     }
 }
@@ -131,18 +132,18 @@ pub struct Route {
     /// The peer's `Host` header.
     host: HeaderValue,
     /// The forward proxy for non-TLS requests, if any. It needs an absolute URL in each request.
-    relay: Option<&'static Proxy>,
+    http_proxy: Option<&'static Proxy>,
 }
 
 impl Route {
     /// Sets the request's URI, `Host` header and proxy credentials for `path` on the peer.
-    pub fn direct<B>(&self, request: &mut Request<B>, path: &str) -> Result<(), ConnectionError> {
+    pub fn set_target<B>(&self, request: &mut Request<B>, path: &str) -> Result<(), ConnectionError> {
         let host = self.host.to_str().unwrap_or_default();
-        let url = if self.relay.is_some() { format!("http://{host}{path}") } else { path.to_string() };
+        let url = if self.http_proxy.is_some() { format!("http://{host}{path}") } else { path.to_string() };
         *request.uri_mut() = url.parse().map_err(|_| ConnectionError::Url(url))?;
         let headers = request.headers_mut();
         headers.insert(header::HOST, self.host.clone());
-        if let Some(credentials) = self.relay.and_then(|relay| relay.credentials.clone()) {
+        if let Some(credentials) = self.http_proxy.and_then(|http_proxy| http_proxy.credentials.clone()) {
             headers.insert(header::PROXY_AUTHORIZATION, credentials);
         }
         Ok(())
@@ -159,13 +160,13 @@ impl Drop for AbortOnDrop {
 
 /// A peer connection that makes no progress for this long is considered dead. A stream's sender writes three heartbeats
 /// in that time.
-pub const TIMEOUT: Duration = Duration::from_secs(5);
+pub const DEFAULT_IO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Opens connections to peers.
 #[derive(Clone)]
 pub struct Dialer {
     /// Maximum time for a peer to accept a connection, and for its TLS handshake.
-    pub wait_max: Duration,
+    pub dial_timeout: Duration,
     /// The peer TLS settings. If `None`, servers are verified against the system CAs.
     pub tls: Option<Arc<Tls>>,
     /// The name that peer certificates must contain. Defaults to the URL's host.
@@ -176,20 +177,20 @@ pub struct Dialer {
     pub write_timeout: Duration,
     /// The source address of the connections; `None` leaves it to the kernel.
     pub source: Option<IpAddr>,
-    pub pools: Pools,
+    pub pools: ConnectionPools,
 }
 
 /// A dialer without certificates and with the default timeouts.
 impl From<Duration> for Dialer {
-    fn from(wait_max: Duration) -> Dialer {
+    fn from(dial_timeout: Duration) -> Dialer {
         Dialer {
-            wait_max,
+            dial_timeout,
             tls: None,
             server_name: None,
-            read_timeout: TIMEOUT,
-            write_timeout: TIMEOUT,
+            read_timeout: DEFAULT_IO_TIMEOUT,
+            write_timeout: DEFAULT_IO_TIMEOUT,
             source: None,
-            pools: Pools::new(Budget::installed().calls_per_peer),
+            pools: ConnectionPools::new(ConnectionBudget::process_budget().calls_per_peer),
         }
     }
 }
@@ -197,50 +198,55 @@ impl From<Duration> for Dialer {
 impl Dialer {
     /// Connects to an HTTP URL or a Unix socket, with TLS for `https` and `unixs`.
     pub async fn dial(&self, url: &str) -> Result<(Stream, Route), ConnectionError> {
-        let bad = || ConnectionError::Url(url.to_string());
+        let invalid_url = || ConnectionError::Url(url.to_string());
         // MemberUpdate stores URLs verbatim, so they need normalizing.
-        let url = &detcd_core::urls::normal(url);
-        let mut relay = None;
+        let url = &detcd_core::urls::normalize(url);
+        let mut http_proxy = None;
         let (stream, host, is_secure) = if let Some((file, is_secure)) = socket::unix_path(url) {
-            (self.within(socket::dial_unix(&file)).await?, "localhost".to_string(), is_secure)
+            (self.with_dial_timeout(socket::dial_unix(&file)).await?, "localhost".to_string(), is_secure)
         } else {
-            let (scheme, authority) = url.split_once("://").ok_or_else(bad)?;
+            let (scheme, authority) = url.split_once("://").ok_or_else(invalid_url)?;
             let is_secure = scheme == "https";
             if !is_secure && scheme != "http" {
-                return Err(bad());
+                return Err(invalid_url());
             }
             let authority = &*socket::unescape_zone(authority.split('/').next().unwrap_or(authority));
-            let (proxies, wait_max) = (Proxies::of_environment(), self.wait_max);
-            let options = Options { source: self.source, ..Options::DEFAULT };
-            let stream = match (proxies.for_secure(authority), proxies.for_plain(authority)) {
+            let (proxies, wait_max) = (Proxies::from_env(), self.dial_timeout);
+            let options = SocketOptions { source: self.source, ..SocketOptions::DEFAULT };
+            let stream = match (proxies.for_https(authority), proxies.for_http(authority)) {
                 (Some(proxy), _) if is_secure => {
-                    self.within(proxy.tunnel(authority, wait_max, options)).await?
+                    self.with_dial_timeout(proxy.tunnel(authority, wait_max, options)).await?
                 }
-                (_, Some(proxy)) if !is_secure => relay.insert(proxy).connect(wait_max, options).await?,
+                (_, Some(proxy)) if !is_secure => http_proxy.insert(proxy).connect(wait_max, options).await?,
                 _ => socket::dial(authority, wait_max, options).await?,
             };
             (Stream::Tcp(stream), socket::without_zone(authority).into_owned(), is_secure)
         };
-        let route = Route { host: HeaderValue::try_from(&host).map_err(|_| bad())?, relay };
+        let route = Route { host: HeaderValue::try_from(&host).map_err(|_| invalid_url())?, http_proxy };
         match is_secure {
             // etcd's peers use HTTP/1.1 without ALPN.
             true => {
                 let name = self.server_name.as_deref().unwrap_or(&host);
-                Ok((self.within(self.tls_client()?.connect(name, &[], stream)).await?, route))
+                Ok((self.with_dial_timeout(self.tls_client()?.connect(name, &[], stream)).await?, route))
             }
             false => Ok((stream, route)),
         }
     }
 
-    async fn within<T>(&self, work: impl Future<Output = io::Result<T>>) -> Result<T, ConnectionError> {
-        Ok(timeout(self.wait_max, work).await.map_err(|_| ConnectionError::Timeout)??)
+    async fn with_dial_timeout<T>(
+        &self,
+        work: impl Future<Output = io::Result<T>>,
+    ) -> Result<T, ConnectionError> {
+        Ok(timeout(self.dial_timeout, work).await.map_err(|_| ConnectionError::Timeout)??)
     }
 
     fn tls_client(&self) -> Result<tls::Client, ConnectionError> {
-        static SYSTEM: OnceLock<Result<tls::Client, String>> = OnceLock::new();
+        static DEFAULT_TLS_CLIENT: OnceLock<Result<tls::Client, String>> = OnceLock::new();
         let client = match &self.tls {
             Some(tls) => tls.client(),
-            None => SYSTEM.get_or_init(|| tls::Client::open(&tls::ClientFiles::default())).clone(),
+            None => {
+                DEFAULT_TLS_CLIENT.get_or_init(|| tls::Client::open(&tls::ClientFiles::default())).clone()
+            }
         };
         client.map_err(ConnectionError::Tls)
     }
@@ -265,29 +271,31 @@ impl Connection {
     }
 
     /// Returns the connection to its pool for [`Connection::reuse`]. The response must have been read completely.
-    pub fn keep(self) {
+    pub fn return_to_pool(self) {
         if let Some(slot) = self.slot {
             slot.pool.idle().push((self.http, Instant::now()));
         }
     }
 
-    async fn slot(url: &str, dialer: &Dialer) -> Result<Slot, ConnectionError> {
-        timeout(dialer.read_timeout, dialer.pools.slot(url)).await.map_err(|_| ConnectionError::Timeout)
+    async fn slot(url: &str, dialer: &Dialer) -> Result<PoolSlot, ConnectionError> {
+        timeout(dialer.read_timeout, dialer.pools.acquire_slot(url))
+            .await
+            .map_err(|_| ConnectionError::Timeout)
     }
 
-    async fn dial(url: &str, dialer: &Dialer, slot: Slot) -> Result<Connection, ConnectionError> {
+    async fn dial(url: &str, dialer: &Dialer, slot: PoolSlot) -> Result<Connection, ConnectionError> {
         slot.pool.idle().truncate(slot.pool.slots.available_permits());
-        Ok(Connection { slot: Some(slot), ..Connection::open_link(url, dialer).await? })
+        Ok(Connection { slot: Some(slot), ..Connection::open_unpooled(url, dialer).await? })
     }
 
     /// Opens a connection for Raft messages or probes. It bypasses the pool, so calls cannot delay it; the number of
     /// peers bounds these connections.
-    pub async fn open_link(url: &str, dialer: &Dialer) -> Result<Connection, ConnectionError> {
+    pub async fn open_unpooled(url: &str, dialer: &Dialer) -> Result<Connection, ConnectionError> {
         let (stream, route) = dialer.dial(url).await?;
         let (requests, connection) = http1::handshake(TokioIo::new(stream)).await?;
         // Connection errors are reported by `request`.
         let task = tokio::spawn(async move { connection.await.ok() }).abort_handle();
-        Ok(Connection { http: Http { requests, route, _task: AbortOnDrop(task) }, slot: None })
+        Ok(Connection { http: HttpConnection { requests, route, _task: AbortOnDrop(task) }, slot: None })
     }
 
     pub async fn is_usable(&mut self) -> bool {
@@ -296,18 +304,18 @@ impl Connection {
 
     pub async fn request(
         &mut self,
-        us: &Identity,
+        identity: &Identity,
         method: Method,
         path: &str,
-        extra: &[(header::HeaderName, HeaderValue)],
+        extra_headers: &[(header::HeaderName, HeaderValue)],
         body: Bytes,
         wait_max: Duration,
     ) -> Result<Response<Incoming>, ConnectionError> {
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;
-        *request.headers_mut() = us.headers();
-        self.http.route.direct(&mut request, path)?;
-        for (name, value) in extra {
+        *request.headers_mut() = identity.headers();
+        self.http.route.set_target(&mut request, path)?;
+        for (name, value) in extra_headers {
             request.headers_mut().insert(name.clone(), value.clone());
         }
         Ok(timeout(wait_max, self.http.requests.send_request(request))

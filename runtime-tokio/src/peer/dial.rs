@@ -16,25 +16,26 @@ pub const fn path(stream: Stream) -> &'static str {
     }
 }
 
-pub fn failure(why: impl Display) -> Failure {
-    Failure::Other(why.to_string().into())
+pub fn failure(reason: impl Display) -> Failure {
+    Failure::Other(reason.to_string().into())
 }
 
 /// Dials a peer's Raft stream, and passes its bytes to the transport until it closes.
 pub async fn read_stream(net: Net, id: ConnectionId, url: String, stream: Stream) {
     let Err(failure) = read(&net, id, &url, stream).await;
-    net.transport().failed(id, &failure);
+    net.transport().on_failed(id, &failure);
 }
 
 async fn read(net: &Net, id: ConnectionId, url: &str, stream: Stream) -> Result<Infallible, Failure> {
-    let us = net.identity();
+    let identity = net.identity();
     let mut connection = net.connect(url).await.map_err(failure)?;
-    let path = format!("{}/{}", path(stream), us.member);
-    let to = [(RAFT_TO, hex(id.peer.0))];
-    let response = connection.request(us, Method::GET, &path, &to, Bytes::new(), net.read_timeout());
+    let path = format!("{}/{}", path(stream), identity.member);
+    let raft_to_header = [(RAFT_TO, hex(id.peer.0))];
+    let response =
+        connection.request(identity, Method::GET, &path, &raft_to_header, Bytes::new(), net.read_timeout());
     let response = response.await.map_err(failure)?;
     match response.status() {
-        StatusCode::OK => net.transport().opened(id),
+        StatusCode::OK => net.transport().on_opened(id),
         StatusCode::GONE => return Err(Failure::Removed),
         StatusCode::NOT_FOUND => return Err(failure("the peer does not know this member")),
         other => {
@@ -48,8 +49,8 @@ async fn read(net: &Net, id: ConnectionId, url: &str, stream: Stream) -> Result<
     let mut body = response.into_body();
     while let Some(frame) = body.frame().await {
         if let Ok(bytes) = frame.map_err(failure)?.into_data() {
-            net.room().await;
-            net.transport().received(id, &bytes);
+            net.wait_for_capacity().await;
+            net.transport().on_received(id, &bytes);
         }
     }
     Err(failure("closed by the peer"))

@@ -8,7 +8,7 @@ pub const COMPACTED: &str = "mvcc: required revision has been compacted";
 pub const FUTURE_REVISION: &str = "mvcc: required revision is a future revision";
 /// detcd's suffix for the [`FUTURE_REVISION`] message. etcd still recognizes the error, since it matches only the first
 /// part.
-pub const REVISION_LOST: &str = "though all committed entries are applied";
+pub const REVISION_LOST_SUFFIX: &str = "though all committed entries are applied";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct HashKvRequest {

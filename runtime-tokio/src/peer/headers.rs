@@ -1,7 +1,7 @@
 //! The HTTP headers by which members identify themselves, and the version and cluster checks on them.
 use detcd_core::{
     ClusterId, MemberId,
-    version::{CLUSTER_MIN, SERVER, Version},
+    version::{self, CLUSTER_VERSION_MIN, Version},
 };
 use detcd_driver::transport::Sender;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -26,8 +26,8 @@ impl Identity {
     pub fn headers(&self) -> HeaderMap {
         let mut headers = HeaderMap::new();
         headers.insert(SERVER_FROM, hex(self.member.0));
-        headers.insert(SERVER_VERSION, version_header(SERVER));
-        headers.insert(MIN_CLUSTER_VERSION, version_header(CLUSTER_MIN));
+        headers.insert(SERVER_VERSION, version_header(version::SERVER_VERSION));
+        headers.insert(MIN_CLUSTER_VERSION, version_header(CLUSTER_VERSION_MIN));
         headers.insert(CLUSTER_ID, hex(self.cluster.0));
         if let Ok(urls) = HeaderValue::try_from(self.peer_urls.join(",")) {
             headers.insert(PEER_URLS, urls);
@@ -36,25 +36,28 @@ impl Identity {
     }
 
     /// Adds the headers that every response to a peer carries.
-    pub fn answer_headers(&self, headers: &mut HeaderMap) {
+    pub fn add_response_headers(&self, headers: &mut HeaderMap) {
         headers.insert(CLUSTER_ID, hex(self.cluster.0));
-        headers.insert(SERVER_VERSION, version_header(SERVER));
+        headers.insert(SERVER_VERSION, version_header(version::SERVER_VERSION));
     }
 
     /// Returns etcd's error message if the peer has an incompatible version or another cluster ID.
-    pub fn mismatch(&self, theirs: &HeaderMap) -> Option<&'static str> {
+    pub fn mismatch_error(&self, peer_headers: &HeaderMap) -> Option<&'static str> {
         let version = |name| {
-            let text = theirs.get(name).and_then(|value| value.to_str().ok()).filter(|text| !text.is_empty());
+            let text =
+                peer_headers.get(name).and_then(|value| value.to_str().ok()).filter(|text| !text.is_empty());
             // etcd's default for a peer that sends no version.
             major_minor(text.unwrap_or("2.0.0"))
         };
         let (Some(server), Some(min)) = (version(SERVER_VERSION), version(MIN_CLUSTER_VERSION)) else {
             return Some("incompatible version");
         };
-        if server < (CLUSTER_MIN.major, CLUSTER_MIN.minor) || min > (SERVER.major, SERVER.minor) {
+        if server < (CLUSTER_VERSION_MIN.major, CLUSTER_VERSION_MIN.minor)
+            || min > (version::SERVER_VERSION.major, version::SERVER_VERSION.minor)
+        {
             return Some("incompatible version");
         }
-        (theirs.get(CLUSTER_ID) != Some(&hex(self.cluster.0))).then_some("cluster ID mismatch")
+        (peer_headers.get(CLUSTER_ID) != Some(&hex(self.cluster.0))).then_some("cluster ID mismatch")
     }
 }
 
@@ -98,26 +101,26 @@ mod tests {
         let headers = identity().headers();
         let pairs: Vec<(&str, &str)> =
             headers.iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect();
-        for wanted in [
+        for expected in [
             ("x-server-from", "ab"),
             ("x-server-version", "3.7.1"),
             ("x-min-cluster-version", "3.0.0"),
             ("x-etcd-cluster-id", "cd"),
             ("x-peerurls", "http://a:1"),
         ] {
-            assert!(pairs.contains(&wanted), "{wanted:?} in {pairs:?}");
+            assert!(pairs.contains(&expected), "{expected:?} in {pairs:?}");
         }
     }
 
     #[test]
     fn the_version_is_checked_before_the_cluster() {
-        let us = identity();
+        let local = identity();
         let mismatch_with = |changes: &[(HeaderName, &'static str)]| {
-            let mut headers = us.headers();
+            let mut headers = local.headers();
             for (name, value) in changes {
                 headers.insert(name.clone(), HeaderValue::from_static(value));
             }
-            us.mismatch(&headers)
+            local.mismatch_error(&headers)
         };
         assert_eq!(mismatch_with(&[]), None);
         assert_eq!(mismatch_with(&[(SERVER_VERSION, "3.5.9"), (MIN_CLUSTER_VERSION, "3.0.0")]), None);
@@ -126,6 +129,6 @@ mod tests {
         assert_eq!(mismatch_with(&[(MIN_CLUSTER_VERSION, "3.7.9")]), None);
         assert_eq!(mismatch_with(&[(SERVER_VERSION, "x")]), Some("incompatible version"));
         assert_eq!(mismatch_with(&[(CLUSTER_ID, "ce")]), Some("cluster ID mismatch"));
-        assert_eq!(us.mismatch(&HeaderMap::new()), Some("incompatible version"));
+        assert_eq!(local.mismatch_error(&HeaderMap::new()), Some("incompatible version"));
     }
 }

@@ -8,11 +8,11 @@ use super::{
     upload,
     wire::HttpWire,
 };
-use detcd_core::{Member, MemberId, Span, checkpoint::Beginning};
+use detcd_core::{Member, MemberId, Span, checkpoint::ImagePrefix};
 use detcd_driver::{
-    Arrival, CallFailed, Inbound, PeerAnswer, PeerCall, StreamFailed,
+    CallFailed, InboundSnapshot, PeerCall, PeerEvent, PeerResponse, StreamFailed,
     observe::meters::LinkMeters,
-    runtime::pipe::PipeOut,
+    runtime::pipe::PipeReader,
     transport::{Settings, Transport},
 };
 use detcd_proto::raftpb;
@@ -24,7 +24,7 @@ use std::{
 use tokio::sync::{Notify, mpsc};
 
 /// Maximum number of incoming snapshots queued for the driver.
-const SNAPSHOTS_MAX: usize = 8;
+const QUEUED_SNAPSHOTS_MAX: usize = 8;
 
 /// The links to all peers. Cheap to clone; `shutdown` closes them.
 #[derive(Clone)]
@@ -36,9 +36,9 @@ pub(super) struct Shared {
     pub threads: Threads,
     transport: Mutex<Transport<HttpWire>>,
     /// Notified when the driver's inbound queue is no longer full.
-    pub has_room: Notify,
-    snapshots: mpsc::Sender<Inbound>,
-    arrived_snapshots: tokio::sync::Mutex<mpsc::Receiver<Inbound>>,
+    pub capacity_available: Notify,
+    snapshot_sender: mpsc::Sender<InboundSnapshot>,
+    snapshot_receiver: tokio::sync::Mutex<mpsc::Receiver<InboundSnapshot>>,
 }
 
 impl Net {
@@ -50,15 +50,15 @@ impl Net {
             write_timeout: span(dialer.write_timeout),
             ..Settings::default()
         };
-        let (snapshots, arrived_snapshots) = mpsc::channel(SNAPSHOTS_MAX);
+        let (snapshot_sender, snapshot_receiver) = mpsc::channel(QUEUED_SNAPSHOTS_MAX);
         Net(Arc::new_cyclic(|shared| Shared {
             transport: Mutex::new(Transport::new(identity.member, settings, HttpWire::new(shared.clone()))),
             identity,
             dialer,
             threads,
-            has_room: Notify::new(),
-            snapshots,
-            arrived_snapshots: arrived_snapshots.into(),
+            capacity_available: Notify::new(),
+            snapshot_sender,
+            snapshot_receiver: snapshot_receiver.into(),
         }))
     }
 
@@ -89,7 +89,7 @@ impl Net {
 
     /// Opens a connection for a Raft stream, a `POST /raft` or a probe.
     pub(super) async fn connect(&self, url: &str) -> Result<Connection, ConnectionError> {
-        Connection::open_link(url, self.dialer()).await
+        Connection::open_unpooled(url, self.dialer()).await
     }
 
     /// A request without a response for this long fails.
@@ -107,19 +107,19 @@ impl Net {
 
     /// Waits while the driver's inbound queue is full. This backpressure fills the sending peer's queue, which then
     /// drops messages.
-    pub(super) async fn room(&self) {
+    pub(super) async fn wait_for_capacity(&self) {
         while self.transport().wire().is_full() {
             // Create the future before checking again, so that no notification is missed.
-            let has_room = self.0.has_room.notified();
+            let capacity_available = self.0.capacity_available.notified();
             if self.transport().wire().is_full() {
-                has_room.await;
+                capacity_available.await;
             }
         }
     }
 
     /// Passes a snapshot stream to the driver; false if too many are waiting.
-    pub(super) fn deliver_snapshot(&self, snapshot: Inbound) -> bool {
-        self.0.snapshots.try_send(snapshot).is_ok()
+    pub(super) fn deliver_snapshot(&self, snapshot: InboundSnapshot) -> bool {
+        self.0.snapshot_sender.try_send(snapshot).is_ok()
     }
 
     /// Runs a request on a serving thread, since the caller's thread may have no I/O driver. Cancelling the caller
@@ -143,11 +143,11 @@ impl detcd_driver::Net for Net {
         self.transport().send(message);
     }
 
-    async fn recv(&self) -> Arrival {
-        poll_fn(|context| self.transport().wire().poll_arrival(context, &self.0.has_room)).await
+    async fn recv(&self) -> PeerEvent {
+        poll_fn(|context| self.transport().wire().poll_arrival(context, &self.0.capacity_available)).await
     }
 
-    async fn call(&self, to: MemberId, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
+    async fn call(&self, to: MemberId, call: PeerCall) -> Result<PeerResponse, CallFailed> {
         let net = self.clone();
         let response = self.on_serving_thread(async move { call::call(&net, to, call).await });
         response.await.unwrap_or(Err(CallFailed::Unreachable))
@@ -156,15 +156,15 @@ impl detcd_driver::Net for Net {
     async fn stream_to(
         &self,
         message: raftpb::Message,
-        skipped: Beginning,
-        body: PipeOut,
+        skipped: ImagePrefix,
+        body: PipeReader,
     ) -> Result<(), StreamFailed> {
         let sent = self.on_serving_thread(upload::send(self.clone(), message, skipped, body));
         sent.await.unwrap_or(Err(StreamFailed::Broken))
     }
 
-    async fn next_stream(&self) -> Inbound {
-        match self.0.arrived_snapshots.lock().await.recv().await {
+    async fn next_stream(&self) -> InboundSnapshot {
+        match self.0.snapshot_receiver.lock().await.recv().await {
             Some(snapshot) => snapshot,
             // Cannot happen: `self` owns the channel's sender.
             None => std::future::pending().await,

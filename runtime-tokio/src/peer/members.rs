@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Serialize, Deserialize)]
 pub struct MemberJson {
     id: u64,
-    #[serde(rename = "peerURLs", default, deserialize_with = "null_is_none")]
+    #[serde(rename = "peerURLs", default, deserialize_with = "null_as_empty")]
     peer_urls: Vec<String>,
     #[serde(rename = "isLearner", default, skip_serializing_if = "std::ops::Not::not")]
     is_learner: bool,
@@ -14,14 +14,14 @@ pub struct MemberJson {
     #[serde(
         rename = "clientURLs",
         default,
-        deserialize_with = "null_is_none",
+        deserialize_with = "null_as_empty",
         skip_serializing_if = "Vec::is_empty"
     )]
     client_urls: Vec<String>,
 }
 
 /// Go encodes an empty list as `null` in some places.
-fn null_is_none<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+fn null_as_empty<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     Ok(Option::<Vec<String>>::deserialize(from)?.unwrap_or_default())
 }
 
@@ -40,12 +40,12 @@ impl From<MemberJson> for Member {
 }
 
 /// The members as JSON with a final newline, as Go's encoder writes it.
-pub fn write(members: Vec<Member>) -> String {
+pub fn encode(members: Vec<Member>) -> String {
     let list: Vec<MemberJson> = members.into_iter().map(MemberJson::from).collect();
     crate::protocol::response::to_json(&list) + "\n"
 }
 
-pub fn read(json: &[u8]) -> Option<Vec<Member>> {
+pub fn decode(json: &[u8]) -> Option<Vec<Member>> {
     let list: Vec<MemberJson> = serde_json::from_slice(json).ok()?;
     Some(list.into_iter().map(Member::from).collect())
 }

@@ -39,13 +39,13 @@ mod version;
 mod wire;
 
 pub use accept::serve;
-pub use client::{Dialer, TIMEOUT};
+pub use client::{DEFAULT_IO_TIMEOUT, Dialer};
 pub use headers::Identity;
 pub use links::Net;
-pub use opening::{Opener, Opening, opening};
+pub use opening::{GateOpener, StartupGate, startup_gate};
 pub use placement::Threads;
 pub use remote::{member_list, versions};
-pub use serve::PeerFront;
+pub use serve::PeerHandler;
 pub use version::VersionJson;
 
 #[cfg(test)]

@@ -7,35 +7,35 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::watch;
 
 /// Marks requests from a member that is bootstrapping a new cluster and has no data yet.
-const FOUNDER: HeaderName = HeaderName::from_static("x-detcd-founder");
+const BOOTSTRAP_HEADER: HeaderName = HeaderName::from_static("x-detcd-founder");
 
-pub fn founder_header() -> (HeaderName, HeaderValue) {
-    (FOUNDER, HeaderValue::from_static("true"))
+pub fn bootstrap_header() -> (HeaderName, HeaderValue) {
+    (BOOTSTRAP_HEADER, HeaderValue::from_static("true"))
 }
 
 /// Opens the [`StartupGate`] once the member has started.
-pub struct Opener<F>(watch::Sender<Option<(Net, F)>>);
+pub struct GateOpener<F>(watch::Sender<Option<(Net, F)>>);
 
 /// Holds peer requests until the member has started, then provides its `Net` and request handler.
 #[derive(Clone)]
-pub struct Opening<F>(watch::Receiver<Option<(Net, F)>>);
+pub struct StartupGate<F>(watch::Receiver<Option<(Net, F)>>);
 
-pub fn opening<F>() -> (Opener<F>, Opening<F>) {
+pub fn startup_gate<F>() -> (GateOpener<F>, StartupGate<F>) {
     let (sender, receiver) = watch::channel(None);
-    (Opener(sender), Opening(receiver))
+    (GateOpener(sender), StartupGate(receiver))
 }
 
-impl<F> Opener<F> {
+impl<F> GateOpener<F> {
     pub fn open(self, net: Net, front: F) {
         self.0.send_replace(Some((net, front)));
     }
 }
 
-impl<F: Clone> Opening<F> {
+impl<F: Clone> StartupGate<F> {
     /// Waits until the member has started; `None` if start-up failed. A bootstrapping peer's request gets `None`
     /// instead of waiting.
     pub(super) async fn wait(mut self, headers: &HeaderMap) -> Option<(Net, F)> {
-        if headers.contains_key(FOUNDER) {
+        if headers.contains_key(BOOTSTRAP_HEADER) {
             return self.0.borrow().clone();
         }
         self.0.wait_for(Option::is_some).await.ok()?.clone()

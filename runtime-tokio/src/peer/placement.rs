@@ -2,7 +2,7 @@
 //!
 //! Raft messages must not wait for clients, and calls on behalf of clients must not run on the consensus thread. Only the
 //! path of a request tells them apart, so a connection starts on a serving thread and moves when a request needs that.
-use crate::Running;
+use crate::BoxedFuture;
 use std::{
     future::poll_fn,
     sync::{
@@ -29,29 +29,34 @@ impl Threads {
 }
 
 /// Tracks which thread a peer connection runs on, and which it should run on. Only the connection's task uses it.
-pub struct Placement {
+pub struct ThreadPlacement {
     threads: Threads,
-    wants_consensus: AtomicBool,
-    is_on_consensus: AtomicBool,
+    wants_consensus_thread: AtomicBool,
+    is_on_consensus_thread: AtomicBool,
 }
 
-impl Placement {
-    pub fn new(threads: Threads) -> Arc<Placement> {
-        Arc::new(Placement { threads, wants_consensus: false.into(), is_on_consensus: false.into() })
+impl ThreadPlacement {
+    pub fn new(threads: Threads) -> Arc<ThreadPlacement> {
+        Arc::new(ThreadPlacement {
+            threads,
+            wants_consensus_thread: false.into(),
+            is_on_consensus_thread: false.into(),
+        })
     }
 
-    fn is_settled(&self) -> bool {
-        self.wants_consensus.load(Relaxed) == self.is_on_consensus.load(Relaxed)
+    fn is_on_wanted_thread(&self) -> bool {
+        self.wants_consensus_thread.load(Relaxed) == self.is_on_consensus_thread.load(Relaxed)
     }
 
     /// Spawns the connection's task, and respawns it on the other thread whenever a request needs that.
-    pub fn spawn(self: Arc<Self>, mut connection: Running<()>) {
-        let is_on_consensus = self.wants_consensus.load(Relaxed);
-        self.is_on_consensus.store(is_on_consensus, Relaxed);
-        let thread = if is_on_consensus { &self.threads.consensus } else { &self.threads.serving }.clone();
+    pub fn spawn(self: Arc<Self>, mut connection: BoxedFuture<()>) {
+        let is_on_consensus_thread = self.wants_consensus_thread.load(Relaxed);
+        self.is_on_consensus_thread.store(is_on_consensus_thread, Relaxed);
+        let thread =
+            if is_on_consensus_thread { &self.threads.consensus } else { &self.threads.serving }.clone();
         thread.spawn(async move {
             let must_move = poll_fn(|context| match connection.as_mut().poll(context) {
-                Poll::Pending if self.is_settled() => Poll::Pending,
+                Poll::Pending if self.is_on_wanted_thread() => Poll::Pending,
                 polled => Poll::Ready(polled.is_pending()),
             });
             if must_move.await {
@@ -61,11 +66,11 @@ impl Placement {
     }
 
     /// Moves the connection's task to the thread that serves `path`.
-    pub async fn move_for(&self, path: &str) {
+    pub async fn move_to_thread_for(&self, path: &str) {
         let is_raft = matches!(path, "/raft" | "/raft/probing") || path.starts_with("/raft/stream/");
-        self.wants_consensus.store(is_raft, Relaxed);
+        self.wants_consensus_thread.store(is_raft, Relaxed);
         // No waker is needed: the future is polled again when it is respawned on the other thread.
-        poll_fn(|_| if self.is_settled() { Poll::Ready(()) } else { Poll::Pending }).await;
+        poll_fn(|_| if self.is_on_wanted_thread() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 }
 
@@ -79,17 +84,20 @@ mod tests {
     fn only_raft_messages_run_on_the_consensus_thread() {
         let reactors = Reactors::start(1).unwrap();
         let threads = Threads { consensus: reactors.consensus().clone(), serving: reactors.first().clone() };
-        let placement = Placement::new(threads);
-        let (names, seen) = mpsc::channel();
-        let note = move || names.send(thread::current().name().unwrap().to_string()).unwrap();
+        let placement = ThreadPlacement::new(threads);
+        let (names, thread_names) = mpsc::channel();
+        let record_thread = move || names.send(thread::current().name().unwrap().to_string()).unwrap();
         placement.clone().spawn(Box::pin(async move {
-            note();
+            record_thread();
             for path in ["/raft", "/raft/stream/message/1", "/leases", "/raft/snapshot", "/raft/probing"] {
-                placement.move_for(path).await;
-                note();
+                placement.move_to_thread_for(path).await;
+                record_thread();
             }
         }));
-        let seen: Vec<String> = seen.iter().collect();
-        assert_eq!(seen, ["reactor-0", "consensus", "consensus", "reactor-0", "reactor-0", "consensus"]);
+        let thread_names: Vec<String> = thread_names.iter().collect();
+        assert_eq!(
+            thread_names,
+            ["reactor-0", "consensus", "consensus", "reactor-0", "reactor-0", "consensus"]
+        );
     }
 }

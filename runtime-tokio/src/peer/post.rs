@@ -1,5 +1,5 @@
 //! `POST /raft`: one message to a peer that has no stream from this member.
-use super::{call::PROTOBUF, client::Connection, dial::failure, links::Net, wire::CHUNK_BYTES};
+use super::{call::PROTOBUF_HEADERS, client::Connection, dial::failure, links::Net, wire::CHUNK_BYTES};
 use crate::warn_throttled;
 use bytes::Bytes;
 use detcd_driver::transport::{ConnectionId, Failure};
@@ -12,32 +12,32 @@ use std::{
 use tokio::time::timeout;
 
 /// etcd's error for a message from a removed member.
-pub const FROM_REMOVED: &str = "cannot process message from removed member";
+pub const REMOVED_SENDER_ERROR: &str = "cannot process message from removed member";
 /// Maximum size of a response in bytes.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 /// Idle `POST /raft` connections to one peer, with their URLs. Their number is bounded by the peak of posts in flight.
 #[derive(Default)]
-pub struct KeptConnections(Mutex<Vec<(Connection, String)>>);
+pub struct IdleConnections(Mutex<Vec<(Connection, String)>>);
 
-impl KeptConnections {
+impl IdleConnections {
     fn lock(&self) -> MutexGuard<'_, Vec<(Connection, String)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn take(&self, url: &str) -> Option<Connection> {
-        let (mut connection, kept_url) = self.lock().pop()?;
-        (kept_url == url && connection.is_usable().await).then_some(connection)
+        let (mut connection, idle_url) = self.lock().pop()?;
+        (idle_url == url && connection.is_usable().await).then_some(connection)
     }
 }
 
-pub async fn post(net: Net, id: ConnectionId, url: String, body: Bytes, kept: Arc<KeptConnections>) {
-    match request(&net, id, &url, body, &kept).await {
+pub async fn post(net: Net, id: ConnectionId, url: String, body: Bytes, idle: Arc<IdleConnections>) {
+    match request(&net, id, &url, body, &idle).await {
         Ok(connection) => {
-            kept.lock().push((connection, url));
-            net.transport().posted(id);
+            idle.lock().push((connection, url));
+            net.transport().on_posted(id);
         }
-        Err(failure) => net.transport().failed(id, &failure),
+        Err(failure) => net.transport().on_failed(id, &failure),
     }
 }
 
@@ -46,15 +46,15 @@ async fn request(
     id: ConnectionId,
     url: &str,
     body: Bytes,
-    kept: &KeptConnections,
+    idle: &IdleConnections,
 ) -> Result<Connection, Failure> {
-    let mut connection = match kept.take(url).await {
+    let mut connection = match idle.take(url).await {
         Some(connection) => connection,
         None => net.connect(url).await.map_err(failure)?,
     };
-    let wait_max = wait_max(net.read_timeout(), body.len());
+    let post_timeout = post_timeout(net.read_timeout(), body.len());
     let response = connection
-        .request(net.identity(), Method::POST, "/raft", &PROTOBUF, body, wait_max)
+        .request(net.identity(), Method::POST, "/raft", &PROTOBUF_HEADERS, body, post_timeout)
         .await
         .map_err(failure)?;
     let status = response.status();
@@ -67,7 +67,7 @@ async fn request(
     let text = String::from_utf8_lossy(&text);
     let error = text.trim_end();
     warn_throttled!("remote-peer-id" = %id.peer, status = status.as_str(), error, "the peer rejected a message");
-    Err(if status == StatusCode::FORBIDDEN && error.contains(FROM_REMOVED) {
+    Err(if status == StatusCode::FORBIDDEN && error.contains(REMOVED_SENDER_ERROR) {
         Failure::Removed
     } else {
         failure(error)
@@ -75,7 +75,7 @@ async fn request(
 }
 
 /// Allows one `timeout` per chunk, so that a large message on a slow link gets as much time as it would on a stream.
-fn wait_max(timeout: Duration, bytes: usize) -> Duration {
+fn post_timeout(timeout: Duration, bytes: usize) -> Duration {
     timeout.saturating_mul(u32::try_from(1 + bytes / CHUNK_BYTES).unwrap_or(u32::MAX))
 }
 
@@ -85,7 +85,7 @@ mod tests {
 
     #[test]
     fn the_timeout_grows_with_the_message() {
-        let seconds = |bytes| wait_max(Duration::from_secs(5), bytes).as_secs();
+        let seconds = |bytes| post_timeout(Duration::from_secs(5), bytes).as_secs();
         assert_eq!([seconds(100), seconds(1 << 20)], [5, 85]);
     }
 }

@@ -15,7 +15,7 @@ use std::{
 use tokio::time::{sleep, timeout};
 
 /// The probe interval, as in etcd: one second less than the default read timeout.
-const INTERVAL: Duration = Duration::from_secs(4);
+const PROBE_INTERVAL: Duration = Duration::from_secs(4);
 /// As in etcd, a larger clock drift is logged, once per `DRIFT_WARNING_INTERVAL`.
 const DRIFT_MAX: Duration = Duration::from_secs(1);
 const DRIFT_WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -37,10 +37,10 @@ struct Sample {
 
 /// Probes the peer periodically, forever.
 pub async fn probe(net: Net, peer: MemberId, meters: Arc<LinkMeters>) {
-    let (mut kept, mut rtt, mut next_warning) = (None, Duration::ZERO, Instant::now());
+    let (mut idle_connection, mut rtt, mut next_warning) = (None, Duration::ZERO, Instant::now());
     loop {
-        sleep(INTERVAL).await;
-        match measure(&net, peer, &mut kept).await {
+        sleep(PROBE_INTERVAL).await;
+        match measure(&net, peer, &mut idle_connection).await {
             Ok(sample) => {
                 rtt = sample.rtt;
                 meters.round_trip.observe(Span(u64::try_from(rtt.as_nanos()).unwrap_or(u64::MAX)));
@@ -66,16 +66,20 @@ pub async fn probe(net: Net, peer: MemberId, meters: Arc<LinkMeters>) {
     }
 }
 
-async fn measure(net: &Net, peer: MemberId, kept: &mut Option<Connection>) -> Result<Sample, String> {
-    let usable = match kept.take() {
+async fn measure(
+    net: &Net,
+    peer: MemberId,
+    idle_connection: &mut Option<Connection>,
+) -> Result<Sample, String> {
+    let usable = match idle_connection.take() {
         Some(mut connection) => connection.is_usable().await.then_some(connection),
         None => None,
     };
     let mut connection = match usable {
         Some(connection) => connection,
-        None => net.connect(&net.url(peer).ok_or("the peer has no URL")?).await.map_err(text)?,
+        None => net.connect(&net.url(peer).ok_or("the peer has no URL")?).await.map_err(error_message)?,
     };
-    let (begun, sent_nanos) = (Instant::now(), clock::wall_nanos());
+    let (started_at, sent_nanos) = (Instant::now(), clock::wall_nanos());
     let response = connection.request(
         net.identity(),
         Method::GET,
@@ -84,18 +88,19 @@ async fn measure(net: &Net, peer: MemberId, kept: &mut Option<Connection>) -> Re
         Bytes::new(),
         net.read_timeout(),
     );
-    let response = response.await.map_err(text)?;
-    let rtt = begun.elapsed();
+    let response = response.await.map_err(error_message)?;
+    let rtt = started_at.elapsed();
     if response.status() != StatusCode::OK {
         return Err(format!("got unexpected HTTP status code {}", response.status()));
     }
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
-    let body = timeout(net.read_timeout(), body).await.map_err(text)?.map_err(text)?.to_bytes();
-    *kept = Some(connection);
+    let body =
+        timeout(net.read_timeout(), body).await.map_err(error_message)?.map_err(error_message)?.to_bytes();
+    *idle_connection = Some(connection);
     Ok(Sample { rtt, drift: high_drift(&body, sent_nanos, rtt) })
 }
 
-fn text(error: impl ToString) -> String {
+fn error_message(error: impl ToString) -> String {
     error.to_string()
 }
 
@@ -104,8 +109,8 @@ fn text(error: impl ToString) -> String {
 fn high_drift(body: &[u8], sent_nanos: u64, rtt: Duration) -> Option<Duration> {
     let Health { now } = serde_json::from_slice(body).ok()?;
     let peer_nanos = u64::try_from(DateTime::parse_from_rfc3339(&now).ok()?.timestamp_nanos_opt()?).ok()?;
-    let at_least = Duration::from_nanos(sent_nanos.checked_sub(peer_nanos)?);
-    (at_least > DRIFT_MAX).then(|| at_least + rtt / 2)
+    let drift_min = Duration::from_nanos(sent_nanos.checked_sub(peer_nanos)?);
+    (drift_min > DRIFT_MAX).then(|| drift_min + rtt / 2)
 }
 
 #[cfg(test)]

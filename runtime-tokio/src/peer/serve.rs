@@ -1,33 +1,33 @@
 //! The peer port's HTTP handlers: Raft streams, `POST /raft`, snapshots and non-Raft requests.
 use super::{
-    body::Reader,
-    call::{NOT_LEARNER, NOT_READY, PARTIAL_PATH},
+    body::BodyReader,
+    call::{LEARNER_NOT_READY, NOT_LEARNER, PARTIAL_SNAPSHOT_PATH},
     download,
-    hashes::{COMPACTED, FUTURE_REVISION, HashKvJson, HashKvRequest, REVISION_LOST},
+    hashes::{COMPACTED, FUTURE_REVISION, HashKvJson, HashKvRequest, REVISION_LOST_SUFFIX},
     headers::{self, RAFT_TO, sender},
     links::Net,
     members,
-    opening::Opening,
-    placement::Placement,
-    post::FROM_REMOVED,
+    opening::StartupGate,
+    placement::ThreadPlacement,
+    post::REMOVED_SENDER_ERROR,
     renewals, upload,
     version::VersionJson,
     wire::MessageStream,
 };
 use crate::{
-    process::{clock, stop::Stopping, workers},
+    process::{clock, stop::StopSignal, workers},
     protocol::{
-        http1::{self, HeadTimeout},
-        read_to_end::ReadToEnd,
-        response::{self, Answer, json, text},
+        http1::{self, HeaderTimeout},
+        read_to_end::DrainOnDrop,
+        response::{self, HttpResponse, json, text_line},
         target,
     },
     transport::socket,
 };
 use bytes::Bytes;
-use detcd_core::{ClientError, Member, MemberId, checkpoint::Beginning};
+use detcd_core::{ClientError, Member, MemberId, checkpoint::ImagePrefix};
 use detcd_driver::{
-    CallFailed, Node, PeerAnswer, PeerCall, Runtime,
+    CallFailed, Node, PeerCall, PeerResponse, Runtime,
     transport::{MESSAGE_BYTES_MAX, Refusal, Sender, Stream},
 };
 use detcd_proto::{Message as _, etcdserverpb as pb, leasepb};
@@ -43,128 +43,130 @@ const REQUEST_BYTES_MAX: usize = 64 * 1024;
 const KEY_BYTES_TYPICAL: usize = 64;
 
 /// Handles non-Raft requests from peers.
-pub trait PeerFront: Clone + Send + Sync + 'static {
+pub trait PeerHandler: Clone + Send + Sync + 'static {
     /// The member list, ascending by ID.
     fn members(&self) -> Vec<Member>;
-    fn call(&self, call: PeerCall) -> impl Future<Output = Result<PeerAnswer, CallFailed>> + Send;
+    fn call(&self, call: PeerCall) -> impl Future<Output = Result<PeerResponse, CallFailed>> + Send;
 }
 
 pub(super) async fn serve_connection(
     stream: socket::Stream,
-    opening: Opening<impl PeerFront>,
-    placement: Arc<Placement>,
-    mut stopping: Stopping,
+    gate: StartupGate<impl PeerHandler>,
+    placement: Arc<ThreadPlacement>,
+    mut stopping: StopSignal,
 ) {
-    let cut = Arc::new(Notify::new());
-    let seat = stream.seat();
+    let close_signal = Arc::new(Notify::new());
+    let seat = stream.slot();
     let service = service_fn(|request| {
-        let (opening, cut, placement) = (opening.clone(), cut.clone(), placement.clone());
-        let (mut request, seat) = (ReadToEnd::of(request), seat.clone());
+        let (gate, close_signal, placement) = (gate.clone(), close_signal.clone(), placement.clone());
+        let (mut request, seat) = (DrainOnDrop::wrap(request), seat.clone());
         async move {
             let is_subtree = |path: &str| matches!(path, "/raft/stream" | "/members/promote");
-            if let Some(response) = target::resolve(&mut request, is_subtree) {
+            if let Some(response) = target::normalize_or_respond(&mut request, is_subtree) {
                 return Ok(response.map(Either::Left));
             }
-            placement.move_for(request.uri().path()).await;
-            Ok::<_, Infallible>(match opening.wait(request.headers()).await {
-                Some((net, front)) => {
-                    let is_link = super::accept::is_link(request.uri().path());
-                    let is_ours = || net.identity().mismatch(request.headers()).is_none();
-                    let _request = seat.begin_request(is_link && is_ours());
-                    let response = answer(net, front, cut, request).await;
+            placement.move_to_thread_for(request.uri().path()).await;
+            Ok::<_, Infallible>(match gate.wait(request.headers()).await {
+                Some((net, handler)) => {
+                    let is_raft_path = super::accept::is_raft_path(request.uri().path());
+                    let is_from_our_cluster = || net.identity().mismatch_error(request.headers()).is_none();
+                    let _request = seat.begin_request(is_raft_path && is_from_our_cluster());
+                    let response = http_response(net, handler, close_signal, request).await;
                     if matches!(response.body(), Either::Right(_)) {
                         seat.release();
                     }
                     response
                 }
-                None => text(StatusCode::SERVICE_UNAVAILABLE, "the member starts").map(Either::Left),
+                None => text_line(StatusCode::SERVICE_UNAVAILABLE, "the member starts").map(Either::Left),
             })
         }
     });
-    let connection = http1::connection(stream, HeadTimeout::PEERS, service);
+    let connection = http1::serve_connection(stream, HeaderTimeout::PEERS, service);
     tokio::select! {
         // Connection errors are ignored here: the transport reports a disconnected peer.
         _ = connection => {}
-        () = cut.notified() => {}
-        () = stopping.cut() => {}
+        () = close_signal.notified() => {}
+        () = stopping.wait_for_close() => {}
     }
 }
 
-impl<R: Runtime> PeerFront for Node<R> {
+impl<R: Runtime> PeerHandler for Node<R> {
     fn members(&self) -> Vec<Member> {
         self.latest().view.members.to_vec()
     }
 
-    async fn call(&self, call: PeerCall) -> Result<PeerAnswer, CallFailed> {
-        self.peer(call).await
+    async fn call(&self, call: PeerCall) -> Result<PeerResponse, CallFailed> {
+        self.serve_peer_call(call).await
     }
 }
 
 type PeerBody = Either<Full<Bytes>, MessageStream>;
 
-async fn answer(
+async fn http_response(
     net: Net,
-    front: impl PeerFront,
-    cut: Arc<Notify>,
-    request: Request<ReadToEnd>,
+    handler: impl PeerHandler,
+    close_signal: Arc<Notify>,
+    request: Request<DrainOnDrop>,
 ) -> Response<PeerBody> {
     let path = request.uri().path().to_string();
-    let answer = match path.as_str() {
-        "/raft" => post_message(&net, request).await,
-        upload::PATH => download::receive(&net, Beginning::default(), request).await,
+    let http_response = match path.as_str() {
+        "/raft" => serve_raft_post(&net, request).await,
+        upload::PATH => download::receive(&net, ImagePrefix::default(), request).await,
         "/raft/probing" => {
             let now = clock::rfc3339(clock::wall_nanos(), 9);
             json(format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
         }
-        "/members" => not_get(&request).unwrap_or_else(|| json(members::write(front.members()))),
-        "/version" => version(&front, &request).await,
-        "/leases" | "/leases/internal" | renewals::PATH => lease(&net, &front, request).await,
-        "/members/hashkv" => hash_kv(&net, &front, request).await,
-        "/downgrade/enabled" => downgrade_enabled(&front, &request).await,
+        "/members" => reject_unless_get(&request).unwrap_or_else(|| json(members::encode(handler.members()))),
+        "/version" => version(&handler, &request).await,
+        "/leases" | "/leases/internal" | renewals::PATH => serve_lease_call(&net, &handler, request).await,
+        "/members/hashkv" => hash_kv(&net, &handler, request).await,
+        "/downgrade/enabled" => downgrade_enabled(&handler, &request).await,
         _ => match (path.strip_prefix("/raft/stream/"), path.strip_prefix("/members/promote/")) {
-            (_, Some(id)) => promote(&front, id, &request).await,
-            (Some(rest), None) => match accept_stream(&net, rest, &request, cut) {
+            (_, Some(id)) => promote(&handler, id, &request).await,
+            (Some(rest), None) => match accept_stream(&net, rest, &request, close_signal) {
                 Ok(stream) => {
                     let mut response = Response::new(Either::Right(stream));
-                    net.identity().answer_headers(response.headers_mut());
+                    net.identity().add_response_headers(response.headers_mut());
                     return response;
                 }
                 Err(error) => *error,
             },
             (None, None) => match path.rsplit_once('/') {
-                Some((upload::PATH_FROM, skipped)) => match download::parse_skipped(skipped) {
+                Some((upload::RESUME_PATH, skipped)) => match download::parse_resume_point(skipped) {
                     Some(skipped) => download::receive(&net, skipped, request).await,
                     None => response::not_found(),
                 },
-                Some((PARTIAL_PATH, position)) => partial_snapshot(&net, &front, position, &request).await,
+                Some((PARTIAL_SNAPSHOT_PATH, position)) => {
+                    partial_snapshot(&net, &handler, position, &request).await
+                }
                 _ => response::not_found(),
             },
         },
     };
-    let mut answer = answer.map(Either::Left);
-    net.identity().answer_headers(answer.headers_mut());
-    answer
+    let mut http_response = http_response.map(Either::Left);
+    net.identity().add_response_headers(http_response.headers_mut());
+    http_response
 }
 
 /// Returns an error response unless the method is GET.
-fn not_get(request: &Request<ReadToEnd>) -> Option<Answer> {
+fn reject_unless_get(request: &Request<DrainOnDrop>) -> Option<HttpResponse> {
     (request.method() != Method::GET).then(|| response::method_not_allowed("GET"))
 }
 
 fn accept_stream(
     net: &Net,
     rest: &str,
-    request: &Request<ReadToEnd>,
-    cut: Arc<Notify>,
-) -> Result<MessageStream, Box<Answer>> {
-    if let Some(error) = not_get(request) {
+    request: &Request<DrainOnDrop>,
+    close_signal: Arc<Notify>,
+) -> Result<MessageStream, Box<HttpResponse>> {
+    if let Some(error) = reject_unless_get(request) {
         return Err(Box::new(error));
     }
-    let reject = |status, why| Err(Box::new(text(status, why)));
-    if let Some(why) = net.identity().mismatch(request.headers()) {
-        return reject(StatusCode::PRECONDITION_FAILED, why);
+    let reject = |status, reason| Err(Box::new(text_line(status, reason)));
+    if let Some(reason) = net.identity().mismatch_error(request.headers()) {
+        return reject(StatusCode::PRECONDITION_FAILED, reason);
     }
-    let not_found = |why| reject(StatusCode::NOT_FOUND, why);
+    let not_found = |reason| reject(StatusCode::NOT_FOUND, reason);
     let Some((kind, from)) = rest.split_once('/') else { return not_found("invalid path") };
     let kind = match kind {
         "msgapp" => Stream::Append,
@@ -177,7 +179,7 @@ fn accept_stream(
     let receiver =
         request.headers().get(RAFT_TO).and_then(|to| u64::from_str_radix(to.to_str().ok()?, 16).ok());
     let sender = Sender { id, urls: urls.unwrap_or_default() };
-    match MessageStream::accept(net, &sender, MemberId(receiver.unwrap_or_default()), kind, cut) {
+    match MessageStream::accept(net, &sender, MemberId(receiver.unwrap_or_default()), kind, close_signal) {
         Ok(stream) => Ok(stream),
         Err(Refusal::Removed) => Err(Box::new(response::empty(StatusCode::GONE))),
         Err(Refusal::UnknownSender | Refusal::Malformed) => not_found("error sender not found"),
@@ -185,50 +187,50 @@ fn accept_stream(
     }
 }
 
-async fn post_message(net: &Net, request: Request<ReadToEnd>) -> Answer {
+async fn serve_raft_post(net: &Net, request: Request<DrainOnDrop>) -> HttpResponse {
     if request.method() != Method::POST {
         return response::method_not_allowed("POST");
     }
-    if let Some(why) = net.identity().mismatch(request.headers()) {
-        return text(StatusCode::PRECONDITION_FAILED, why);
+    if let Some(reason) = net.identity().mismatch_error(request.headers()) {
+        return text_line(StatusCode::PRECONDITION_FAILED, reason);
     }
     let sender = sender(request.headers());
     let limit = usize::try_from(MESSAGE_BYTES_MAX).unwrap_or(usize::MAX);
-    let Some(body) = Reader::new(request.into_body(), net.read_timeout()).whole(limit).await else {
-        return text(StatusCode::BAD_REQUEST, "error reading raft message");
+    let Some(body) = BodyReader::new(request.into_body(), net.read_timeout()).read_to_end(limit).await else {
+        return text_line(StatusCode::BAD_REQUEST, "error reading raft message");
     };
-    net.room().await;
-    let forbidden = |why| {
-        let mut error = json(format!("{{\"message\":\"{why}\"}}"));
+    net.wait_for_capacity().await;
+    let forbidden = |reason| {
+        let mut error = json(format!("{{\"message\":\"{reason}\"}}"));
         *error.status_mut() = StatusCode::FORBIDDEN;
         error
     };
     let accepted = net.transport().accept_post(sender.as_ref(), body);
     match accepted {
         Ok(()) => response::empty(StatusCode::NO_CONTENT),
-        Err(Refusal::Removed) => forbidden(FROM_REMOVED),
+        Err(Refusal::Removed) => forbidden(REMOVED_SENDER_ERROR),
         Err(Refusal::WrongReceiver | Refusal::UnknownSender) => {
             forbidden("cannot process message to mismatch member")
         }
-        Err(Refusal::Malformed) => text(StatusCode::BAD_REQUEST, "error unmarshalling raft message"),
+        Err(Refusal::Malformed) => text_line(StatusCode::BAD_REQUEST, "error unmarshalling raft message"),
     }
 }
 
-async fn promote(front: &impl PeerFront, id: &str, request: &Request<ReadToEnd>) -> Answer {
+async fn promote(handler: &impl PeerHandler, id: &str, request: &Request<DrainOnDrop>) -> HttpResponse {
     if request.method() != Method::POST {
         return response::method_not_allowed("POST");
     }
     let Ok(number) = id.parse() else {
-        return text(StatusCode::NOT_FOUND, &format!("member {id} not found in cluster"));
+        return text_line(StatusCode::NOT_FOUND, &format!("member {id} not found in cluster"));
     };
     let token = request.headers().get(header::AUTHORIZATION).and_then(|token| token.to_str().ok());
     let call = PeerCall::Promote { id: MemberId(number), token: token.map(str::to_string) };
-    match front.call(call).await {
-        Ok(PeerAnswer::Promoted(list)) => json(members::write(list)),
-        Err(CallFailed::NotFound) => text(StatusCode::NOT_FOUND, "membership: ID not found"),
-        Err(CallFailed::NotLearner) => text(StatusCode::PRECONDITION_FAILED, NOT_LEARNER),
-        Err(CallFailed::NotReady) => text(StatusCode::PRECONDITION_FAILED, NOT_READY),
-        Err(CallFailed::TimedOut) => text(StatusCode::REQUEST_TIMEOUT, ClientError::Timeout.text()),
+    match handler.call(call).await {
+        Ok(PeerResponse::Promoted(list)) => json(members::encode(list)),
+        Err(CallFailed::NotFound) => text_line(StatusCode::NOT_FOUND, "membership: ID not found"),
+        Err(CallFailed::NotLearner) => text_line(StatusCode::PRECONDITION_FAILED, NOT_LEARNER),
+        Err(CallFailed::NotReady) => text_line(StatusCode::PRECONDITION_FAILED, LEARNER_NOT_READY),
+        Err(CallFailed::TimedOut) => text_line(StatusCode::REQUEST_TIMEOUT, ClientError::Timeout.text()),
         Ok(_)
         | Err(
             CallFailed::Refused
@@ -244,113 +246,119 @@ async fn promote(front: &impl PeerFront, id: &str, request: &Request<ReadToEnd>)
     }
 }
 
-async fn version(front: &impl PeerFront, request: &Request<ReadToEnd>) -> Answer {
-    if let Some(error) = not_get(request) {
+async fn version(handler: &impl PeerHandler, request: &Request<DrainOnDrop>) -> HttpResponse {
+    if let Some(error) = reject_unless_get(request) {
         return error;
     }
-    match front.call(PeerCall::Version).await {
-        Ok(PeerAnswer::Version(versions)) => json(response::to_json(&VersionJson::from(versions))),
-        _ => text(StatusCode::INTERNAL_SERVER_ERROR, "version is unknown"),
+    match handler.call(PeerCall::Version).await {
+        Ok(PeerResponse::Version(versions)) => json(response::to_json(&VersionJson::from(versions))),
+        _ => text_line(StatusCode::INTERNAL_SERVER_ERROR, "version is unknown"),
     }
 }
 
 /// Serves `/members/hashkv`. As in etcd, the request is a GET with a body.
-async fn hash_kv(net: &Net, front: &impl PeerFront, request: Request<ReadToEnd>) -> Answer {
-    if let Some(error) = not_get(&request) {
+async fn hash_kv(net: &Net, handler: &impl PeerHandler, request: Request<DrainOnDrop>) -> HttpResponse {
+    if let Some(error) = reject_unless_get(&request) {
         return error;
     }
     // On this path etcd sends only the cluster ID header, so versions are not checked.
     let cluster = request.headers().get(headers::CLUSTER_ID);
     if cluster.is_some_and(|id| *id != headers::hex(net.identity().cluster.0)) {
-        return text(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
+        return text_line(StatusCode::PRECONDITION_FAILED, "cluster ID mismatch");
     }
-    let Some(body) = Reader::new(request.into_body(), net.read_timeout()).whole(REQUEST_BYTES_MAX).await
+    let Some(body) =
+        BodyReader::new(request.into_body(), net.read_timeout()).read_to_end(REQUEST_BYTES_MAX).await
     else {
-        return text(StatusCode::BAD_REQUEST, "error reading body");
+        return text_line(StatusCode::BAD_REQUEST, "error reading body");
     };
     let Ok(HashKvRequest { revision }) = serde_json::from_slice(&body) else {
-        return text(StatusCode::BAD_REQUEST, "error unmarshalling request");
+        return text_line(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
-    match front.call(PeerCall::HashKv { revision }).await {
-        Ok(PeerAnswer::HashKv(hash)) => json(response::to_json(&HashKvJson::from(hash))),
-        Err(CallFailed::Compacted) => text(StatusCode::BAD_REQUEST, COMPACTED),
-        Err(CallFailed::FutureRevision) => text(StatusCode::BAD_REQUEST, FUTURE_REVISION),
+    match handler.call(PeerCall::HashKv { revision }).await {
+        Ok(PeerResponse::HashKv(hash)) => json(response::to_json(&HashKvJson::from(hash))),
+        Err(CallFailed::Compacted) => text_line(StatusCode::BAD_REQUEST, COMPACTED),
+        Err(CallFailed::FutureRevision) => text_line(StatusCode::BAD_REQUEST, FUTURE_REVISION),
         Err(CallFailed::RevisionLost) => {
-            text(StatusCode::BAD_REQUEST, &format!("{FUTURE_REVISION}, {REVISION_LOST}"))
+            text_line(StatusCode::BAD_REQUEST, &format!("{FUTURE_REVISION}, {REVISION_LOST_SUFFIX}"))
         }
-        _ => text(StatusCode::INTERNAL_SERVER_ERROR, "the hash is unknown"),
+        _ => text_line(StatusCode::INTERNAL_SERVER_ERROR, "the hash is unknown"),
     }
 }
 
 /// Serves the checksums of a partly received snapshot, so that the sender can resume the transfer.
 async fn partial_snapshot(
     net: &Net,
-    front: &impl PeerFront,
+    handler: &impl PeerHandler,
     position: &str,
-    request: &Request<ReadToEnd>,
-) -> Answer {
-    if let Some(error) = not_get(request) {
+    request: &Request<DrainOnDrop>,
+) -> HttpResponse {
+    if let Some(error) = reject_unless_get(request) {
         return error;
     }
-    if let Some(why) = net.identity().mismatch(request.headers()) {
-        return text(StatusCode::PRECONDITION_FAILED, why);
+    if let Some(reason) = net.identity().mismatch_error(request.headers()) {
+        return text_line(StatusCode::PRECONDITION_FAILED, reason);
     }
     let position =
         position.split_once('-').and_then(|(term, index)| term.parse().ok().zip(index.parse().ok()));
     let Some((term, index)) = position else { return response::not_found() };
-    match front.call(PeerCall::Draft { term, index }).await {
-        Ok(PeerAnswer::Draft(sums)) => Response::new(Full::from(sums.encode())),
+    match handler.call(PeerCall::Draft { term, index }).await {
+        Ok(PeerResponse::Draft(checksums)) => Response::new(Full::from(checksums.encode())),
         _ => response::not_found(),
     }
 }
 
-async fn downgrade_enabled(front: &impl PeerFront, request: &Request<ReadToEnd>) -> Answer {
-    if let Some(error) = not_get(request) {
+async fn downgrade_enabled(handler: &impl PeerHandler, request: &Request<DrainOnDrop>) -> HttpResponse {
+    if let Some(error) = reject_unless_get(request) {
         return error;
     }
-    match front.call(PeerCall::DowngradeEnabled).await {
-        Ok(PeerAnswer::DowngradeEnabled(enabled)) => {
-            let mut answer = Response::new(Full::from(enabled.to_string()));
-            answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-            answer
+    match handler.call(PeerCall::DowngradeEnabled).await {
+        Ok(PeerResponse::DowngradeEnabled(enabled)) => {
+            let mut http_response = Response::new(Full::from(enabled.to_string()));
+            http_response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+            http_response
         }
-        _ => text(StatusCode::INTERNAL_SERVER_ERROR, "the downgrade status is unknown"),
+        _ => text_line(StatusCode::INTERNAL_SERVER_ERROR, "the downgrade status is unknown"),
     }
 }
 
-async fn lease(net: &Net, front: &impl PeerFront, request: Request<ReadToEnd>) -> Answer {
+async fn serve_lease_call(
+    net: &Net,
+    handler: &impl PeerHandler,
+    request: Request<DrainOnDrop>,
+) -> HttpResponse {
     if request.method() != Method::POST {
         return response::method_not_allowed("POST");
     }
-    let (head, body) = request.into_parts();
-    let bytes_max = if head.uri.path() == renewals::PATH { renewals::BYTES_MAX } else { REQUEST_BYTES_MAX };
-    let Some(body) = Reader::new(body, net.read_timeout()).whole(bytes_max).await else {
-        return text(StatusCode::BAD_REQUEST, "error reading body");
+    let (parts, body) = request.into_parts();
+    let bytes_max = if parts.uri.path() == renewals::PATH { renewals::BYTES_MAX } else { REQUEST_BYTES_MAX };
+    let Some(body) = BodyReader::new(body, net.read_timeout()).read_to_end(bytes_max).await else {
+        return text_line(StatusCode::BAD_REQUEST, "error reading body");
     };
-    let call = match head.uri.path() {
+    let call = match parts.uri.path() {
         "/leases" => pb::LeaseKeepAliveRequest::decode(body).map(PeerCall::KeepAlive).ok(),
         renewals::PATH => renewals::read_leases(&body).map(PeerCall::Renew),
         _ => leasepb::LeaseInternalRequest::decode(body).map(PeerCall::TimeToLive).ok(),
     };
-    let Some(call) = call else { return text(StatusCode::BAD_REQUEST, "error unmarshalling request") };
-    let bytes = match front.call(call).await {
-        Ok(PeerAnswer::KeepAlive(answer)) => answer.encode_to_vec(),
-        Ok(PeerAnswer::Renewed(ttls)) => renewals::write_ttls(&ttls),
-        Ok(PeerAnswer::TimeToLive(answer)) => {
-            let keys = answer.lease_time_to_live_response.as_ref().map_or(0, |response| response.keys.len());
-            workers::work_on(keys * KEY_BYTES_TYPICAL, move || answer.encode_to_vec()).await
+    let Some(call) = call else { return text_line(StatusCode::BAD_REQUEST, "error unmarshalling request") };
+    let bytes = match handler.call(call).await {
+        Ok(PeerResponse::KeepAlive(http_response)) => http_response.encode_to_vec(),
+        Ok(PeerResponse::Renewed(ttls)) => renewals::write_ttls(&ttls),
+        Ok(PeerResponse::TimeToLive(http_response)) => {
+            let keys =
+                http_response.lease_time_to_live_response.as_ref().map_or(0, |response| response.keys.len());
+            workers::offload_if_large(keys * KEY_BYTES_TYPICAL, move || http_response.encode_to_vec()).await
         }
-        Err(CallFailed::NotFound) => return text(StatusCode::NOT_FOUND, "lease not found"),
+        Err(CallFailed::NotFound) => return text_line(StatusCode::NOT_FOUND, "lease not found"),
         Err(CallFailed::TimedOut) => {
-            let why = "waiting for node to catch up its applied index has timed out";
-            return text(StatusCode::REQUEST_TIMEOUT, why);
+            let reason = "waiting for node to catch up its applied index has timed out";
+            return text_line(StatusCode::REQUEST_TIMEOUT, reason);
         }
         Ok(_) | Err(_) => {
-            return text(StatusCode::INTERNAL_SERVER_ERROR, "not a primary lessor");
+            return text_line(StatusCode::INTERNAL_SERVER_ERROR, "not a primary lessor");
         }
     };
-    let mut answer = Response::new(Full::from(bytes));
+    let mut http_response = Response::new(Full::from(bytes));
     let protobuf = HeaderValue::from_static("application/protobuf");
-    answer.headers_mut().insert(header::CONTENT_TYPE, protobuf);
-    answer
+    http_response.headers_mut().insert(header::CONTENT_TYPE, protobuf);
+    http_response
 }

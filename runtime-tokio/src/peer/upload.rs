@@ -4,11 +4,11 @@ use super::{
     links::Net,
 };
 use bytes::{Bytes, BytesMut};
-use detcd_core::{MemberId, checkpoint::Beginning};
+use detcd_core::{MemberId, checkpoint::ImagePrefix};
 use detcd_driver::{
     StreamFailed,
     observe::meters::LinkMeters,
-    runtime::pipe::{Broken, PipeOut},
+    runtime::pipe::{BrokenPipe, PipeReader},
 };
 use detcd_proto::{Message as _, raftpb};
 use http::{HeaderValue, Method, Request, StatusCode, header};
@@ -29,14 +29,14 @@ use tokio::time::timeout;
 pub const PATH: &str = "/raft/snapshot";
 /// The path that resumes a snapshot transfer. It is followed by `/<byte>-<digest>`: the length and digest of the prefix
 /// to skip.
-pub const PATH_FROM: &str = "/raft/snapshot/from";
+pub const RESUME_PATH: &str = "/raft/snapshot/from";
 /// Maximum size of an error response in bytes.
 const ERROR_BYTES_MAX: usize = 64 * 1024;
 
 /// The body of a snapshot request: the length-prefixed MsgSnap, then the database, streamed from the driver.
 struct Upload {
-    head: Option<Bytes>,
-    body: PipeOut,
+    message_header: Option<Bytes>,
+    body: PipeReader,
     meters: Arc<LinkMeters>,
 }
 
@@ -48,8 +48,8 @@ impl Body for Upload {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
-        let chunk = match self.head.take() {
-            Some(head) => Poll::Ready(Ok(Some(head))),
+        let chunk = match self.message_header.take() {
+            Some(message_header) => Poll::Ready(Ok(Some(message_header))),
             None => self.body.poll_pull(cx),
         };
         chunk.map(|chunk| match chunk {
@@ -59,7 +59,7 @@ impl Body for Upload {
             }
             Ok(None) => None,
             // Closes the connection before the end of the body, so that the peer sees an incomplete snapshot.
-            Err(Broken) => Some(Err(io::ErrorKind::BrokenPipe.into())),
+            Err(BrokenPipe) => Some(Err(io::ErrorKind::BrokenPipe.into())),
         })
     }
 }
@@ -68,8 +68,8 @@ impl Body for Upload {
 pub async fn send(
     net: Net,
     message: raftpb::Message,
-    skipped: Beginning,
-    body: PipeOut,
+    skipped: ImagePrefix,
+    body: PipeReader,
 ) -> Result<(), StreamFailed> {
     let peer = MemberId(message.to);
     let (url, meters) = net.url(peer).zip(net.meters(peer)).ok_or(StreamFailed::Broken)?;
@@ -79,41 +79,42 @@ pub async fn send(
         net.transport().avoid_url(peer, &url);
         StreamFailed::Broken
     })?;
-    let mut head = BytesMut::new();
+    let mut message_header = BytesMut::new();
     let encoded = message.encode_to_vec();
-    head.extend_from_slice(&(encoded.len() as u64).to_be_bytes());
-    head.extend_from_slice(&encoded);
-    let mut request = Request::new(Upload { head: Some(head.freeze()), body, meters });
+    message_header.extend_from_slice(&(encoded.len() as u64).to_be_bytes());
+    message_header.extend_from_slice(&encoded);
+    let mut request = Request::new(Upload { message_header: Some(message_header.freeze()), body, meters });
     *request.method_mut() = Method::POST;
     let path = match skipped {
-        Beginning { bytes: 0, .. } => PATH.to_string(),
-        Beginning { bytes, digest } => format!("{PATH_FROM}/{bytes}-{digest:08x}"),
+        ImagePrefix { bytes: 0, .. } => PATH.to_string(),
+        ImagePrefix { bytes, digest } => format!("{RESUME_PATH}/{bytes}-{digest:08x}"),
     };
     *request.headers_mut() = net.identity().headers();
-    route.direct(&mut request, &path).map_err(|_| StreamFailed::Broken)?;
+    route.set_target(&mut request, &path).map_err(|_| StreamFailed::Broken)?;
     let octet_stream = HeaderValue::from_static("application/octet-stream");
     request.headers_mut().insert(header::CONTENT_TYPE, octet_stream);
 
-    let failed = |error: hyper::Error| {
+    let log_failure = |error: hyper::Error| {
         let error = ConnectionError::from(error).to_string();
         tracing::warn!("remote-peer-id" = %peer, url, error, "failed to send a snapshot to the peer");
         StreamFailed::Broken
     };
-    let (mut requests, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
+    let (mut requests, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(log_failure)?;
     // Connection errors are reported by `send_request`.
     let _connection = AbortOnDrop(tokio::spawn(async move { connection.await.ok() }).abort_handle());
-    let answer = requests.send_request(request).await.map_err(failed)?;
-    let status = answer.status();
+    let response = requests.send_request(request).await.map_err(log_failure)?;
+    let status = response.status();
     if status == StatusCode::NO_CONTENT {
         return Ok(());
     }
-    let text = timeout(net.read_timeout(), Limited::new(answer.into_body(), ERROR_BYTES_MAX).collect()).await;
+    let text =
+        timeout(net.read_timeout(), Limited::new(response.into_body(), ERROR_BYTES_MAX).collect()).await;
     let text = match text {
         Ok(Ok(text)) => String::from_utf8_lossy(&text.to_bytes()).trim_end().to_string(),
         Ok(Err(_)) | Err(_) => String::new(),
     };
     // A 500 response has the peer's own error message as its body. Other statuses are protocol errors, so the status is
     // included.
-    let is_reason = status == StatusCode::INTERNAL_SERVER_ERROR;
-    Err(StreamFailed::Refused(if is_reason { text } else { format!("{status}: {text}") }))
+    let is_peer_error = status == StatusCode::INTERNAL_SERVER_ERROR;
+    Err(StreamFailed::Refused(if is_peer_error { text } else { format!("{status}: {text}") }))
 }

@@ -4,14 +4,14 @@ use super::{
     client::AbortOnDrop,
     dial,
     links::{Net, Shared},
-    post::{self, KeptConnections},
+    post::{self, IdleConnections},
     probe,
 };
 use crate::{process::clock::Clock, warn_throttled};
 use bytes::Bytes;
 use detcd_core::{MemberId, Moment};
 use detcd_driver::{
-    Arrival,
+    PeerEvent,
     transport::{ConnectionId, Failure, Note, Refusal, Sender, Stream, Wire},
 };
 use hyper::body::{Body, Frame};
@@ -34,24 +34,24 @@ pub struct HttpWire {
     clock: Clock,
     timer: Option<AbortOnDrop>,
     requests: BTreeMap<ConnectionId, AbortOnDrop>,
-    served: BTreeMap<ConnectionId, Served>,
+    outgoing: BTreeMap<ConnectionId, OutgoingStream>,
     peers: BTreeMap<MemberId, PeerConnections>,
-    arrivals: VecDeque<Arrival>,
-    driver: Option<Waker>,
+    arrivals: VecDeque<PeerEvent>,
+    driver_waker: Option<Waker>,
 }
 
 /// The state of an outgoing Raft stream, kept until its [`MessageStream`] is dropped.
-struct Served {
-    body: Option<Waker>,
+struct OutgoingStream {
+    body_waker: Option<Waker>,
     /// Notified to close the connection, even while it is blocked in a write.
-    cut: Arc<Notify>,
+    close_signal: Arc<Notify>,
     /// The final bytes to send before the stream closes. Set by `finish`.
     last_bytes: Option<Bytes>,
 }
 
 struct PeerConnections {
     _probe: Option<AbortOnDrop>,
-    posts: Arc<KeptConnections>,
+    post_connections: Arc<IdleConnections>,
 }
 
 impl HttpWire {
@@ -61,10 +61,10 @@ impl HttpWire {
             clock: Clock::start(),
             timer: None,
             requests: BTreeMap::new(),
-            served: BTreeMap::new(),
+            outgoing: BTreeMap::new(),
             peers: BTreeMap::new(),
             arrivals: VecDeque::new(),
-            driver: None,
+            driver_waker: None,
         }
     }
 
@@ -72,12 +72,12 @@ impl HttpWire {
         self.arrivals.len() >= ARRIVALS_MAX
     }
 
-    pub fn poll_arrival(&mut self, context: &Context<'_>, has_room: &Notify) -> Poll<Arrival> {
+    pub fn poll_arrival(&mut self, context: &Context<'_>, capacity_available: &Notify) -> Poll<PeerEvent> {
         if self.arrivals.len() == ARRIVALS_MAX {
-            has_room.notify_waiters();
+            capacity_available.notify_waiters();
         }
         let Some(arrival) = self.arrivals.pop_front() else {
-            self.driver = Some(context.waker().clone());
+            self.driver_waker = Some(context.waker().clone());
             return Poll::Pending;
         };
         Poll::Ready(arrival)
@@ -113,35 +113,35 @@ impl Wire for HttpWire {
     }
 
     fn post(&mut self, id: ConnectionId, url: &str, body: Bytes) {
-        let kept = self.peers.get(&id.peer).map(|peer| peer.posts.clone()).unwrap_or_default();
-        let task = self.spawn(|net| post::post(net, id, url.to_owned(), body, kept));
+        let idle = self.peers.get(&id.peer).map(|peer| peer.post_connections.clone()).unwrap_or_default();
+        let task = self.spawn(|net| post::post(net, id, url.to_owned(), body, idle));
         self.requests.extend(task.map(|task| (id, task)));
     }
 
     fn flush(&mut self, id: ConnectionId) {
-        if let Some(body) = self.served.get_mut(&id).and_then(|served| served.body.take()) {
+        if let Some(body) = self.outgoing.get_mut(&id).and_then(|outgoing| outgoing.body_waker.take()) {
             body.wake();
         }
     }
 
     fn finish(&mut self, id: ConnectionId, last_bytes: Bytes) {
-        if let Some(served) = self.served.get_mut(&id) {
-            served.last_bytes = Some(last_bytes);
+        if let Some(outgoing) = self.outgoing.get_mut(&id) {
+            outgoing.last_bytes = Some(last_bytes);
             self.flush(id);
         }
     }
 
     fn close(&mut self, id: ConnectionId) {
         self.requests.remove(&id);
-        if let Some(served) = self.served.remove(&id) {
-            served.cut.notify_one();
+        if let Some(outgoing) = self.outgoing.remove(&id) {
+            outgoing.close_signal.notify_one();
         }
     }
 
-    fn deliver(&mut self, arrival: Arrival) {
+    fn deliver(&mut self, arrival: PeerEvent) {
         self.arrivals.push_back(arrival);
-        if let Some(driver) = self.driver.take() {
-            driver.wake();
+        if let Some(driver_waker) = self.driver_waker.take() {
+            driver_waker.wake();
         }
     }
 
@@ -152,7 +152,7 @@ impl Wire for HttpWire {
                     tracing::info!("remote-peer-id" = %peer, "remote-peer-urls" = ?urls, "added remote peer");
                 }
                 let _probe = self.spawn(|net| probe::probe(net, peer, meters.clone()));
-                self.peers.insert(peer, PeerConnections { _probe, posts: Arc::default() });
+                self.peers.insert(peer, PeerConnections { _probe, post_connections: Arc::default() });
             }
             Note::Removed => drop(self.peers.remove(&peer)),
             Note::StreamOpened { stream, url } => tracing::info!(
@@ -162,11 +162,11 @@ impl Wire for HttpWire {
                 url,
                 "established TCP streaming connection with remote peer"
             ),
-            Note::StreamFailed { stream, url, why } => warn_throttled!(
+            Note::StreamFailed { stream, url, why: reason } => warn_throttled!(
                 "stream-reader-type" = dial::path(stream),
                 "remote-peer-id" = %peer,
                 url,
-                error = why,
+                error = reason,
                 "lost TCP streaming connection with remote peer"
             ),
             Note::Active => tracing::info!("peer-id" = %peer, "peer became active"),
@@ -201,11 +201,14 @@ impl MessageStream {
         sender: &Sender,
         receiver: MemberId,
         stream: Stream,
-        cut: Arc<Notify>,
+        close_signal: Arc<Notify>,
     ) -> Result<MessageStream, Refusal> {
         let mut transport = net.transport();
         let id = transport.accept(sender, receiver, stream)?;
-        transport.wire().served.insert(id, Served { body: None, cut, last_bytes: None });
+        transport
+            .wire()
+            .outgoing
+            .insert(id, OutgoingStream { body_waker: None, close_signal, last_bytes: None });
         Ok(MessageStream { net: net.clone(), id })
     }
 }
@@ -222,11 +225,11 @@ impl Body for MessageStream {
         if let Some(chunk) = transport.next_chunk(self.id, CHUNK_BYTES) {
             return Poll::Ready(Some(Ok(Frame::data(chunk))));
         }
-        let Some(served) = transport.wire().served.get_mut(&self.id) else { return Poll::Ready(None) };
-        match served.last_bytes.as_mut().map(std::mem::take) {
+        let Some(outgoing) = transport.wire().outgoing.get_mut(&self.id) else { return Poll::Ready(None) };
+        match outgoing.last_bytes.as_mut().map(std::mem::take) {
             Some(bytes) => Poll::Ready((!bytes.is_empty()).then(|| Ok(Frame::data(bytes)))),
             None => {
-                served.body = Some(context.waker().clone());
+                outgoing.body_waker = Some(context.waker().clone());
                 Poll::Pending
             }
         }
@@ -236,7 +239,7 @@ impl Body for MessageStream {
 impl Drop for MessageStream {
     fn drop(&mut self) {
         let mut transport = self.net.transport();
-        transport.wire().served.remove(&self.id);
-        transport.failed(self.id, &Failure::Other("closed by the peer".into()));
+        transport.wire().outgoing.remove(&self.id);
+        transport.on_failed(self.id, &Failure::Other("closed by the peer".into()));
     }
 }

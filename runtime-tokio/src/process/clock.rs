@@ -21,15 +21,15 @@ impl Clock {
 
     pub fn instant(&self, at: Moment) -> Instant {
         // A moment that overflows `Instant` is treated as one year from now.
-        const FAR: Duration = Duration::from_secs(60 * 60 * 24 * 365);
-        self.origin.checked_add(Duration::from_nanos(at.0)).unwrap_or_else(|| Instant::now() + FAR)
+        const FAR_FUTURE: Duration = Duration::from_secs(60 * 60 * 24 * 365);
+        self.origin.checked_add(Duration::from_nanos(at.0)).unwrap_or_else(|| Instant::now() + FAR_FUTURE)
     }
 }
 
 /// The wall-clock time in nanoseconds since the Unix epoch.
 pub fn wall_nanos() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Adds the offset of the machine's time zone, so that [`rfc3339`] shows the local time.
@@ -49,7 +49,7 @@ pub fn local_nanos(wall_nanos: u64) -> u64 {
 pub fn rfc3339(wall_nanos: u64, digits: usize) -> String {
     let (secs, nanos) = (wall_nanos / 1_000_000_000, wall_nanos % 1_000_000_000);
     let (days, second) = (secs / 86_400, secs % 86_400);
-    let (year, month, day) = civil(days);
+    let (year, month, day) = date_from_days(days);
     let fraction = format!("{nanos:09}");
     let fraction = fraction.get(..digits.clamp(1, 9)).unwrap_or(&fraction);
     format!(
@@ -62,14 +62,14 @@ pub fn rfc3339(wall_nanos: u64, digits: usize) -> String {
 
 /// Returns year, month and day for a number of days since 1970-01-01. Counts in 400-year eras that begin in March, so
 /// that the leap day is the last of its year.
-fn civil(days: u64) -> (u64, u64, u64) {
+fn date_from_days(days: u64) -> (u64, u64, u64) {
     let days = days + 719_468;
-    let (era, of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let from_march = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 { from_march + 3 } else { from_march - 9 };
+    let (era, day_of_era) = (days / 146_097, days % 146_097);
+    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let months_since_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * months_since_march + 2) / 5 + 1;
+    let month = if months_since_march < 10 { months_since_march + 3 } else { months_since_march - 9 };
     (era * 400 + year_of_era + u64::from(month <= 2), month, day)
 }
 

@@ -10,34 +10,34 @@ use std::{
 };
 
 /// Block sizes are rounded up to a multiple of this, as the inner allocator does anyway.
-const STEP: usize = 16;
+const SIZE_CLASS_STEP: usize = 16;
 const BLOCK_BYTES_MAX: usize = 1024;
 /// The capacity of one free list: enough for the tree nodes that a batch of puts replaces. A thread's lists total at
 /// most 4 MiB.
-const LIST_BYTES: usize = 64 << 10;
+const LIST_BYTES_MAX: usize = 64 << 10;
 /// The alignment of all blocks in the lists.
 const ALIGNMENT: usize = 8;
 
 /// A stack of blocks of one size. The first word of each block points to the next.
-struct List {
+struct FreeList {
     top: Cell<*mut u8>,
     /// The list's remaining capacity in bytes. Zero on a thread that has not called [`FreeLists::reset`].
-    room: Cell<usize>,
+    bytes_left: Cell<usize>,
 }
 
 /// Drains a thread's free lists when the thread exits.
-struct Owner(Cell<Option<&'static dyn GlobalAlloc>>);
+struct ThreadExitGuard(Cell<Option<&'static dyn GlobalAlloc>>);
 
 thread_local! {
     // `LISTS` has no destructor, so that it stays usable while the thread exits.
-    static LISTS: [List; BLOCK_BYTES_MAX / STEP] =
-        const { [const { List { top: Cell::new(ptr::null_mut()), room: Cell::new(0) } }; _] };
-    static OWNER: Owner = const { Owner(Cell::new(None)) };
+    static LISTS: [FreeList; BLOCK_BYTES_MAX / SIZE_CLASS_STEP] =
+        const { [const { FreeList { top: Cell::new(ptr::null_mut()), bytes_left: Cell::new(0) } }; _] };
+    static EXIT_GUARD: ThreadExitGuard = const { ThreadExitGuard(Cell::new(None)) };
 }
 
-impl Drop for Owner {
+impl Drop for ThreadExitGuard {
     fn drop(&mut self) {
-        self.0.get().inspect(|allocator| empty(*allocator, 0));
+        self.0.get().inspect(|allocator| drain_lists(*allocator, 0));
     }
 }
 
@@ -54,41 +54,42 @@ impl<A: GlobalAlloc> FreeLists<A> {
     /// Returns this thread's cached blocks to the inner allocator. The first call enables the thread's lists. Call it
     /// periodically so that an idle thread retains no memory.
     pub fn reset(&'static self) {
-        OWNER.with(|owner| owner.0.set(Some(&self.0)));
-        empty(&self.0, LIST_BYTES);
+        EXIT_GUARD.with(|guard| guard.0.set(Some(&self.0)));
+        drain_lists(&self.0, LIST_BYTES_MAX);
     }
 }
 
-fn empty(allocator: &dyn GlobalAlloc, room: usize) {
-    for size in (STEP..=BLOCK_BYTES_MAX).step_by(STEP) {
+fn drain_lists(allocator: &dyn GlobalAlloc, bytes_left: usize) {
+    for size in (SIZE_CLASS_STEP..=BLOCK_BYTES_MAX).step_by(SIZE_CLASS_STEP) {
         let layout = Layout::from_size_align(size, ALIGNMENT).expect("the size is small");
         while let Some(block) = with_list(size, |list| list.pop(size)) {
             // SAFETY: a block in a list is unused, and was allocated with this layout.
             unsafe { allocator.dealloc(block, layout) };
         }
-        with_list(size, |list| list.room.set(room));
+        with_list(size, |list| list.bytes_left.set(bytes_left));
     }
 }
 
 #[inline]
-fn with_list<T>(size: usize, action: impl FnOnce(&List) -> T) -> T {
-    LISTS.with(|lists| action(&lists[size / STEP - 1]))
+fn with_list<T>(size: usize, action: impl FnOnce(&FreeList) -> T) -> T {
+    LISTS.with(|lists| action(&lists[size / SIZE_CLASS_STEP - 1]))
 }
 
 /// Rounds a layout up to its size class; `None` if its size or alignment fits no free list.
 #[inline]
-fn block_for(layout: Layout) -> Option<Layout> {
+fn size_class_layout(layout: Layout) -> Option<Layout> {
     let is_small = (1..=BLOCK_BYTES_MAX).contains(&layout.size()) && layout.align() <= ALIGNMENT;
-    is_small.then(|| Layout::from_size_align(layout.size().next_multiple_of(STEP), ALIGNMENT).ok())?
+    is_small
+        .then(|| Layout::from_size_align(layout.size().next_multiple_of(SIZE_CLASS_STEP), ALIGNMENT).ok())?
 }
 
-impl List {
+impl FreeList {
     #[inline]
     fn pop(&self, size: usize) -> Option<*mut u8> {
         let block = Some(self.top.get()).filter(|block| !block.is_null())?;
         // SAFETY: `push` wrote the next pointer into the block's first word, and the list owns the block.
         self.top.set(unsafe { block.cast::<*mut u8>().read() });
-        self.room.set(self.room.get() + size);
+        self.bytes_left.set(self.bytes_left.get() + size);
         Some(block)
     }
 
@@ -98,10 +99,10 @@ impl List {
     /// `block` is unused, and was allocated with this list's `size` and [`ALIGNMENT`].
     #[inline]
     unsafe fn push(&self, block: *mut u8, size: usize) -> bool {
-        let Some(room) = self.room.get().checked_sub(size) else { return false };
+        let Some(bytes_left) = self.bytes_left.get().checked_sub(size) else { return false };
         // SAFETY: the block has room for a pointer, and is aligned for it.
         unsafe { block.cast::<*mut u8>().write(self.top.replace(block)) };
-        self.room.set(room);
+        self.bytes_left.set(bytes_left);
         true
     }
 }
@@ -111,7 +112,7 @@ impl List {
 unsafe impl<A: GlobalAlloc> GlobalAlloc for FreeLists<A> {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let block = block_for(layout);
+        let block = size_class_layout(layout);
         let reused = block.and_then(|block| with_list(block.size(), |list| list.pop(block.size())));
         // SAFETY: the caller guarantees a non-zero size, and rounding only enlarges the layout.
         reused.unwrap_or_else(|| unsafe { self.0.alloc(block.unwrap_or(layout)) })
@@ -120,15 +121,16 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for FreeLists<A> {
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller guarantees a non-zero size, and rounding only enlarges the layout.
-        unsafe { self.0.alloc_zeroed(block_for(layout).unwrap_or(layout)) }
+        unsafe { self.0.alloc_zeroed(size_class_layout(layout).unwrap_or(layout)) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        let block = block_for(layout);
+        let block = size_class_layout(layout);
         // SAFETY: the caller gives the block up, and it was allocated with this layout.
-        let keep = |block: Layout| with_list(block.size(), |list| unsafe { list.push(memory, block.size()) });
-        if !block.is_some_and(keep) {
+        let try_cache =
+            |block: Layout| with_list(block.size(), |list| unsafe { list.push(memory, block.size()) });
+        if !block.is_some_and(try_cache) {
             // SAFETY: the inner allocator allocated the block with this same rounded layout.
             unsafe { self.0.dealloc(memory, block.unwrap_or(layout)) }
         }
@@ -138,7 +140,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for FreeLists<A> {
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         // SAFETY: the caller guarantees that the new size is valid with this alignment.
         let new = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
-        match (block_for(layout), block_for(new)) {
+        match (size_class_layout(layout), size_class_layout(new)) {
             // SAFETY: neither layout is rounded, so the caller's guarantees hold for the inner allocator.
             (None, None) => unsafe { self.0.realloc(memory, layout, size) },
             (old, new) if old == new => memory,
@@ -162,10 +164,10 @@ mod tests {
     use std::{alloc::System, collections::BTreeMap, slice, sync::Mutex, thread};
 
     /// A test allocator that asserts that each block is freed with the layout it was allocated with.
-    struct Strict(Mutex<BTreeMap<usize, Layout>>);
+    struct LayoutCheckingAllocator(Mutex<BTreeMap<usize, Layout>>);
 
     // SAFETY: all calls are forwarded to `System`.
-    unsafe impl GlobalAlloc for Strict {
+    unsafe impl GlobalAlloc for LayoutCheckingAllocator {
         unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
             // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
             let block = unsafe { System.alloc(layout) };
@@ -180,13 +182,14 @@ mod tests {
         }
     }
 
-    fn blocks(lists: &FreeLists<Strict>) -> usize {
+    fn live_blocks(lists: &FreeLists<LayoutCheckingAllocator>) -> usize {
         lists.0.0.lock().unwrap().len()
     }
 
     #[test]
     fn a_list_is_a_bounded_stack_that_only_a_registered_thread_uses() {
-        static LISTS: FreeLists<Strict> = FreeLists(Strict(Mutex::new(BTreeMap::new())));
+        static LISTS: FreeLists<LayoutCheckingAllocator> =
+            FreeLists(LayoutCheckingAllocator(Mutex::new(BTreeMap::new())));
         let layout = Layout::new::<[u8; 1020]>();
         // SAFETY: each block is freed once, with its layout.
         let churn = move || unsafe {
@@ -196,22 +199,23 @@ mod tests {
         };
         let run = move || {
             churn();
-            assert_eq!(blocks(&LISTS), 0);
+            assert_eq!(live_blocks(&LISTS), 0);
             LISTS.reset();
             let (first, second) = (churn(), churn());
-            assert_eq!(blocks(&LISTS), 64);
+            assert_eq!(live_blocks(&LISTS), 64);
             assert!(first[..64].iter().rev().eq(&second[..64]));
             LISTS.reset();
-            assert_eq!(blocks(&LISTS), 0);
+            assert_eq!(live_blocks(&LISTS), 0);
             churn();
         };
         thread::spawn(run).join().unwrap();
-        assert_eq!(blocks(&LISTS), 0, "the thread's exit frees its lists");
+        assert_eq!(live_blocks(&LISTS), 0, "the thread's exit frees its lists");
     }
 
     #[test]
     fn random_calls_keep_contents_and_layouts() {
-        static LISTS: FreeLists<Strict> = FreeLists(Strict(Mutex::new(BTreeMap::new())));
+        static LISTS: FreeLists<LayoutCheckingAllocator> =
+            FreeLists(LayoutCheckingAllocator(Mutex::new(BTreeMap::new())));
         LISTS.reset();
         let (mut rng, mut live) = (Rng::from_seed(1), Vec::<(*mut u8, Layout, u8)>::new());
         for step in 0..20_000 {
@@ -220,23 +224,23 @@ mod tests {
             let old = (rng.below(200) < live.len() as u64).then(|| live.swap_remove(step % live.len()));
             // SAFETY: each block is used within its layout, and only while it is allocated.
             unsafe {
-                let holds =
+                let is_filled_with =
                     |block, len, byte| slice::from_raw_parts::<u8>(block, len).iter().all(|at| *at == byte);
                 let block = match (old, rng.below(3)) {
-                    (Some((block, was, byte)), 0) => {
-                        layout = Layout::from_size_align(size, was.align()).unwrap();
-                        let block = LISTS.realloc(block, was, size);
-                        assert!(holds(block, size.min(was.size()), byte));
+                    (Some((block, old_layout, byte)), 0) => {
+                        layout = Layout::from_size_align(size, old_layout.align()).unwrap();
+                        let block = LISTS.realloc(block, old_layout, size);
+                        assert!(is_filled_with(block, size.min(old_layout.size()), byte));
                         block
                     }
-                    (Some((block, was, byte)), _) => {
-                        assert!(holds(block, was.size(), byte));
-                        LISTS.dealloc(block, was);
+                    (Some((block, old_layout, byte)), _) => {
+                        assert!(is_filled_with(block, old_layout.size(), byte));
+                        LISTS.dealloc(block, old_layout);
                         continue;
                     }
-                    (None, 0) => {
-                        Some(LISTS.alloc_zeroed(layout)).filter(|block| holds(*block, size, 0)).unwrap()
-                    }
+                    (None, 0) => Some(LISTS.alloc_zeroed(layout))
+                        .filter(|block| is_filled_with(*block, size, 0))
+                        .unwrap(),
                     (None, _) => LISTS.alloc(layout),
                 };
                 assert_eq!(block.addr() % layout.align(), 0);
@@ -245,6 +249,6 @@ mod tests {
             }
         }
         LISTS.reset();
-        assert_eq!(blocks(&LISTS), live.len());
+        assert_eq!(live_blocks(&LISTS), live.len());
     }
 }

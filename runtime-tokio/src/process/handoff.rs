@@ -4,7 +4,7 @@
 //! about a tenth of the write's CPU time. So the WAL thread polls the core's task itself when it is idle, and right
 //! after an fsync. The consensus thread polls it while the WAL thread is blocked, and for timers and peer messages, so
 //! a slow disk never delays a heartbeat.
-use crate::{Running, process::threads};
+use crate::{BoxedFuture, process::threads};
 use futures_util::task::AtomicWaker;
 use std::{
     cell::Cell,
@@ -24,22 +24,22 @@ use tokio::runtime::Handle;
 #[derive(Default)]
 pub struct Handoff {
     /// The task that runs the core's turns. `None` before it starts and after it finishes.
-    turns: Mutex<Option<Running<()>>>,
-    consensus: AtomicWaker,
+    core_task: Mutex<Option<BoxedFuture<()>>>,
+    consensus_waker: AtomicWaker,
     wal_thread: OnceLock<Thread>,
     wal_state: AtomicU8,
 }
 
 /// The WAL thread may block at any time, or has exited.
-const BUSY: u8 = 0;
+const WAL_BUSY: u8 = 0;
 /// The WAL thread is parked, or about to park.
-const IDLE: u8 = 1;
+const WAL_IDLE: u8 = 1;
 /// The WAL thread must poll the core's task before it does anything that can block.
-const WANTED: u8 = 2;
+const WAL_POLL_REQUESTED: u8 = 2;
 
 /// The current thread's role, which decides where its wake-ups of the core's task are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Role {
+enum ThreadRole {
     Other,
     /// The consensus thread, or the WAL thread while it polls the core's task.
     Consensus,
@@ -47,7 +47,7 @@ enum Role {
 }
 
 thread_local! {
-    static ROLE: Cell<Role> = const { Cell::new(Role::Other) };
+    static ROLE: Cell<ThreadRole> = const { Cell::new(ThreadRole::Other) };
 }
 
 impl Wake for Handoff {
@@ -59,36 +59,38 @@ impl Wake for Handoff {
         match ROLE.get() {
             // The WAL writer wakes the core only to report a result and then yields, so this thread can poll the core
             // next.
-            Role::WalWriter => self.wal_state.store(WANTED, SeqCst),
-            Role::Other if self.wal_state.compare_exchange(IDLE, WANTED, SeqCst, SeqCst).is_ok() => {
+            ThreadRole::WalWriter => self.wal_state.store(WAL_POLL_REQUESTED, SeqCst),
+            ThreadRole::Other
+                if self.wal_state.compare_exchange(WAL_IDLE, WAL_POLL_REQUESTED, SeqCst, SeqCst).is_ok() =>
+            {
                 self.wal_thread.get().expect("it has been idle").unpark();
             }
-            Role::Other | Role::Consensus => self.consensus.wake(),
+            ThreadRole::Other | ThreadRole::Consensus => self.consensus_waker.wake(),
         }
     }
 }
 
-struct Unpark(Thread);
+struct UnparkWaker(Thread);
 
-impl Wake for Unpark {
+impl Wake for UnparkWaker {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
     }
 }
 
 impl Handoff {
-    pub fn spawn_turns(self: Arc<Self>, consensus: &Handle, turns: Running<()>) {
-        *self.turns.lock().expect("no turn has been taken") = Some(turns);
+    pub fn spawn_core_task(self: Arc<Self>, consensus: &Handle, turns: BoxedFuture<()>) {
+        *self.core_task.lock().expect("no turn has been taken") = Some(turns);
         let waker = Waker::from(self.clone());
         consensus.spawn(poll_fn(move |cx| {
-            ROLE.set(Role::Consensus);
-            self.consensus.register(cx.waker());
-            poll_turns(&mut self.turns.lock().expect("a panic in a turn ends the process"), &waker)
+            ROLE.set(ThreadRole::Consensus);
+            self.consensus_waker.register(cx.waker());
+            poll_core_task(&mut self.core_task.lock().expect("a panic in a turn ends the process"), &waker)
         }));
     }
 
     /// Starts the WAL thread, which uses the consensus thread's timer driver.
-    pub fn spawn_wal_writer(self: Arc<Self>, consensus: Handle, writer: Running<()>) -> io::Result<()> {
+    pub fn spawn_wal_writer(self: Arc<Self>, consensus: Handle, writer: BoxedFuture<()>) -> io::Result<()> {
         thread::Builder::new().name("log-writer".to_string()).spawn(move || {
             let _timers = consensus.enter();
             self.run_wal_writer(writer);
@@ -96,36 +98,37 @@ impl Handoff {
         Ok(())
     }
 
-    fn run_wal_writer(self: Arc<Self>, mut writer: Running<()>) {
-        let unpark = Waker::from(Arc::new(Unpark(self.wal_thread.get_or_init(thread::current).clone())));
-        let (mut cx, mut tidy) = (Context::from_waker(&unpark), pin!(threads::keep_tidy()));
-        let turns_waker = Waker::from(self.clone());
+    fn run_wal_writer(self: Arc<Self>, mut writer: BoxedFuture<()>) {
+        let unpark = Waker::from(Arc::new(UnparkWaker(self.wal_thread.get_or_init(thread::current).clone())));
+        let (mut cx, mut housekeeping) =
+            (Context::from_waker(&unpark), pin!(threads::trim_memory_periodically()));
+        let core_waker = Waker::from(self.clone());
         loop {
-            ROLE.set(Role::WalWriter);
+            ROLE.set(ThreadRole::WalWriter);
             let has_ended = writer.as_mut().poll(&mut cx).is_ready();
-            ROLE.set(Role::Consensus);
+            ROLE.set(ThreadRole::Consensus);
             if has_ended {
-                return self.consensus.wake();
+                return self.consensus_waker.wake();
             }
-            if self.wal_state.compare_exchange(BUSY, IDLE, SeqCst, SeqCst).is_ok() {
+            if self.wal_state.compare_exchange(WAL_BUSY, WAL_IDLE, SeqCst, SeqCst).is_ok() {
                 // The housekeeping future never completes.
-                let _ = tidy.as_mut().poll(&mut cx);
+                let _ = housekeeping.as_mut().poll(&mut cx);
                 thread::park();
             }
-            if self.wal_state.swap(BUSY, SeqCst) == WANTED {
+            if self.wal_state.swap(WAL_BUSY, SeqCst) == WAL_POLL_REQUESTED {
                 let is_pending = self
-                    .turns
+                    .core_task
                     .try_lock()
-                    .is_ok_and(|mut turns| poll_turns(&mut turns, &turns_waker).is_pending());
+                    .is_ok_and(|mut turns| poll_core_task(&mut turns, &core_waker).is_pending());
                 if !is_pending {
-                    self.consensus.wake();
+                    self.consensus_waker.wake();
                 }
             }
         }
     }
 }
 
-fn poll_turns(turns: &mut Option<Running<()>>, waker: &Waker) -> Poll<()> {
+fn poll_core_task(turns: &mut Option<BoxedFuture<()>>, waker: &Waker) -> Poll<()> {
     if turns.as_mut().is_some_and(|turns| turns.as_mut().poll(&mut Context::from_waker(waker)).is_pending()) {
         return Poll::Pending;
     }
@@ -144,7 +147,7 @@ mod tests {
     fn no_wake_up_is_lost_and_turns_go_on_while_the_wal_thread_blocks() {
         let (reactors, handoff) = (Reactors::start(1).unwrap(), Arc::<Handoff>::default());
         let ((inbox, mut inputs), (wal, mut writes)) = (unbounded_channel(), unbounded_channel());
-        let ((taken, turns), (disk, fsync)) = (mpsc::channel(), mpsc::channel());
+        let ((turn_sender, turns), (disk, fsync)) = (mpsc::channel(), mpsc::channel());
         let results = inbox.clone();
         let writer = async move {
             while writes.recv().await.is_some() {
@@ -157,11 +160,11 @@ mod tests {
                 if input == "write" {
                     wal.send(()).unwrap();
                 }
-                taken.send((input, thread::current().name().unwrap().to_string())).unwrap();
+                turn_sender.send((input, thread::current().name().unwrap().to_string())).unwrap();
             }
         };
         handoff.clone().spawn_wal_writer(reactors.consensus().clone(), Box::pin(writer)).unwrap();
-        handoff.spawn_turns(reactors.consensus(), Box::pin(core));
+        handoff.spawn_core_task(reactors.consensus(), Box::pin(core));
         let mut threads = std::collections::BTreeSet::new();
         let mut expect = |expected| {
             let (input, thread) = turns.recv().unwrap();

@@ -19,4 +19,4 @@ pub mod workers;
 use std::pin::Pin;
 
 /// A boxed future. Type erasure lets its code be compiled once, in this crate, instead of in every caller.
-pub type Running<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub type BoxedFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -8,16 +8,16 @@ use tokio::{
 
 /// Limits concurrent hashing to half of the cores.
 #[derive(Clone)]
-pub struct Hashers(Arc<Semaphore>);
+pub struct PasswordHasher(Arc<Semaphore>);
 
-impl Default for Hashers {
-    fn default() -> Hashers {
+impl Default for PasswordHasher {
+    fn default() -> PasswordHasher {
         let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
-        Hashers(Arc::new(Semaphore::new((cores / 2).max(1))))
+        PasswordHasher(Arc::new(Semaphore::new((cores / 2).max(1))))
     }
 }
 
-impl Hashers {
+impl PasswordHasher {
     /// Hashes a password in the `$2a$` format, as Go's bcrypt does.
     pub async fn hash(&self, password: String, cost: u32) -> String {
         self.run(move || {
@@ -28,7 +28,7 @@ impl Hashers {
         .await
     }
 
-    pub async fn check(&self, password: String, hash: Bytes) -> bool {
+    pub async fn verify(&self, password: String, hash: Bytes) -> bool {
         self.run(move || {
             let hash = std::str::from_utf8(&hash).unwrap_or_default();
             bcrypt::verify(password, hash).unwrap_or(false)
@@ -43,9 +43,9 @@ impl Hashers {
         let permit =
             permit.unwrap_or_else(|AcquireError { .. }| unreachable!("the semaphore is never closed"));
         let task = spawn_blocking(move || {
-            let done = work();
+            let result = work();
             drop(permit);
-            done
+            result
         });
         task.await.expect("the work does not panic, and is not cancelled")
     }
@@ -57,16 +57,16 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_right_password_matches_a_hash() {
-        let hashers = Hashers::default();
-        let hash = hashers.hash("secret".to_string(), 4).await;
+        let hasher = PasswordHasher::default();
+        let hash = hasher.hash("secret".to_string(), 4).await;
         assert!(hash.starts_with("$2a$04$"), "{hash}");
         let hash = Bytes::from(hash);
-        assert!(hashers.check("secret".to_string(), hash.clone()).await);
-        assert!(!hashers.check("Secret".to_string(), hash).await);
-        let empty = Bytes::from(hashers.hash(String::new(), 4).await);
-        assert!(hashers.check(String::new(), empty).await);
-        for none in [&b""[..], b"secret", b"$2a$04$", b"$2a$99$aaaa", b"\xff"] {
-            assert!(!hashers.check(String::new(), Bytes::copy_from_slice(none)).await);
+        assert!(hasher.verify("secret".to_string(), hash.clone()).await);
+        assert!(!hasher.verify("Secret".to_string(), hash).await);
+        let empty = Bytes::from(hasher.hash(String::new(), 4).await);
+        assert!(hasher.verify(String::new(), empty).await);
+        for invalid_hash in [&b""[..], b"secret", b"$2a$04$", b"$2a$99$aaaa", b"\xff"] {
+            assert!(!hasher.verify(String::new(), Bytes::copy_from_slice(invalid_hash)).await);
         }
     }
 }

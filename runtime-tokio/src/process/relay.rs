@@ -13,24 +13,24 @@ use std::{
 };
 
 #[derive(Default)]
-pub struct Relay {
+pub struct WakeRelay {
     wakers: Mutex<Vec<Waker>>,
     task: AtomicWaker,
 }
 
 thread_local! {
-    static OF_THIS_THREAD: OnceCell<Arc<Relay>> = const { OnceCell::new() };
+    static CURRENT_RELAY: OnceCell<Arc<WakeRelay>> = const { OnceCell::new() };
 }
 
 /// On a reactor thread, defers the wake-up until the ready tasks have run. On any other thread, wakes immediately.
 pub fn wake_after_ready_tasks(waker: Waker) {
-    OF_THIS_THREAD.with(|relay| match relay.get() {
+    CURRENT_RELAY.with(|relay| match relay.get() {
         Some(relay) => relay.wake_all([waker]),
         None => waker.wake(),
     });
 }
 
-impl Relay {
+impl WakeRelay {
     fn lock(&self) -> MutexGuard<'_, Vec<Waker>> {
         self.wakers.lock().expect("nothing panics while it holds this lock")
     }
@@ -43,12 +43,12 @@ impl Relay {
 
     /// Runs the relay task, which wakes the queued wakers on its reactor. Never returns.
     pub async fn run(self: Arc<Self>) {
-        assert!(OF_THIS_THREAD.with(|relay| relay.set(self.clone())).is_ok(), "a reactor has one relay");
-        let mut taken = Vec::new();
+        assert!(CURRENT_RELAY.with(|relay| relay.set(self.clone())).is_ok(), "a reactor has one relay");
+        let mut batch = Vec::new();
         poll_fn(|cx| {
             self.task.register(cx.waker());
-            mem::swap(&mut taken, &mut *self.lock());
-            taken.drain(..).for_each(Waker::wake);
+            mem::swap(&mut batch, &mut *self.lock());
+            batch.drain(..).for_each(Waker::wake);
             Poll::Pending
         })
         .await

@@ -15,27 +15,27 @@ use std::{
 };
 use tokio::sync::oneshot;
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DAY_SECS: u64 = 24 * 60 * 60;
 /// A warning is logged this many days before a certificate expires.
-const WARNINGS: [u64; 3] = [30, 7, 1];
+const EXPIRY_WARNING_DAYS: [u64; 3] = [30, 7, 1];
 
 /// A value that is parsed from files, and can be reloaded when they change.
-pub struct FromFiles<T, E> {
+pub struct Reloadable<T, E> {
     files: Vec<PathBuf>,
     read: Box<dyn Fn() -> Result<T, E> + Send + Sync>,
     current: RwLock<Arc<T>>,
-    last: Mutex<Attempt<E>>,
+    last_attempt: Mutex<LoadAttempt<E>>,
 }
 
 /// A file's device, inode, length and mtime; `None` if it is missing. Symlinks are followed, because Kubernetes updates
 /// a secret by swapping a symlinked parent directory.
-type Stamp = Option<(u64, u64, u64, i64, i64)>;
+type FileStamp = Option<(u64, u64, u64, i64, i64)>;
 
 /// The last attempt to read the files.
-struct Attempt<E> {
+struct LoadAttempt<E> {
     /// The files' metadata, taken before reading them, so that any later change is detected.
-    stamps: Vec<Stamp>,
+    stamps: Vec<FileStamp>,
     error: Option<E>,
     /// The number of consecutive attempts that failed with `error`.
     failures: u64,
@@ -43,14 +43,14 @@ struct Attempt<E> {
 
 /// The outcome of [`Reloadable::reload`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reloaded<E> {
+pub enum ReloadOutcome<E> {
     Unchanged,
     Changed,
     /// The files cannot be used; the old content stays. Reported once per error.
     Failed(E),
 }
 
-fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
+fn stamps(files: &[PathBuf]) -> Vec<FileStamp> {
     let stamp = |path: &PathBuf| {
         let file = fs::metadata(path).ok()?;
         Some((file.dev(), file.ino(), file.len(), file.mtime(), file.mtime_nsec()))
@@ -58,14 +58,14 @@ fn stamps(files: &[PathBuf]) -> Vec<Stamp> {
     files.iter().map(stamp).collect()
 }
 
-impl<T, E: Clone + PartialEq> FromFiles<T, E> {
+impl<T, E: Clone + PartialEq> Reloadable<T, E> {
     pub fn open(
         files: Vec<PathBuf>,
         read: impl Fn() -> Result<T, E> + Send + Sync + 'static,
-    ) -> Result<FromFiles<T, E>, E> {
-        let last = Mutex::new(Attempt { stamps: stamps(&files), error: None, failures: 0 });
+    ) -> Result<Reloadable<T, E>, E> {
+        let last_attempt = Mutex::new(LoadAttempt { stamps: stamps(&files), error: None, failures: 0 });
         let current = RwLock::new(Arc::new(read()?));
-        Ok(FromFiles { files, read: Box::new(read), current, last })
+        Ok(Reloadable { files, read: Box::new(read), current, last_attempt })
     }
 
     pub fn current(&self) -> Arc<T> {
@@ -74,24 +74,28 @@ impl<T, E: Clone + PartialEq> FromFiles<T, E> {
 
     /// Rereads the files if they changed, if the last attempt failed, or if `is_forced`. Unless forced, an error is
     /// reported only on its second occurrence, because a certificate and its key are not replaced atomically.
-    pub fn reload(&self, is_forced: bool) -> Reloaded<E> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn reload(&self, is_forced: bool) -> ReloadOutcome<E> {
+        let mut last_attempt = self.last_attempt.lock().unwrap_or_else(PoisonError::into_inner);
         let stamps = stamps(&self.files);
-        if !is_forced && last.error.is_none() && last.stamps == stamps {
-            return Reloaded::Unchanged;
+        if !is_forced && last_attempt.error.is_none() && last_attempt.stamps == stamps {
+            return ReloadOutcome::Unchanged;
         }
-        last.stamps = stamps;
+        last_attempt.stamps = stamps;
         match (self.read)() {
             Ok(new) => {
                 *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
-                (last.error, last.failures) = (None, 0);
-                Reloaded::Changed
+                (last_attempt.error, last_attempt.failures) = (None, 0);
+                ReloadOutcome::Changed
             }
             Err(error) => {
-                let is_known = last.error.as_ref() == Some(&error);
-                last.failures = if is_known { last.failures + 1 } else { 1 };
-                last.error = Some(error.clone());
-                if is_forced || last.failures == 2 { Reloaded::Failed(error) } else { Reloaded::Unchanged }
+                let is_repeated = last_attempt.error.as_ref() == Some(&error);
+                last_attempt.failures = if is_repeated { last_attempt.failures + 1 } else { 1 };
+                last_attempt.error = Some(error.clone());
+                if is_forced || last_attempt.failures == 2 {
+                    ReloadOutcome::Failed(error)
+                } else {
+                    ReloadOutcome::Unchanged
+                }
             }
         }
     }
@@ -103,9 +107,9 @@ impl<T, E: Clone + PartialEq> FromFiles<T, E> {
         E: fmt::Display,
     {
         match self.reload(is_forced) {
-            Reloaded::Unchanged => {}
-            Reloaded::Changed => log(Level::Info, format_args!("reloaded {name}")),
-            Reloaded::Failed(error) => {
+            ReloadOutcome::Unchanged => {}
+            ReloadOutcome::Changed => log(Level::Info, format_args!("reloaded {name}")),
+            ReloadOutcome::Failed(error) => {
                 log(Level::Error, format_args!("failed to reload {name}; keeping the old: {error}"));
             }
         }
@@ -142,7 +146,7 @@ impl Reloader {
             let mut warned = BTreeMap::new();
             loop {
                 warn_of_expiry(&items, &mut warned, clock::wall_nanos() / 1_000_000_000);
-                let request = match requests.recv_timeout(INTERVAL) {
+                let request = match requests.recv_timeout(POLL_INTERVAL) {
                     Ok(request) => Some(request),
                     Err(RecvTimeoutError::Timeout) => None,
                     Err(RecvTimeoutError::Disconnected) => return,
@@ -171,11 +175,11 @@ fn warn_of_expiry(items: &[Arc<dyn Reload>], warned: &mut BTreeMap<(String, u64)
     for Expiry { file, at_secs } in items.iter().flat_map(|item| item.expiries()) {
         let left_secs = at_secs.saturating_sub(now_secs);
         let is_expired = left_secs == 0;
-        let due =
-            WARNINGS.iter().filter(|days| left_secs <= **days * DAY_SECS).count() + usize::from(is_expired);
-        let given = warned.entry((file.clone(), at_secs)).or_default();
-        if due > *given {
-            *given = due;
+        let warnings_due = EXPIRY_WARNING_DAYS.iter().filter(|days| left_secs <= **days * DAY_SECS).count()
+            + usize::from(is_expired);
+        let warnings_logged = warned.entry((file.clone(), at_secs)).or_default();
+        if warnings_due > *warnings_logged {
+            *warnings_logged = warnings_due;
             let at = clock::rfc3339(at_secs.saturating_mul(1_000_000_000), 1);
             match is_expired {
                 true => log(Level::Error, format_args!("the certificate in {file} has expired at {at}")),
@@ -197,9 +201,9 @@ mod tests {
     use detcd_test_cluster::TempDir;
     use std::{os::unix::fs::symlink, path::Path};
 
-    struct Expiring(u64);
+    struct ExpiringCertificate(u64);
 
-    impl Reload for Expiring {
+    impl Reload for ExpiringCertificate {
         fn reload(&self, _: bool) {}
 
         fn expiries(&self) -> Vec<Expiry> {
@@ -216,8 +220,8 @@ mod tests {
 
     #[test]
     fn changed_files_are_read_again_and_unusable_ones_keep_the_old_content() {
-        let folder = TempDir::new("reload");
-        let path = |name: &str| folder.path().join(name);
+        let dir = TempDir::new("reload");
+        let path = |name: &str| dir.path().join(name);
         for version in ["1", "2"] {
             fs::create_dir(path(version)).unwrap();
             fs::write(path(version).join("number"), version).unwrap();
@@ -233,26 +237,26 @@ mod tests {
                     .map_err(|error| error.to_string())
             }
         };
-        let number = FromFiles::open(vec![file.clone()], read).unwrap();
-        assert_eq!((*number.current(), number.reload(false)), (1, Reloaded::Unchanged));
+        let number = Reloadable::open(vec![file.clone()], read).unwrap();
+        assert_eq!((*number.current(), number.reload(false)), (1, ReloadOutcome::Unchanged));
         // Swap the directory symlink, as Kubernetes does to update a secret.
         symlink("2", path("new")).unwrap();
         fs::rename(path("new"), path("data")).unwrap();
-        assert_eq!((number.reload(false), *number.current()), (Reloaded::Changed, 2));
+        assert_eq!((number.reload(false), *number.current()), (ReloadOutcome::Changed, 2));
 
         replace(&file, "x");
-        let failed = Reloaded::Failed("invalid digit found in string".to_string());
-        assert_eq!(number.reload(false), Reloaded::Unchanged, "the next attempt may succeed");
+        let failed = ReloadOutcome::Failed("invalid digit found in string".to_string());
+        assert_eq!(number.reload(false), ReloadOutcome::Unchanged, "the next attempt may succeed");
         assert_eq!(number.reload(false), failed);
-        assert_eq!(number.reload(false), Reloaded::Unchanged, "reported once");
+        assert_eq!(number.reload(false), ReloadOutcome::Unchanged, "reported once");
         assert_eq!((number.reload(true), *number.current()), (failed, 2));
         replace(&file, "3");
-        assert_eq!((number.reload(false), *number.current()), (Reloaded::Changed, 3));
+        assert_eq!((number.reload(false), *number.current()), (ReloadOutcome::Changed, 3));
     }
 
     #[test]
-    fn the_log_warns_thirty_days_seven_days_and_one_day_before_the_end() {
-        let items: Vec<Arc<dyn Reload>> = vec![Arc::new(Expiring(100 * DAY_SECS))];
+    fn warns_thirty_seven_and_one_day_before_expiry() {
+        let items: Vec<Arc<dyn Reload>> = vec![Arc::new(ExpiringCertificate(100 * DAY_SECS))];
         let mut warned = BTreeMap::new();
         let mut warnings = Vec::new();
         for day in 0..=100 {

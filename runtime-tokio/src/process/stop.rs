@@ -2,43 +2,43 @@
 use tokio::sync::watch;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
+enum ShutdownPhase {
     Serving,
     Draining,
-    Cut,
+    Closing,
 }
 
-pub struct Stop(watch::Sender<Phase>);
+pub struct Stop(watch::Sender<ShutdownPhase>);
 
 /// The receiver of the shutdown signal. Dropping [`Stop`] triggers both shutdown phases.
 #[derive(Clone)]
-pub struct Stopping(watch::Receiver<Phase>);
+pub struct StopSignal(watch::Receiver<ShutdownPhase>);
 
-pub fn stop() -> (Stop, Stopping) {
-    let (sender, receiver) = watch::channel(Phase::Serving);
-    (Stop(sender), Stopping(receiver))
+pub fn stop() -> (Stop, StopSignal) {
+    let (sender, receiver) = watch::channel(ShutdownPhase::Serving);
+    (Stop(sender), StopSignal(receiver))
 }
 
 impl Stop {
     /// Stops accepting connections, lets unary calls finish and ends streams.
     pub fn drain(&self) {
         self.0.send_if_modified(|phase| {
-            std::mem::replace(phase, (*phase).max(Phase::Draining)) < Phase::Draining
+            std::mem::replace(phase, (*phase).max(ShutdownPhase::Draining)) < ShutdownPhase::Draining
         });
     }
 
     /// Closes every connection.
-    pub fn cut(&self) {
-        self.0.send_replace(Phase::Cut);
+    pub fn close_connections(&self) {
+        self.0.send_replace(ShutdownPhase::Closing);
     }
 }
 
-impl Stopping {
-    pub async fn drained(&mut self) {
-        self.0.wait_for(|phase| *phase >= Phase::Draining).await.ok();
+impl StopSignal {
+    pub async fn wait_for_drain(&mut self) {
+        self.0.wait_for(|phase| *phase >= ShutdownPhase::Draining).await.ok();
     }
 
-    pub async fn cut(&mut self) {
-        self.0.wait_for(|phase| *phase >= Phase::Cut).await.ok();
+    pub async fn wait_for_close(&mut self) {
+        self.0.wait_for(|phase| *phase >= ShutdownPhase::Closing).await.ok();
     }
 }

@@ -2,7 +2,7 @@
 //! block, such as the WAL writer, have dedicated threads. `workers` has the threads for heavy requests.
 //!
 //! Each reactor is a single-threaded runtime. Measurements showed it faster than tokio's work stealing.
-use crate::process::{log::fatal, relay::Relay};
+use crate::process::{log::fatal, relay::WakeRelay};
 use detcd_driver::Fault;
 use std::{
     future::{Future, pending},
@@ -21,28 +21,28 @@ use tokio::{
     time::sleep,
 };
 
-static TIDY: OnceLock<fn()> = OnceLock::new();
-const TIDY_INTERVAL: Duration = Duration::from_secs(2);
+static MEMORY_TRIM_HOOK: OnceLock<fn()> = OnceLock::new();
+const MEMORY_TRIM_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Sets a hook that every thread started afterwards calls periodically, between its tasks. The allocator caches free
 /// memory per thread, and only the owning thread can release it.
-pub fn tidy_with(tidy: fn()) {
-    TIDY.set(tidy).expect("a program says this once");
+pub fn set_memory_trim_hook(trim: fn()) {
+    MEMORY_TRIM_HOOK.set(trim).expect("a program says this once");
 }
 
 /// Calls the hook from [`set_memory_trim_hook`] periodically on the current thread. Never returns.
-pub async fn keep_tidy() {
-    let Some(tidy) = TIDY.get() else { return pending().await };
+pub async fn trim_memory_periodically() {
+    let Some(trim) = MEMORY_TRIM_HOOK.get() else { return pending().await };
     loop {
-        sleep(TIDY_INTERVAL).await;
-        tidy();
+        sleep(MEMORY_TRIM_INTERVAL).await;
+        trim();
     }
 }
 
 /// The event-loop threads that serve connections. They exit when this is dropped.
 pub struct Reactors {
     handles: Vec<Handle>,
-    relays: Vec<Arc<Relay>>,
+    relays: Vec<Arc<WakeRelay>>,
     next: AtomicUsize,
     /// The consensus thread. It starts on first use, because a proxy does not need it.
     consensus: OnceLock<(Handle, oneshot::Sender<()>)>,
@@ -59,7 +59,7 @@ impl Reactors {
     pub fn start(count: usize) -> io::Result<Reactors> {
         let started = (0..count.max(1)).map(|number| start_reactor(format!("reactor-{number}")));
         let (handles, stops) = started.collect::<io::Result<(Vec<_>, Vec<_>)>>()?;
-        let relays: Vec<Arc<Relay>> = handles.iter().map(|_| Arc::default()).collect();
+        let relays: Vec<Arc<WakeRelay>> = handles.iter().map(|_| Arc::default()).collect();
         for (handle, relay) in handles.iter().zip(&relays) {
             handle.spawn(relay.clone().run());
         }
@@ -87,7 +87,7 @@ impl Reactors {
     }
 
     /// The next reactor, round robin.
-    pub fn pick(&self) -> &Handle {
+    pub fn next_reactor(&self) -> &Handle {
         let number = self.next.fetch_add(1, Ordering::Relaxed) % self.handles.len();
         self.handles.get(number).expect("a remainder is below the length, and there is at least one reactor")
     }
@@ -100,7 +100,7 @@ impl Reactors {
 /// Starts a single-threaded runtime with sockets and timers. The thread exits when the sender is dropped.
 pub(crate) fn start_reactor(name: String) -> io::Result<(Handle, oneshot::Sender<()>)> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.spawn(keep_tidy());
+    runtime.spawn(trim_memory_periodically());
     let (handle, (stop, stopped)) = (runtime.handle().clone(), oneshot::channel::<()>());
     thread::Builder::new().name(name).spawn(move || {
         // An error means that the sender was dropped.
@@ -112,9 +112,12 @@ pub(crate) fn start_reactor(name: String) -> io::Result<(Handle, oneshot::Sender
 }
 
 /// Runs a task on a dedicated thread.
-pub fn pinned(name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
+pub fn spawn_dedicated(
+    name: &'static str,
+    task: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_time().build()?;
-    runtime.spawn(keep_tidy());
+    runtime.spawn(trim_memory_periodically());
     thread::Builder::new().name(name.to_string()).spawn(move || runtime.block_on(task))?;
     Ok(())
 }
@@ -128,14 +131,16 @@ mod tests {
     fn tasks_run_on_the_chosen_thread() {
         let reactors = Reactors::start(2).unwrap();
         let (sender, receiver) = mpsc::channel();
-        for handle in [reactors.pick(), reactors.pick(), reactors.first(), reactors.consensus()] {
+        for handle in
+            [reactors.next_reactor(), reactors.next_reactor(), reactors.first(), reactors.consensus()]
+        {
             let sender = sender.clone();
             handle.spawn(async move { sender.send(thread::current().name().map(str::to_string)).unwrap() });
         }
-        let say_pinned = sender.clone();
-        pinned("alone", async move {
+        let dedicated_sender = sender.clone();
+        spawn_dedicated("alone", async move {
             tokio::time::sleep(std::time::Duration::from_millis(1)).await;
-            say_pinned.send(thread::current().name().map(str::to_string)).unwrap();
+            dedicated_sender.send(thread::current().name().map(str::to_string)).unwrap();
         })
         .unwrap();
         let mut names: Vec<_> = (0..5).map(|_| receiver.recv().unwrap().unwrap()).collect();

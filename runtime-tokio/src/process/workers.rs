@@ -21,16 +21,16 @@ use tokio::{
 
 /// The number of workers. It ignores the CPU count, because workers also wait for the disk. Their combined scheduler
 /// weight is less than half that of a serving thread.
-const THREADS: usize = 4;
+const WORKER_COUNT: usize = 4;
 /// Maximum bytes to process inline on a reactor. More would stall the reactor's other connections.
-pub const SHORT_BYTES_MAX: usize = 64 * 1024;
+pub const INLINE_BYTES_MAX: usize = 64 * 1024;
 const FREED_BY_WORKER_BYTES: usize = 4 << 20;
 
 static RUN_QUEUE: Mutex<VecDeque<Arc<Job>>> = Mutex::new(VecDeque::new());
 /// One permit for each job in the run queue.
-static RUNNABLE: Semaphore = Semaphore::const_new(0);
+static RUNNABLE_JOBS: Semaphore = Semaphore::const_new(0);
 /// Limits the jobs that never yield, so that one worker remains for the jobs that do yield.
-static UNSLICED: Semaphore = Semaphore::const_new(THREADS - 1);
+static NON_YIELDING_PERMITS: Semaphore = Semaphore::const_new(WORKER_COUNT - 1);
 
 struct Job {
     /// The job's future; `None` once it has finished.
@@ -42,7 +42,7 @@ impl Wake for Job {
     fn wake(self: Arc<Self>) {
         if !self.is_queued.swap(true, Ordering::AcqRel) {
             lock(&RUN_QUEUE).push_back(self);
-            RUNNABLE.add_permits(1);
+            RUNNABLE_JOBS.add_permits(1);
         }
     }
 }
@@ -65,7 +65,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 async fn work() {
     detcd_platform::lower_thread_priority();
     loop {
-        RUNNABLE.acquire().await.expect("nothing closes it").forget();
+        RUNNABLE_JOBS.acquire().await.expect("nothing closes it").forget();
         let job = lock(&RUN_QUEUE).pop_front().expect("a permit stands for a job");
         job.poll();
         // Tokio defers the wake-up of a job that has yielded until this thread's task yields too.
@@ -77,7 +77,7 @@ async fn work() {
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
-        if let Err(error) = (0..THREADS).try_for_each(|_| threads::pinned("worker", work())) {
+        if let Err(error) = (0..WORKER_COUNT).try_for_each(|_| threads::spawn_dedicated("worker", work())) {
             fatal(&Fault(format!("cannot start the thread worker: {error}")));
         }
     });
@@ -100,13 +100,16 @@ pub async fn run<T: Send + 'static>(job: impl Future<Output = T> + Send + 'stati
 
 /// Runs `work`, whose cost is proportional to `bytes`: inline if small, else on a worker. The work does not start once
 /// the returned future is dropped.
-pub async fn work_on<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
-    if bytes <= SHORT_BYTES_MAX {
+pub async fn offload_if_large<T: Send + 'static>(
+    bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    if bytes <= INLINE_BYTES_MAX {
         return work();
     }
     run(async move {
         // Wait for the permit inside the job, so that a worker frees the captured data if the work is cancelled.
-        let _permit = UNSLICED.acquire().await.expect("nothing closes it");
+        let _permit = NON_YIELDING_PERMITS.acquire().await.expect("nothing closes it");
         work()
     })
     .await
@@ -114,7 +117,7 @@ pub async fn work_on<T: Send + 'static>(bytes: usize, work: impl FnOnce() -> T +
 
 /// Converts a buffer to `Bytes`. A large buffer is freed on a worker, because returning its pages to the kernel takes
 /// milliseconds.
-pub fn share(buffer: Vec<u8>) -> Bytes {
+pub fn into_shared_bytes(buffer: Vec<u8>) -> Bytes {
     struct FreedByWorker(Vec<u8>);
     impl AsRef<[u8]> for FreedByWorker {
         fn as_ref(&self) -> &[u8] {
@@ -140,10 +143,10 @@ mod tests {
     use std::{sync::mpsc, thread};
 
     #[tokio::test]
-    async fn a_blocked_job_holds_up_no_other() {
+    async fn a_blocked_job_does_not_stall_other_jobs() {
         let (unblock, blocked) = mpsc::channel::<()>();
         spawn(async move { blocked.recv().unwrap() });
-        let jobs = (0..4 * THREADS).map(|_| {
+        let jobs = (0..4 * WORKER_COUNT).map(|_| {
             run(async {
                 for _ in 0..10 {
                     yield_now().await;

@@ -8,9 +8,9 @@ use tonic::{
 };
 
 /// Initial buffer size in bytes. Most requests and responses fit, with gRPC's five-byte header.
-const USUAL_BYTES: usize = 512;
+const INITIAL_BUFFER_BYTES: usize = 512;
 /// A stream of messages is flushed in chunks of about this many bytes.
-const PIECE_BYTES: usize = 32 * 1024;
+const FLUSH_THRESHOLD_BYTES: usize = 32 * 1024;
 
 /// Encodes `T` and decodes `U`.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +23,7 @@ impl<T, U> Default for Codec<T, U> {
 }
 
 fn buffer_settings() -> BufferSettings {
-    BufferSettings::new(USUAL_BYTES, PIECE_BYTES)
+    BufferSettings::new(INITIAL_BUFFER_BYTES, FLUSH_THRESHOLD_BYTES)
 }
 
 impl<T, U> tonic::codec::Codec for Codec<T, U>

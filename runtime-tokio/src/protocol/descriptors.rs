@@ -2,13 +2,13 @@
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 use std::sync::LazyLock;
 
-static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
+static DESCRIPTOR_POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     DescriptorPool::decode(include_bytes!("../generated/client_api.bin").as_slice())
         .expect("codegen wrote a valid descriptor set")
 });
 
 pub fn methods() -> impl Iterator<Item = MethodDescriptor> {
-    POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>())
+    DESCRIPTOR_POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>())
 }
 
 /// The path of a call, such as `/etcdserverpb.KV/Put`.
@@ -18,5 +18,5 @@ pub fn path(method: &MethodDescriptor) -> String {
 
 /// Looks up a method. `service` includes the package.
 pub fn method(service: &str, method: &str) -> Option<MethodDescriptor> {
-    POOL.get_service_by_name(service)?.methods().find(|found| found.name() == method)
+    DESCRIPTOR_POOL.get_service_by_name(service)?.methods().find(|found| found.name() == method)
 }

@@ -1,23 +1,23 @@
 //! gzip compression of metrics pages. Prometheus requests it, and a page shrinks to a tenth.
-use crate::{process::workers, protocol::response::Answer};
+use crate::{process::workers, protocol::response::HttpResponse};
 use flate2::{Compression, write::GzEncoder};
 use http::{HeaderMap, HeaderValue, header};
 use http_body_util::{BodyExt as _, Full};
 use std::io::Write as _;
 
 /// Compresses a successful response if the headers of its request prefer gzip.
-pub async fn compress(response: Answer, request: &HeaderMap) -> Answer {
+pub async fn compress(response: HttpResponse, request: &HeaderMap) -> HttpResponse {
     if !response.status().is_success() || !prefers_gzip(request) {
         return response;
     }
-    let (mut head, body) = response.into_parts();
+    let (mut parts, body) = response.into_parts();
     let Ok(body) = body.collect().await;
     let compressed = workers::run(async move {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         encoder.write_all(&body.to_bytes()).and_then(|()| encoder.finish()).expect("a vector grows")
     });
-    head.headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    Answer::from_parts(head, Full::from(compressed.await))
+    parts.headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    HttpResponse::from_parts(parts, Full::from(compressed.await))
 }
 
 /// Whether `Accept-Encoding` weighs `gzip` above `identity`. A tie goes to `identity`, as in Prometheus's Go library.

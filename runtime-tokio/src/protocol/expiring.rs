@@ -15,7 +15,7 @@ use std::{
 use tokio::time::{Instant, Sleep, sleep_until};
 
 /// Extra time after the deadline, so that a response that is not stalled can still send its status.
-const GRACE: Duration = Duration::from_millis(100);
+const DEADLINE_GRACE: Duration = Duration::from_millis(100);
 
 struct Expiry {
     timer: Pin<Box<Sleep>>,
@@ -25,41 +25,41 @@ struct Expiry {
 thread_local! {
     /// Passes a deadline from a handler to the [`DeadlineTask`] that polls the handler. hyper offers no other path
     /// between them.
-    static REGISTERED: Cell<Option<Box<Expiry>>> = const { Cell::new(None) };
+    static PENDING_EXPIRY: Cell<Option<Box<Expiry>>> = const { Cell::new(None) };
 }
 
 /// Aborts the current task shortly after `deadline`, unless the returned guard has been dropped by then.
 pub fn expire_at(deadline: Instant) -> Arc<()> {
     let body = Arc::new(());
-    let timer = Box::pin(sleep_until(deadline.checked_add(GRACE).unwrap_or(deadline)));
-    REGISTERED.set(Some(Box::new(Expiry { timer, body: Arc::downgrade(&body) })));
+    let timer = Box::pin(sleep_until(deadline.checked_add(DEADLINE_GRACE).unwrap_or(deadline)));
+    PENDING_EXPIRY.set(Some(Box::new(Expiry { timer, body: Arc::downgrade(&body) })));
     body
 }
 
 pin_project! {
     /// Wraps the task of an HTTP/2 stream or of a connection, and aborts it at the deadline from [`expire_at`].
-    pub struct Expiring<F> {
+    pub struct DeadlineTask<F> {
         #[pin]
         task: F,
         expiry: Option<Box<Expiry>>,
     }
 }
 
-impl<F> Expiring<F> {
-    pub fn new(task: F) -> Expiring<F> {
-        Expiring { task, expiry: None }
+impl<F> DeadlineTask<F> {
+    pub fn new(task: F) -> DeadlineTask<F> {
+        DeadlineTask { task, expiry: None }
     }
 }
 
-impl<F: Future<Output = ()>> Future for Expiring<F> {
+impl<F: Future<Output = ()>> Future for DeadlineTask<F> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let this = self.project();
         // Discard any stale deadline that an unwrapped task left on this thread.
-        REGISTERED.take();
+        PENDING_EXPIRY.take();
         let polled = this.task.poll(context);
-        if let Some(expiry) = REGISTERED.take() {
+        if let Some(expiry) = PENDING_EXPIRY.take() {
             *this.expiry = Some(expiry);
         }
         if polled.is_ready() {
@@ -74,10 +74,10 @@ impl<F: Future<Output = ()>> Future for Expiring<F> {
 
 /// An executor that runs each HTTP/2 stream as a [`DeadlineTask`].
 #[derive(Clone)]
-pub struct ExpiringStreams<E>(pub E);
+pub struct DeadlineExecutor<E>(pub E);
 
-impl<F, E: Executor<Expiring<F>>> Executor<F> for ExpiringStreams<E> {
+impl<F, E: Executor<DeadlineTask<F>>> Executor<F> for DeadlineExecutor<E> {
     fn execute(&self, stream: F) {
-        self.0.execute(Expiring::new(stream));
+        self.0.execute(DeadlineTask::new(stream));
     }
 }

@@ -27,62 +27,63 @@ use tokio::{
 };
 
 /// Maximum size of a request line and its headers in bytes, as in Go.
-const HEAD_BYTES_MAX: usize = 1024 * 1024 + 4096;
+const HEADER_BYTES_MAX: usize = 1024 * 1024 + 4096;
 /// Maximum number of headers. Go has no limit, but hyper allocates 64 bytes for each possible header of a request.
-const HEADERS_MAX: usize = 1024;
+const HEADER_COUNT_MAX: usize = 1024;
 /// Maximum time for which a request is still served after its client has closed the connection.
-const HALF_CLOSED_MAX: Duration = Duration::from_secs(5);
+const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for which input is discarded after the last response, as in Go.
-const LINGER_MAX: Duration = Duration::from_millis(500);
+const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maximum time for a request line and its headers.
 #[derive(Clone, Copy, Debug)]
-pub enum HeadTimeout {
+pub enum HeaderTimeout {
     /// The timeout starts at the request's first byte, so an idle connection stays open.
     FromFirstByte(Duration),
     /// The timeout includes the idle time before the request.
     FromLastResponse(Duration),
 }
 
-impl HeadTimeout {
+impl HeaderTimeout {
     /// etcd's `ReadHeaderTimeout`. Some clients fail a request when they find their idle connection closed.
-    pub const CLIENTS: HeadTimeout = HeadTimeout::FromFirstByte(Duration::from_secs(5 * 60));
+    pub const CLIENTS: HeaderTimeout = HeaderTimeout::FromFirstByte(Duration::from_secs(5 * 60));
     /// The header timeout on the peer port. It exceeds etcd's 5 s, because members keep idle connections for forwarded
     /// calls.
-    pub const PEERS: HeadTimeout = HeadTimeout::FromLastResponse(Duration::from_secs(30));
+    pub const PEERS: HeaderTimeout = HeaderTimeout::FromLastResponse(Duration::from_secs(30));
 }
 
 /// Returns the future that serves HTTP/1 on `stream`.
-pub fn connection<C, S, B>(
+pub fn serve_connection<C, S, B>(
     stream: C,
-    timeout: HeadTimeout,
+    timeout: HeaderTimeout,
     service: S,
-) -> Connection<TokioIo<Closing<C>>, Tracked<S>>
+) -> Connection<TokioIo<GracefulStream<C>>, TrackedService<S>>
 where
     C: AsyncRead + AsyncWrite + Unpin,
     S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible>,
     B: Body<Error: Into<Box<dyn Error + Send + Sync>>> + 'static,
 {
-    let progress = Arc::new(Progress::default());
+    let progress = Arc::new(ConnectionProgress::default());
     let mut builder = Builder::new();
     builder
         .title_case_headers(true)
-        .max_headers(HEADERS_MAX)
-        .max_header_size(HEAD_BYTES_MAX)
-        .max_buf_size(HEAD_BYTES_MAX);
+        .max_headers(HEADER_COUNT_MAX)
+        .max_header_size(HEADER_BYTES_MAX)
+        .max_buf_size(HEADER_BYTES_MAX);
     match timeout {
-        HeadTimeout::FromFirstByte(time) => {
+        HeaderTimeout::FromFirstByte(time) => {
             builder.timer(FirstByteTimer(progress.clone())).header_read_timeout(time)
         }
-        HeadTimeout::FromLastResponse(time) => builder.timer(TokioTimer::new()).header_read_timeout(time),
+        HeaderTimeout::FromLastResponse(time) => builder.timer(TokioTimer::new()).header_read_timeout(time),
     };
-    let stream = Closing { stream, progress: progress.clone(), half_closed: None, linger: None };
-    builder.serve_connection(TokioIo::new(stream), Tracked { service, progress })
+    let stream =
+        GracefulStream { stream, progress: progress.clone(), half_close_timer: None, linger_timer: None };
+    builder.serve_connection(TokioIo::new(stream), TrackedService { service, progress })
 }
 
 /// The state that the stream, the service and the timer of a connection share. One task polls all three.
 #[derive(Default)]
-struct Progress {
+struct ConnectionProgress {
     /// Bytes have arrived since hyper began to wait for a request.
     has_input: AtomicBool,
     /// A request is in flight whose response must be sent even if the client half-closes the connection.
@@ -92,20 +93,20 @@ struct Progress {
 }
 
 /// A service wrapper that tells [`GracefulStream`] when a request is in flight.
-pub struct Tracked<S> {
+pub struct TrackedService<S> {
     service: S,
-    progress: Arc<Progress>,
+    progress: Arc<ConnectionProgress>,
 }
 
-impl<S: Service<Request<Incoming>>> Service<Request<Incoming>> for Tracked<S> {
+impl<S: Service<Request<Incoming>>> Service<Request<Incoming>> for TrackedService<S> {
     type Response = S::Response;
     type Error = S::Error;
     type Future = TrackedResponse<S::Future>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         // A half-close looks the same as a disconnect, which must cancel a lock request or a profile immediately.
-        let outlives_input = request.method().is_safe() && !profile::serves(request.uri().path());
-        self.progress.is_responding.store(outlives_input, Relaxed);
+        let survives_half_close = request.method().is_safe() && !profile::serves_path(request.uri().path());
+        self.progress.is_responding.store(survives_half_close, Relaxed);
         TrackedResponse { response: self.service.call(request), progress: self.progress.clone() }
     }
 }
@@ -114,7 +115,7 @@ pin_project! {
     pub struct TrackedResponse<F> {
         #[pin]
         response: F,
-        progress: Arc<Progress>,
+        progress: Arc<ConnectionProgress>,
     }
 }
 
@@ -134,23 +135,23 @@ impl<F: Future> Future for TrackedResponse<F> {
 ///
 /// `printf 'GET …' | nc` half-closes the connection after the request. hyper then either drops the request, or, with
 /// `half_close`, never notices that a watch client has disconnected. So this wrapper reports EOF, but delays it.
-pub struct Closing<C> {
+pub struct GracefulStream<C> {
     stream: C,
-    progress: Arc<Progress>,
+    progress: Arc<ConnectionProgress>,
     /// Limits how long EOF is withheld from hyper. Starts when the client half-closes.
-    half_closed: Option<Pin<Box<Sleep>>>,
+    half_close_timer: Option<Pin<Box<Sleep>>>,
     /// Limits how long input is discarded after shutdown. Starts at the first discarded byte.
-    linger: Option<Pin<Box<Sleep>>>,
+    linger_timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<C: AsyncRead + Unpin> AsyncRead for Closing<C> {
+impl<C: AsyncRead + Unpin> AsyncRead for GracefulStream<C> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Closing { stream, progress, half_closed, .. } = &mut *self;
-        if half_closed.is_none() {
+        let GracefulStream { stream, progress, half_close_timer, .. } = &mut *self;
+        if half_close_timer.is_none() {
             let before = buffer.filled().len();
             match ready!(Pin::new(stream).poll_read(context, buffer)) {
                 Ok(()) if buffer.filled().len() > before => {
@@ -162,7 +163,7 @@ impl<C: AsyncRead + Unpin> AsyncRead for Closing<C> {
                 Ok(()) | Err(_) => {}
             }
         }
-        let timer = half_closed.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSED_MAX)));
+        let timer = half_close_timer.get_or_insert_with(|| Box::pin(sleep(HALF_CLOSE_TIMEOUT)));
         if progress.is_responding.load(Relaxed) || progress.is_unflushed.load(Relaxed) {
             ready!(timer.as_mut().poll(context));
         }
@@ -170,7 +171,7 @@ impl<C: AsyncRead + Unpin> AsyncRead for Closing<C> {
     }
 }
 
-impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Closing<C> {
+impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for GracefulStream<C> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -196,7 +197,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Closing<C> {
         ready!(Pin::new(&mut self.stream).poll_flush(context))?;
         if self.progress.is_unflushed.load(Relaxed) {
             self.progress.is_unflushed.store(false, Relaxed);
-            if self.half_closed.is_some() {
+            if self.half_close_timer.is_some() {
                 context.waker().wake_by_ref();
             }
         }
@@ -206,18 +207,18 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Closing<C> {
     /// Shuts down writing, then drains the input. Closing a socket with unread input resets the connection, and a
     /// client that is still sending can lose the response.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Closing { stream, linger, .. } = &mut *self;
-        if linger.is_none() {
+        let GracefulStream { stream, linger_timer, .. } = &mut *self;
+        if linger_timer.is_none() {
             ready!(Pin::new(&mut *stream).poll_shutdown(context))?;
         }
         let mut bytes = [0; 4096];
-        while linger.as_mut().is_none_or(|timer| timer.as_mut().poll(context).is_pending()) {
+        while linger_timer.as_mut().is_none_or(|timer| timer.as_mut().poll(context).is_pending()) {
             let mut discarded = ReadBuf::new(&mut bytes);
             match Pin::new(&mut *stream).poll_read(context, &mut discarded) {
                 Poll::Ready(Ok(())) if !discarded.filled().is_empty() => {
-                    linger.get_or_insert_with(|| Box::pin(sleep(LINGER_MAX)));
+                    linger_timer.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
                 }
-                Poll::Pending if linger.is_some() => return Poll::Pending,
+                Poll::Pending if linger_timer.is_some() => return Poll::Pending,
                 Poll::Ready(_) | Poll::Pending => break,
             }
         }
@@ -227,12 +228,12 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Closing<C> {
 
 /// A timer that starts only when input arrives. hyper's HTTP/1 server has one use for a timer: it starts the header
 /// timeout when it begins to wait for a request, and polls it after each incomplete read.
-struct FirstByteTimer(Arc<Progress>);
+struct FirstByteTimer(Arc<ConnectionProgress>);
 
 impl Timer for FirstByteTimer {
     fn sleep(&self, time: Duration) -> Pin<Box<dyn rt::Sleep>> {
         self.0.has_input.store(false, Relaxed);
-        Box::pin(FirstByteSleep { progress: self.0.clone(), time, running: None })
+        Box::pin(FirstByteSleep { progress: self.0.clone(), time, started_timer: None })
     }
 
     fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn rt::Sleep>> {
@@ -241,21 +242,21 @@ impl Timer for FirstByteTimer {
 }
 
 struct FirstByteSleep {
-    progress: Arc<Progress>,
+    progress: Arc<ConnectionProgress>,
     time: Duration,
-    running: Option<Pin<Box<Sleep>>>,
+    started_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Future for FirstByteSleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let FirstByteSleep { progress, time, running } = &mut *self;
+        let FirstByteSleep { progress, time, started_timer } = &mut *self;
         if !progress.has_input.load(Relaxed) {
             // No waker is needed: the pending read wakes this task when input arrives.
             return Poll::Pending;
         }
-        running.get_or_insert_with(|| Box::pin(sleep(*time))).as_mut().poll(context)
+        started_timer.get_or_insert_with(|| Box::pin(sleep(*time))).as_mut().poll(context)
     }
 }
 

@@ -12,27 +12,27 @@ use std::{
 use tokio::{runtime::Handle, time::timeout};
 
 /// Maximum bytes to drain from a body. It exceeds the largest request under the default settings, even as JSON.
-const BYTES_MAX: usize = 4 * 1024 * 1024;
+const DRAIN_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum time for discarding the rest of a body.
-const TIME_MAX: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request body that is drained in the background when dropped.
-pub struct ReadToEnd {
+pub struct DrainOnDrop {
     /// The wrapped body; `None` once it has ended.
     body: Option<Incoming>,
     /// The client sends the body only after `100 Continue`, which the first read triggers.
-    is_on_request: bool,
+    is_awaiting_continue: bool,
 }
 
-impl ReadToEnd {
-    pub fn of(request: Request<Incoming>) -> Request<ReadToEnd> {
-        let is_on_request =
+impl DrainOnDrop {
+    pub fn wrap(request: Request<Incoming>) -> Request<DrainOnDrop> {
+        let is_awaiting_continue =
             request.version() < Version::HTTP_2 && request.headers().contains_key(header::EXPECT);
-        request.map(|body| ReadToEnd { body: Some(body), is_on_request })
+        request.map(|body| DrainOnDrop { body: Some(body), is_awaiting_continue })
     }
 }
 
-impl Body for ReadToEnd {
+impl Body for DrainOnDrop {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -40,7 +40,7 @@ impl Body for ReadToEnd {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        self.is_on_request = false;
+        self.is_awaiting_continue = false;
         let Some(body) = &mut self.body else { return Poll::Ready(None) };
         let frame = ready!(Pin::new(body).poll_frame(context));
         if !matches!(frame, Some(Ok(_))) {
@@ -58,21 +58,22 @@ impl Body for ReadToEnd {
     }
 }
 
-impl Drop for ReadToEnd {
+impl Drop for DrainOnDrop {
     fn drop(&mut self) {
-        if let Some(body) = self.body.take().filter(|body| !body.is_end_stream() && !self.is_on_request)
+        if let Some(body) =
+            self.body.take().filter(|body| !body.is_end_stream() && !self.is_awaiting_continue)
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(timeout(TIME_MAX, discard(body)));
+            runtime.spawn(timeout(DRAIN_TIMEOUT, discard(body)));
         }
     }
 }
 
 async fn discard(mut body: Incoming) {
-    let mut left = BYTES_MAX;
+    let mut left = DRAIN_BYTES_MAX;
     while let Some(Ok(frame)) = body.frame().await {
         match left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) {
-            Some(fewer) => left = fewer,
+            Some(remaining) => left = remaining,
             None => return,
         }
     }

@@ -1,18 +1,21 @@
 //! Cleans the target of a request on every port, as Go's `ServeMux` does before it chooses a handler.
 use crate::{
-    protocol::response::{self, Answer},
+    protocol::response::{self, HttpResponse},
     transport::percent,
 };
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 /// The characters to escape in a redirect. Browsers read a `Location` that begins with `/\` as another host.
-const ESCAPED: &AsciiSet = &CONTROLS.add(b'\\').add(b'"');
+const LOCATION_ESCAPE_SET: &AsciiSet = &CONTROLS.add(b'\\').add(b'"');
 
 /// Returns a response, such as a redirect or 400, if the request target alone determines it. Otherwise unescapes the
 /// path in place, so that handlers can compare it. `is_subtree` tells whether a path plus a trailing slash is a served
 /// prefix.
-pub fn resolve<B>(request: &mut Request<B>, is_subtree: impl FnOnce(&str) -> bool) -> Option<Answer> {
+pub fn normalize_or_respond<B>(
+    request: &mut Request<B>,
+    is_subtree: impl FnOnce(&str) -> bool,
+) -> Option<HttpResponse> {
     let (method, uri) = (request.method(), request.uri());
     if uri.path() == "*" && method == Method::OPTIONS {
         return Some(response::empty(StatusCode::OK));
@@ -20,10 +23,10 @@ pub fn resolve<B>(request: &mut Request<B>, is_subtree: impl FnOnce(&str) -> boo
     if method == Method::CONNECT {
         return None;
     }
-    if !uri.path().starts_with('/') || percent::invalid_escape(uri.path().as_bytes()).is_some() {
-        return Some(response::plain(StatusCode::BAD_REQUEST, "400 Bad Request".to_string()));
+    if !uri.path().starts_with('/') || percent::find_invalid_escape(uri.path().as_bytes()).is_some() {
+        return Some(response::plain_text(StatusCode::BAD_REQUEST, "400 Bad Request".to_string()));
     }
-    let mut path = clean(uri.path());
+    let mut path = clean_path(uri.path());
     let unescaped = unescape(&path);
     if is_subtree(&unescaped) {
         path = format!("{unescaped}/");
@@ -40,7 +43,7 @@ pub fn resolve<B>(request: &mut Request<B>, is_subtree: impl FnOnce(&str) -> boo
 }
 
 /// Removes empty segments, `.` and `..`. A trailing slash stays.
-fn clean(path: &str) -> String {
+fn clean_path(path: &str) -> String {
     let mut cleaned = String::with_capacity(path.len());
     for segment in path.split('/') {
         match segment {
@@ -81,8 +84,8 @@ fn with_query(path: &str, uri: &Uri) -> String {
 }
 
 /// Redirects with status 307, so that the client repeats its method and body.
-fn redirect(method: &Method, target: &str) -> Answer {
-    let location = utf8_percent_encode(target, ESCAPED).to_string();
+fn redirect(method: &Method, target: &str) -> HttpResponse {
+    let location = utf8_percent_encode(target, LOCATION_ESCAPE_SET).to_string();
     let mut response = response::empty(StatusCode::TEMPORARY_REDIRECT);
     if method == Method::GET {
         // A `Uri` holds no angle brackets, so only `&` needs HTML escaping.
@@ -102,9 +105,9 @@ mod tests {
     use super::*;
 
     /// Returns the target that the handler sees, or the redirect's location as `Err`.
-    fn resolved(target: &str) -> Result<String, String> {
+    fn normalize_target(target: &str) -> Result<String, String> {
         let mut request = Request::get(target).body(()).unwrap();
-        match resolve(&mut request, |path| path == "/tree") {
+        match normalize_or_respond(&mut request, |path| path == "/tree") {
             None => Ok(request.uri().to_string()),
             Some(response) => Err(response.headers()[header::LOCATION].to_str().unwrap().to_string()),
         }
@@ -121,14 +124,14 @@ mod tests {
             ("/a/b/../?c=//..", "/a/?c=//.."),
             ("//tr%65e?", "/tree/"),
         ] {
-            assert_eq!(resolved(target), Err(location.to_string()), "{target}");
-            assert!(resolved(location).is_ok(), "{location}");
+            assert_eq!(normalize_target(target), Err(location.to_string()), "{target}");
+            assert!(normalize_target(location).is_ok(), "{location}");
         }
     }
 
     #[test]
     fn only_unreserved_characters_are_unescaped() {
-        assert_eq!(resolved("/%61%2F%2561%7e%ff?%61").as_deref(), Ok("/a%2F%2561~%ff?%61"));
-        assert_eq!(resolved("http://h/%61/.../").as_deref(), Ok("http://h/a/.../"));
+        assert_eq!(normalize_target("/%61%2F%2561%7e%ff?%61").as_deref(), Ok("/a%2F%2561~%ff?%61"));
+        assert_eq!(normalize_target("http://h/%61/.../").as_deref(), Ok("http://h/a/.../"));
     }
 }

@@ -1,6 +1,6 @@
 //! TLS for clients that reconnect, and so must pick up renewed certificates.
 use crate::{
-    process::reload::FromFiles,
+    process::reload::Reloadable,
     transport::{
         socket::Stream,
         tls::{Client, ClientFiles},
@@ -11,7 +11,7 @@ use std::{fmt, io, path::PathBuf, sync::Arc};
 /// A TLS client that reloads changed files before each connection. If a file is invalid, for example half written, the
 /// old content stays in use. Cheap to clone.
 #[derive(Clone)]
-pub struct ClientTls(Arc<FromFiles<Client, String>>);
+pub struct ClientTls(Arc<Reloadable<Client, String>>);
 
 impl fmt::Debug for ClientTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -34,7 +34,7 @@ impl ClientTls {
         let names = names.into_iter().filter(|name| !name.is_empty()).map(PathBuf::from).collect();
         let files = files.clone();
         let read = move || check(&files).and_then(|()| Client::open(&files));
-        Ok(ClientTls(Arc::new(FromFiles::open(names, read)?)))
+        Ok(ClientTls(Arc::new(Reloadable::open(names, read)?)))
     }
 
     /// Performs the TLS handshake with `authority`, a host with an optional port. `protocols` is the ALPN list, in

@@ -2,8 +2,8 @@
 //! `localhost` and loopback addresses always bypass the proxy.
 use crate::transport::{
     percent,
-    socket::{self, Options, split_host_port as split},
-    tls::go_text,
+    socket::{self, SocketOptions, split_host_port as split},
+    tls::go_error_message,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::HeaderValue;
@@ -14,28 +14,28 @@ use tokio::{
 };
 
 /// Maximum size of the status line and headers of a proxy's response, in bytes.
-const HEAD_MAX: usize = 8192;
+const HEADER_BYTES_MAX: usize = 8192;
 /// The default port of a proxy URL.
-const PORT: u16 = 80;
-const SECURE_PORT: u16 = 443;
+const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Proxies {
     /// The proxy for plain HTTP.
-    plain: Option<Proxy>,
+    http_proxy: Option<Proxy>,
     /// The proxy for HTTP over TLS, and for gRPC with and without TLS.
-    secure: Option<Proxy>,
+    https_proxy: Option<Proxy>,
     /// The entries of `NO_PROXY`.
-    direct: Vec<Exception>,
+    no_proxy: Vec<NoProxyRule>,
 }
 
 /// A `NO_PROXY` entry: hosts that bypass the proxy.
 #[derive(Debug, PartialEq, Eq)]
-enum Exception {
+enum NoProxyRule {
     All,
     Network { address: IpAddr, prefix: u32 },
     Address { address: IpAddr, port: Option<String> },
-    Domain { suffix: String, has_itself: bool, port: Option<String> },
+    Domain { suffix: String, includes_apex: bool, port: Option<String> },
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub struct Proxy {
 
 impl Proxies {
     /// The proxies of the environment, which is read only once, as in Go.
-    pub fn of_environment() -> &'static Proxies {
+    pub fn from_env() -> &'static Proxies {
         static PROXIES: OnceLock<Proxies> = OnceLock::new();
         PROXIES.get_or_init(|| Proxies::parse(|name| std::env::var(name).ok()))
     }
@@ -59,28 +59,28 @@ impl Proxies {
             let given = [name.to_string(), name.to_lowercase()];
             given.iter().filter_map(|name| variable(name)).find(|value| !value.is_empty())
         };
-        let mut direct = Vec::new();
+        let mut no_proxy = Vec::new();
         for entry in any("NO_PROXY").unwrap_or_default().split(',') {
-            direct.extend(exception(&entry.trim().to_lowercase()));
+            no_proxy.extend(no_proxy_rule(&entry.trim().to_lowercase()));
         }
         let proxy = |name| any(name).and_then(|url| Proxy::parse(&url));
-        Proxies { plain: proxy("HTTP_PROXY"), secure: proxy("HTTPS_PROXY"), direct }
+        Proxies { http_proxy: proxy("HTTP_PROXY"), https_proxy: proxy("HTTPS_PROXY"), no_proxy }
     }
 
     /// The proxy to use for plain HTTP to `authority`, a host with an optional port.
-    pub fn for_plain(&self, authority: &str) -> Option<&Proxy> {
-        self.plain.as_ref().filter(|_| !self.is_direct(authority, PORT))
+    pub fn for_http(&self, authority: &str) -> Option<&Proxy> {
+        self.http_proxy.as_ref().filter(|_| !self.is_direct(authority, HTTP_PORT))
     }
 
     /// The proxy to use for TLS and gRPC to `authority`, a host with an optional port.
-    pub fn for_secure(&self, authority: &str) -> Option<&Proxy> {
-        self.secure.as_ref().filter(|_| !self.is_direct(authority, SECURE_PORT))
+    pub fn for_https(&self, authority: &str) -> Option<&Proxy> {
+        self.https_proxy.as_ref().filter(|_| !self.is_direct(authority, HTTPS_PORT))
     }
 
-    fn is_direct(&self, authority: &str, usual_port: u16) -> bool {
+    fn is_direct(&self, authority: &str, default_port: u16) -> bool {
         let (host, port) = match split(authority) {
             Some((host, port)) => (host, port.to_string()),
-            None => (authority.trim_matches(['[', ']']), usual_port.to_string()),
+            None => (authority.trim_matches(['[', ']']), default_port.to_string()),
         };
         let address = address(host);
         if host == "localhost" || address.is_some_and(|address| address.is_loopback()) {
@@ -88,15 +88,15 @@ impl Proxies {
         }
         let host = host.to_lowercase();
         let is_port = |wanted: &Option<String>| wanted.as_ref().is_none_or(|wanted| *wanted == port);
-        self.direct.iter().any(|exception| match exception {
-            Exception::All => true,
-            Exception::Network { address: network, prefix } => {
-                address.is_some_and(|address| shares(address, *network, *prefix))
+        self.no_proxy.iter().any(|no_proxy_rule| match no_proxy_rule {
+            NoProxyRule::All => true,
+            NoProxyRule::Network { address: network, prefix } => {
+                address.is_some_and(|address| has_same_prefix(address, *network, *prefix))
             }
-            Exception::Address { address: known, port } => address == Some(*known) && is_port(port),
-            Exception::Domain { suffix, has_itself, port } => {
-                let is_itself = *has_itself && suffix.strip_prefix('.') == Some(&host);
-                address.is_none() && (host.ends_with(suffix) || is_itself) && is_port(port)
+            NoProxyRule::Address { address: known, port } => address == Some(*known) && is_port(port),
+            NoProxyRule::Domain { suffix, includes_apex, port } => {
+                let is_apex = *includes_apex && suffix.strip_prefix('.') == Some(&host);
+                address.is_none() && (host.ends_with(suffix) || is_apex) && is_port(port)
             }
         })
     }
@@ -109,40 +109,40 @@ fn address(text: &str) -> Option<IpAddr> {
 }
 
 /// Whether two addresses agree in their first `prefix` bits.
-fn shares(one: IpAddr, other: IpAddr, prefix: u32) -> bool {
-    let differ = match (one, other) {
+fn has_same_prefix(one: IpAddr, other: IpAddr, prefix: u32) -> bool {
+    let common_bits = match (one, other) {
         (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
         (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
         _ => return false,
     };
-    differ >= prefix
+    common_bits >= prefix
 }
 
 /// Parses a lowercase `NO_PROXY` entry. `None` if its host is empty.
-fn exception(entry: &str) -> Option<Exception> {
+fn no_proxy_rule(entry: &str) -> Option<NoProxyRule> {
     if entry == "*" {
-        return Some(Exception::All);
+        return Some(NoProxyRule::All);
     }
     if let Some((network, prefix)) = entry.split_once('/')
         && let (Ok(address), Ok(prefix)) = (network.parse::<IpAddr>(), prefix.parse::<u32>())
         && prefix <= if address.is_ipv4() { 32 } else { 128 }
     {
-        return Some(Exception::Network { address, prefix });
+        return Some(NoProxyRule::Network { address, prefix });
     }
     let (host, port) = match split(entry) {
         Some((host, port)) => (host, Some(port.to_string()).filter(|port| !port.is_empty())),
         None => (entry, None),
     };
     if let Ok(address) = host.parse::<IpAddr>() {
-        return Some(Exception::Address { address: address.to_canonical(), port });
+        return Some(NoProxyRule::Address { address: address.to_canonical(), port });
     }
     let host = if host.starts_with("*.") { host.get(1..)? } else { host };
     match host {
         "" => None,
         _ if host.starts_with('.') => {
-            Some(Exception::Domain { suffix: host.to_string(), has_itself: false, port })
+            Some(NoProxyRule::Domain { suffix: host.to_string(), includes_apex: false, port })
         }
-        _ => Some(Exception::Domain { suffix: format!(".{host}"), has_itself: true, port }),
+        _ => Some(NoProxyRule::Domain { suffix: format!(".{host}"), includes_apex: true, port }),
     }
 }
 
@@ -167,32 +167,37 @@ impl Proxy {
     }
 
     /// Connects to the proxy itself, for requests that it forwards.
-    pub async fn connect(&self, wait_max: Duration, options: Options) -> io::Result<TcpStream> {
+    pub async fn connect(&self, wait_max: Duration, options: SocketOptions) -> io::Result<TcpStream> {
         if self.scheme != "http" {
-            let why = format!("proxy {}://{}: only http is supported", self.scheme, self.authority);
-            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+            let reason = format!("proxy {}://{}: only http is supported", self.scheme, self.authority);
+            return Err(io::Error::new(io::ErrorKind::Unsupported, reason));
         }
-        self.connect_at(PORT, wait_max, options).await
+        self.connect_with_default_port(HTTP_PORT, wait_max, options).await
     }
 
-    async fn connect_at(
+    async fn connect_with_default_port(
         &self,
-        usual_port: u16,
+        default_port: u16,
         wait_max: Duration,
-        options: Options,
+        options: SocketOptions,
     ) -> io::Result<TcpStream> {
         let authority = match split(&self.authority) {
             Some(_) => self.authority.clone(),
-            None => format!("{}:{usual_port}", self.authority),
+            None => format!("{}:{default_port}", self.authority),
         };
         socket::dial(&socket::unescape_zone(&authority), wait_max, options).await.map_err(|error| {
-            io::Error::new(error.kind(), format!("proxy {}: {}", self.authority, go_text(&error)))
+            io::Error::new(error.kind(), format!("proxy {}: {}", self.authority, go_error_message(&error)))
         })
     }
 
     /// Opens a `CONNECT` tunnel to `target` (`host:port`). `wait_max` covers only dialling the proxy.
-    pub async fn tunnel(&self, target: &str, wait_max: Duration, options: Options) -> io::Result<TcpStream> {
-        self.extend(self.connect(wait_max, options).await?, target).await
+    pub async fn tunnel(
+        &self,
+        target: &str,
+        wait_max: Duration,
+        options: SocketOptions,
+    ) -> io::Result<TcpStream> {
+        self.establish_tunnel(self.connect(wait_max, options).await?, target).await
     }
 
     /// Opens a `CONNECT` tunnel as Go's gRPC does: the proxy URL's scheme is ignored, and its default port is 443.
@@ -200,12 +205,13 @@ impl Proxy {
         &self,
         target: &str,
         wait_max: Duration,
-        options: Options,
+        options: SocketOptions,
     ) -> io::Result<TcpStream> {
-        self.extend(self.connect_at(SECURE_PORT, wait_max, options).await?, target).await
+        self.establish_tunnel(self.connect_with_default_port(HTTPS_PORT, wait_max, options).await?, target)
+            .await
     }
 
-    async fn extend(&self, mut stream: TcpStream, target: &str) -> io::Result<TcpStream> {
+    async fn establish_tunnel(&self, mut stream: TcpStream, target: &str) -> io::Result<TcpStream> {
         let mut request = format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n").into_bytes();
         if let Some(credentials) = &self.credentials {
             request.extend([b"Proxy-Authorization: ", credentials.as_bytes(), b"\r\n"].concat());
@@ -213,12 +219,12 @@ impl Proxy {
         request.extend(b"\r\n");
         stream.write_all(&request).await?;
         // Read byte by byte, because the target's first bytes can directly follow the proxy's response.
-        let mut head = Vec::new();
-        while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_MAX {
-            head.push(stream.read_u8().await?);
+        let mut header = Vec::new();
+        while !header.ends_with(b"\r\n\r\n") && header.len() < HEADER_BYTES_MAX {
+            header.push(stream.read_u8().await?);
         }
-        let head = String::from_utf8_lossy(&head);
-        let status = head.lines().next().unwrap_or_default();
+        let header = String::from_utf8_lossy(&header);
+        let status = header.lines().next().unwrap_or_default();
         match status.split(' ').nth(1) {
             Some("200") => Ok(stream),
             _ => Err(io::Error::other(format!("failed to do connect handshake, response: {status:?}"))),
@@ -238,8 +244,8 @@ mod tests {
 
     /// The expected results match Go 1.26's `http.ProxyFromEnvironment`.
     #[test]
-    fn exceptions_follow_the_rules_of_go() {
-        for (list, direct, other) in [
+    fn no_proxy_is_matched_as_in_go() {
+        for (list, no_proxy, other) in [
             (
                 "",
                 "localhost localhost:1 127.0.0.1:1 127.9.9.9 [::1]:1 [::ffff:127.0.0.1]:1",
@@ -257,9 +263,9 @@ mod tests {
             (",,:80, ", "", "a a:80"),
         ] {
             let proxies = proxies(&[("HTTPS_PROXY", "p:1"), ("NO_PROXY", list)]);
-            for (hosts, is_direct) in [(direct, true), (other, false)] {
+            for (hosts, is_direct) in [(no_proxy, true), (other, false)] {
                 for host in hosts.split(' ').filter(|host| !host.is_empty()) {
-                    assert_eq!(proxies.for_secure(host).is_none(), is_direct, "{host} with {list:?}");
+                    assert_eq!(proxies.for_https(host).is_none(), is_direct, "{host} with {list:?}");
                 }
             }
         }
@@ -269,19 +275,19 @@ mod tests {
     fn a_proxy_can_have_a_scheme_and_credentials() {
         let found =
             proxies(&[("HTTP_PROXY", ""), ("http_proxy", "http://ann:p%40ss@p:1/x"), ("HTTPS_PROXY", "q")]);
-        let plain = found.for_plain("a").unwrap();
+        let plain = found.for_http("a").unwrap();
         assert_eq!((&*plain.scheme, &*plain.authority), ("http", "p:1"));
         assert_eq!(plain.credentials.as_ref().unwrap(), "Basic YW5uOnBAc3M=");
-        assert_eq!(found.for_secure("a").unwrap().authority, "q");
+        assert_eq!(found.for_https("a").unwrap().authority, "q");
         assert_eq!(proxies(&[]), Proxies::default());
     }
 
     #[tokio::test]
-    async fn a_tunnel_begins_behind_the_answer_of_the_proxy() {
+    async fn tunnel_data_starts_after_the_connect_response() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
-            for answer in ["HTTP/1.1 200 OK\r\nX: y\r\n\r\nhello", "HTTP/1.0 403 Forbidden\r\n\r\n"] {
+            for response in ["HTTP/1.1 200 OK\r\nX: y\r\n\r\nhello", "HTTP/1.0 403 Forbidden\r\n\r\n"] {
                 let (mut client, _) = listener.accept().await.unwrap();
                 let mut request = Vec::new();
                 while !request.ends_with(b"\r\n\r\n") {
@@ -289,11 +295,11 @@ mod tests {
                 }
                 let wanted = "CONNECT a:1 HTTP/1.1\r\nHost: a:1\r\nProxy-Authorization: Basic dTo=\r\n\r\n";
                 assert_eq!(String::from_utf8(request).unwrap(), wanted);
-                client.write_all(answer.as_bytes()).await.unwrap();
+                client.write_all(response.as_bytes()).await.unwrap();
             }
         });
         let proxy = Proxy::parse(&format!("http://u@{address}")).unwrap();
-        let (mut text, wait, options) = (String::new(), Duration::from_secs(60), Options::DEFAULT);
+        let (mut text, wait, options) = (String::new(), Duration::from_secs(60), SocketOptions::DEFAULT);
         proxy.tunnel("a:1", wait, options).await.unwrap().read_to_string(&mut text).await.unwrap();
         assert_eq!(text, "hello");
         let other = Proxy::parse(&format!("socks5://u@{address}")).unwrap();
@@ -305,7 +311,7 @@ mod tests {
                 .to_string()
                 .ends_with("only http is supported")
         );
-        let why = other.tunnel_for_grpc("a:1", wait, options).await.unwrap_err().to_string();
-        assert_eq!(why, r#"failed to do connect handshake, response: "HTTP/1.0 403 Forbidden""#);
+        let reason = other.tunnel_for_grpc("a:1", wait, options).await.unwrap_err().to_string();
+        assert_eq!(reason, r#"failed to do connect handshake, response: "HTTP/1.0 403 Forbidden""#);
     }
 }

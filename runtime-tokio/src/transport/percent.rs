@@ -4,14 +4,14 @@ use std::borrow::Cow;
 
 /// Decodes percent-escapes. Returns the text unchanged if an escape is invalid or the result is not UTF-8.
 pub fn decode(text: &str) -> Cow<'_, str> {
-    if invalid_escape(text.as_bytes()).is_some() {
+    if find_invalid_escape(text.as_bytes()).is_some() {
         return Cow::Borrowed(text);
     }
     percent_decode_str(text).decode_utf8().unwrap_or(Cow::Borrowed(text))
 }
 
 /// The first percent sign that lacks its two hexadecimal digits, with up to two bytes after it.
-pub fn invalid_escape(text: &[u8]) -> Option<&[u8]> {
+pub fn find_invalid_escape(text: &[u8]) -> Option<&[u8]> {
     (0..text.len())
         .filter_map(|at| text.get(at..text.len().min(at + 3)).filter(|rest| rest.starts_with(b"%")))
         .find(
@@ -29,7 +29,10 @@ mod tests {
         for (text, escape) in
             [("%41%", Some("%")), ("%41%4", Some("%4")), ("%%41", Some("%%4")), ("%41%ff", None)]
         {
-            assert_eq!((&*decode(text), invalid_escape(text.as_bytes())), (text, escape.map(str::as_bytes)));
+            assert_eq!(
+                (&*decode(text), find_invalid_escape(text.as_bytes())),
+                (text, escape.map(str::as_bytes))
+            );
         }
     }
 }

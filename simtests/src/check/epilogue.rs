@@ -72,8 +72,10 @@ observer! {
 }
 
 fn backend(world: &World, member: Slot) -> &[u8] {
-    let mut files = world.disk(member).cached(snap::FOLDER);
-    files.find(|(name, _)| name.rsplit('/').next() == Some(snap::BACKEND)).map_or(&[], |(_, bytes)| bytes)
+    let mut files = world.disk(member).cached(snap::SNAP_DIR);
+    files
+        .find(|(name, _)| name.rsplit('/').next() == Some(snap::BACKEND_FILE))
+        .map_or(&[], |(_, bytes)| bytes)
 }
 
 struct Play<'a> {

@@ -7,7 +7,7 @@ use crate::{
     },
     report::Outputs,
 };
-use detcd_driver::recorder::Head;
+use detcd_driver::recorder::GroupHeader;
 use detcd_runtime_sim::Digest;
 use std::path::PathBuf;
 
@@ -31,7 +31,8 @@ pub fn stop(text: &str) -> Result<Stop, String> {
 
 pub fn replay(options: &ReplayOptions<'_>) -> Result<u8, Error> {
     let folders = options.paths.iter().map(|path| Folder::open(path)).collect::<Result<Vec<_>, _>>()?;
-    let heads: Vec<&Head> = folders.iter().filter_map(|folder| Some(&folder.files.first()?.1)).collect();
+    let heads: Vec<&GroupHeader> =
+        folders.iter().filter_map(|folder| Some(&folder.files.first()?.1)).collect();
     let mut members: Vec<_> = heads.iter().map(|head| head.member).collect();
     members.sort();
     members.dedup();
@@ -103,14 +104,14 @@ fn check_stop(stop: Stop, folders: &[Folder], incident: &Incident<'_>) -> Result
     Ok(is_beyond)
 }
 
-fn print_head(head: &Head) {
+fn print_head(head: &GroupHeader) {
     println!(
         "member {} of cluster {}, recorded by version {} from {} on{}",
         head.member,
         head.cluster,
-        head.program,
+        head.program_version,
         format_time(head.wall_ns),
-        if head.hides_values { ", with stand-ins for values" } else { "" }
+        if head.is_redacted { ", with stand-ins for values" } else { "" }
     );
 }
 
@@ -134,7 +135,7 @@ fn print_some(label: &str, lines: impl Iterator<Item = String>) {
     }
 }
 
-fn print_summary(head: &Head, folder: &Folder, summary: &ReplaySummary) {
+fn print_summary(head: &GroupHeader, folder: &Folder, summary: &ReplaySummary) {
     let remark = match &summary.end {
         Ending::Complete => "",
         Ending::Torn => "; it ends inside a record, as after a power failure",

@@ -73,9 +73,9 @@ fn phase_begins(name: &str) {
 /// Starts the only member of a cluster.
 fn member() -> (WorldHandle, Receiver<Node<Sim>>) {
     let peer_urls = vec![PEER_URL.to_owned()];
-    let id = MemberId::of_bootstrap(&peer_urls, "workload");
+    let id = MemberId::for_initial_member(&peer_urls, "workload");
     let me = Member { id, name: "m1".to_owned(), peer_urls, client_urls: Vec::new(), is_learner: false };
-    let config = Config::new(me.clone(), ClusterId::of_members([id]), vec![me]);
+    let config = Config::new(me.clone(), ClusterId::from_members([id]), vec![me]);
     let (sender, started) = oneshot();
     let sender = Mutex::new(Some(sender));
     let (clocks, weather) = (vec![Clock::TRUE], Weather::FINE);

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 /// Only what differs from the defaults is saved. A limit that no longer exists has no effect.
 pub fn serialize<S: Serializer>(limits: &Limits, serializer: S) -> Result<S::Ok, S::Error> {
-    let changed: BTreeMap<&str, usize> = limits.changed().map(|(limit, value)| (limit.name, value)).collect();
+    let changed: BTreeMap<&str, usize> =
+        limits.non_default().map(|(limit, value)| (limit.name, value)).collect();
     changed.serialize(serializer)
 }
 

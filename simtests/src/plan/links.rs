@@ -22,7 +22,7 @@ impl TightLinks {
         Settings {
             stream_queue: self.stream_queue,
             post_queue: self.post_queue,
-            posts: self.posts,
+            posts_in_flight_max: self.posts,
             read_timeout: timeout,
             write_timeout: timeout,
             redial_interval: interval,

@@ -1,5 +1,5 @@
 //! Where the members keep their values, and the parts of their memory limit.
-use detcd_core::{MemoryBudget, config::COLD_FROM_BYTES};
+use detcd_core::{MemoryBudget, config::COLD_THRESHOLD_BYTES};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -21,7 +21,7 @@ pub struct Budget {
 
 impl Default for Memory {
     fn default() -> Memory {
-        Memory { cold_from_bytes: COLD_FROM_BYTES, budget: None }
+        Memory { cold_from_bytes: COLD_THRESHOLD_BYTES, budget: None }
     }
 }
 

@@ -176,7 +176,7 @@ impl fmt::Display for Settings {
             let pause = self.compaction_pause.as_millis();
             write!(f, ", compactions visit {} records every {pause} ms", self.compaction_batch)?;
         }
-        for (limit, value) in self.limits.changed() {
+        for (limit, value) in self.limits.non_default() {
             write!(f, ", {} {value}", limit.name)?;
         }
         if self.spares > 0 {
@@ -209,7 +209,7 @@ impl Settings {
         let named = self.founders();
         let me = founder(slot);
         let me = Member { id: joined.unwrap_or(me.id), ..me };
-        let cluster_id = ClusterId::of_members(named.iter().map(|member| member.id));
+        let cluster_id = ClusterId::from_members(named.iter().map(|member| member.id));
         let bootstrap = named
             .iter()
             .filter(|_| joined.is_none())

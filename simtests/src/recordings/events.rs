@@ -245,8 +245,8 @@ impl Events {
 
     /// Called when the member starts, and after a gap in its recording.
     pub(super) fn on_start(&mut self, replayer: &Replayer) {
-        let (head, status) = (replayer.head(), replayer.replica().status());
-        let (config, update) = (replayer.replica().config(), replayer.replica().update());
+        let (head, status) = (replayer.header(), replayer.replica().status());
+        let (config, update) = (replayer.replica().config(), replayer.replica().last_update());
         let view = &update.view;
         let members = || config.bootstrap.iter().chain([&config.me]).chain(view.members.iter());
         self.learn_names(members());
@@ -276,7 +276,7 @@ impl Events {
     }
 
     pub(super) fn on_inputs(&mut self, at: u64, replayer: &Replayer, turn: &Turn) {
-        let member = self.slots.of(replayer.head().member);
+        let member = self.slots.of(replayer.header().member);
         for input in &turn.inputs {
             match input {
                 Input::Receive { from, message } | Input::CheckpointArrived { from, message, .. } => {
@@ -320,7 +320,7 @@ impl Events {
     }
 
     pub(super) fn on_effects(&mut self, at: u64, replayer: &Replayer, replayed: &ReplayedTurn) {
-        let member = self.slots.of(replayer.head().member);
+        let member = self.slots.of(replayer.header().member);
         for effect in replayed.effects.iter() {
             match effect {
                 Effect::Persist { segment, bytes, .. } => {

@@ -1,7 +1,7 @@
 //! The files of one member's recording.
 use crate::report::files::{error_at, list};
 use bytes::Bytes;
-use detcd_driver::recorder::{Group, Head, Unreadable, is_file_name, read_head};
+use detcd_driver::recorder::{GroupHeader, TurnGroup, UnreadableRecording, is_file_name, read_header};
 use std::{
     fs::{self, File},
     io::Read as _,
@@ -13,7 +13,7 @@ const HEAD_BYTES: u64 = 4096;
 
 pub struct Folder {
     /// The files of the newest member in the directory, oldest first.
-    pub files: Vec<(PathBuf, Head)>,
+    pub files: Vec<(PathBuf, GroupHeader)>,
     /// Files without a turn, as a power failure can leave them.
     pub short: Vec<PathBuf>,
     /// Files whose head is damaged.
@@ -35,20 +35,20 @@ impl Folder {
             paths = list(path)?;
             paths.retain(|path| path.is_file() && is_recording(path));
         }
-        let (mut files, mut short) = (Vec::<(PathBuf, Head)>::new(), Vec::new());
+        let (mut files, mut short) = (Vec::<(PathBuf, GroupHeader)>::new(), Vec::new());
         let (mut others, mut damaged, mut refused) = (Vec::new(), Vec::new(), None);
         for path in paths {
             let mut bytes = Vec::new();
             let read = File::open(&path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut bytes));
             read.map_err(|error| error_at(&path, error))?;
-            match read_head(&bytes.into()) {
+            match read_header(&bytes.into()) {
                 Ok((head, _)) => files.push((path, head)),
-                Err(Unreadable::Short) => short.push(path),
-                Err(why @ Unreadable::Layout { .. }) => {
+                Err(UnreadableRecording::Truncated) => short.push(path),
+                Err(why @ UnreadableRecording::UnsupportedLayout { .. }) => {
                     refused = Some(error_at(&path, why));
                     others.push(path);
                 }
-                Err(why @ Unreadable::Damaged) => {
+                Err(why @ UnreadableRecording::Damaged) => {
                     refused = Some(error_at(&path, why));
                     damaged.push(path);
                 }
@@ -68,8 +68,8 @@ impl Folder {
     }
 
     /// Reads a whole file. The outer error is one of the file system.
-    pub fn group(path: &Path) -> Result<Result<Group, Unreadable>, String> {
+    pub fn group(path: &Path) -> Result<Result<TurnGroup, UnreadableRecording>, String> {
         let bytes = fs::read(path).map_err(|error| error_at(path, error))?;
-        Ok(Group::read(&Bytes::from(bytes)))
+        Ok(TurnGroup::read(&Bytes::from(bytes)))
     }
 }

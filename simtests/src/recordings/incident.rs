@@ -19,7 +19,7 @@ pub struct Incident<'a> {
 impl<'a> Incident<'a> {
     /// Replays until all recordings end, or up to the first broken rule. Errors: a file cannot be read.
     pub fn replay(folders: &'a [Folder], stop: Stop, events: &mut Events) -> Result<Incident<'a>, String> {
-        let hides_values = folders.iter().flat_map(|folder| &folder.files).any(|(_, head)| head.hides_values);
+        let hides_values = folders.iter().flat_map(|folder| &folder.files).any(|(_, head)| head.is_redacted);
         let mut rules = Rules::new(hides_values);
         let mut replays: Vec<Replay<'_>> = folders.iter().map(|folder| Replay::new(folder, stop)).collect();
         while rules.broken.is_none() {

@@ -1,7 +1,7 @@
 //! Replays the files of one member in their order, up to a moment, the first difference or the end.
 use super::{events::Events, folder::Folder, rules::Rules, time};
 use detcd_core::Moment;
-use detcd_driver::recorder::{Difference, Head, ReplayedTurn, Replayer, Turn, Unreadable};
+use detcd_driver::recorder::{Difference, GroupHeader, ReplayedTurn, Replayer, Turn, UnreadableRecording};
 use std::{
     any::Any,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -67,13 +67,13 @@ pub struct ReplaySummary {
 }
 
 /// The wall clock at a moment since this start of the member.
-fn wall(head: &Head, now: Moment) -> u64 {
+fn wall(head: &GroupHeader, now: Moment) -> u64 {
     (head.wall_ns + now.0).saturating_sub(head.now.0)
 }
 
 /// The replay of one member's recording, between two turns.
 pub struct Replay<'a> {
-    files: std::slice::Iter<'a, (PathBuf, Head)>,
+    files: std::slice::Iter<'a, (PathBuf, GroupHeader)>,
     /// The file that is being replayed.
     path: Option<&'a Path>,
     stop: Stop,
@@ -124,7 +124,7 @@ impl<'a> Replay<'a> {
             let turn = match &mut self.replayer {
                 Some(replayer) => {
                     let turn = replayer.next_turn().map_err(|damaged| damaged.to_string())?;
-                    turn.map(|turn| (wall(replayer.head(), turn.now), turn))
+                    turn.map(|turn| (wall(replayer.header(), turn.now), turn))
                 }
                 None => None,
             };
@@ -140,8 +140,9 @@ impl<'a> Replay<'a> {
     fn next_file(&mut self, observers: &mut Observers<'_>) -> Result<(), String> {
         let is_torn = self.replayer.as_ref().is_some_and(Replayer::is_torn);
         let damaged = self.path.take().zip(self.replayer.as_ref());
-        let damaged =
-            damaged.and_then(|(path, replayer)| Some((path.display(), replayer.turn(), replayer.damage()?)));
+        let damaged = damaged.and_then(|(path, replayer)| {
+            Some((path.display(), replayer.turn(), replayer.unreadable_bytes()?))
+        });
         let is_torn = is_torn && damaged.is_none();
         if let Some((path, turn, bytes)) = damaged {
             let at = time::format(self.summary.at);
@@ -159,7 +160,7 @@ impl<'a> Replay<'a> {
         }
         let group = match Folder::group(path)? {
             Ok(group) => group,
-            Err(Unreadable::Short) => {
+            Err(UnreadableRecording::Truncated) => {
                 self.summary.short += 1;
                 return Ok(());
             }
@@ -169,16 +170,17 @@ impl<'a> Replay<'a> {
             }
         };
         self.path = Some(path);
-        let turn = group.head.turn;
-        if let Some(replayer) = self.replayer.as_mut().filter(|replayer| replayer.is_followed_by(&group.head))
+        let turn = group.header.turn;
+        if let Some(replayer) =
+            self.replayer.as_mut().filter(|replayer| replayer.is_followed_by(&group.header))
         {
-            if let Some(difference) = replayer.follow(group) {
+            if let Some(difference) = replayer.continue_with(group) {
                 self.end(Ending::Differs { turn, differences: vec![difference] });
             }
             return Ok(());
         }
         let is_same_life =
-            self.replayer.as_ref().is_some_and(|replayer| replayer.head().started_ns == head.started_ns);
+            self.replayer.as_ref().is_some_and(|replayer| replayer.header().started_ns == head.started_ns);
         // The oldest files may be gone.
         let due =
             self.replayer.as_ref().map_or(turn, |replayer| if is_same_life { replayer.turn() } else { 0 });
@@ -200,7 +202,8 @@ impl<'a> Replay<'a> {
             return Ok(());
         };
         let number = turn.number;
-        let is_last = self.stop == Stop::Turn(number) && Some(replayer.head().started_ns) == self.last_start;
+        let is_last =
+            self.stop == Stop::Turn(number) && Some(replayer.header().started_ns) == self.last_start;
         observers.events.on_inputs(at, replayer, &turn);
         observers.rules.on_inputs(replayer, &turn);
         self.summary.turns += 1;

@@ -78,7 +78,7 @@ impl Rules {
 
     /// Called when the member starts, and after a gap in its recording.
     pub fn on_start(&mut self, replayer: &Replayer) {
-        let (head, status) = (replayer.head(), replayer.replica().status());
+        let (head, status) = (replayer.header(), replayer.replica().status());
 
         // A member starts with the state that its disk has.
         let vote = status.vote.unwrap_or_default().0;
@@ -117,7 +117,7 @@ impl Rules {
     }
 
     pub fn on_inputs(&mut self, replayer: &Replayer, turn: &Turn) {
-        let Some(disk) = self.members.get_mut(&replayer.head().member) else { return };
+        let Some(disk) = self.members.get_mut(&replayer.header().member) else { return };
         for input in &turn.inputs {
             let Input::Persisted { upto } = input else { continue };
             while let Some(write) = disk.writes.front().filter(|write| write.upto <= *upto) {
@@ -129,7 +129,7 @@ impl Rules {
     }
 
     pub fn on_effects(&mut self, at: u64, replayer: &Replayer, replayed: &ReplayedTurn) {
-        let member = replayer.head().member;
+        let member = replayer.header().member;
         self.check_commits(at, member, replayer);
         for effect in replayed.effects.iter() {
             match effect {

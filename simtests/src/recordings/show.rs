@@ -3,7 +3,7 @@ use super::time;
 use crate::run::recording::requests;
 use detcd_core::{
     Effect, Input, MemberId, Replica,
-    raft::{Mode, RoleKind},
+    raft::{ProgressMode, RoleKind},
 };
 use detcd_proto::{
     Message as _,
@@ -130,7 +130,7 @@ pub fn role(role: RoleKind) -> &'static str {
 
 /// The state of the core and the end of its log, in lines.
 pub fn state(at: u64, replica: &Replica) -> String {
-    let (status, update) = (replica.status(), replica.update());
+    let (status, update) = (replica.status(), replica.last_update());
     let (view, keyspace) = (&update.view, &update.view.keyspace);
     let role = role(status.role);
     let id = |id: Option<MemberId>| id.map_or_else(|| "none".to_owned(), |id| id.to_string());
@@ -149,9 +149,9 @@ pub fn state(at: u64, replica: &Replica) -> String {
     );
     for peer in &status.peers {
         let mode = match peer.mode {
-            Mode::Probe { .. } => "probe".to_owned(),
-            Mode::Replicate => "replicate".to_owned(),
-            Mode::Snapshot { pending } => format!("snapshot {pending}"),
+            ProgressMode::Probe { .. } => "probe".to_owned(),
+            ProgressMode::Replicate => "replicate".to_owned(),
+            ProgressMode::Snapshot { pending } => format!("snapshot {pending}"),
         };
         let heard = if peer.active { "" } else { ", silent" };
         let (matched, next) = (peer.matched, peer.next);
@@ -164,7 +164,7 @@ pub fn state(at: u64, replica: &Replica) -> String {
             keyspace.revision(),
             keyspace.compact_revision(),
             keyspace.len(),
-            keyspace.records(),
+            keyspace.record_count(),
             view.leases.len()
         ),
     );

@@ -69,7 +69,7 @@ impl Cluster {
             settings: Arc::new(settings),
             machines: Shared::new(machines),
             membership_log,
-            root: Caller::default().with_name(ROOT),
+            root: Caller::default().with_common_name(ROOT),
             serves_when_ready: false,
         };
         let booting = cluster.clone();
@@ -168,7 +168,7 @@ impl Cluster {
                 return None;
             }
             let last = log.entries.last().map(|entry| (entry.term, entry.index));
-            let start = log.starts().map(|start| (start.term, start.index)).max();
+            let start = log.committed_checkpoints().map(|start| (start.term, start.index)).max();
             Some((last.max(start)?, slot))
         });
         ends.max().map(|(_, slot)| slot)
@@ -274,7 +274,7 @@ impl Cluster {
 
     fn booted(&self, slot: Slot) -> Option<(Node<Sim>, u64)> {
         let (node, life) = self.nodes.get(&self.handle, slot)?;
-        Some((node.asked_by(self.root.clone()), life))
+        Some((node.with_caller(self.root.clone()), life))
     }
 
     /// The latest state that the member has published.

@@ -76,7 +76,7 @@ impl LogWriters {
 
     fn append(&mut self, world: &mut World, member: usize, entries: &[Entry], state: HardState) {
         self.0[member].save(entries, Some(&state));
-        let (_, bytes) = self.0[member].take().expect("something was saved");
+        let (_, bytes) = self.0[member].take_write().expect("something was saved");
         let name = format!("member/wal/{}", SegmentName::default());
         world.observe(&WorldEvent::Appending { member, name: &name, bytes: &bytes });
     }
@@ -210,7 +210,7 @@ fn update(store: &Store, leases: Table, applied: u64) -> StateUpdate {
         },
         changes: Vec::new(),
         entries: Vec::new(),
-        is_jump: false,
+        is_from_snapshot: false,
         raft_status: RaftStatus { applied, ..RaftStatus::default() },
         log_position: Default::default(),
         tally: Default::default(),

@@ -15,12 +15,12 @@ fn segment() -> Vec<u8> {
         let entry = raftpb::Entry { index, term: 1, data, ..raftpb::Entry::default() };
         writer.save(&[entry], Some(&raftpb::HardState { term: 1, vote: 1, commit: index }));
     }
-    writer.take().unwrap().1.to_vec()
+    writer.take_write().unwrap().1.to_vec()
 }
 
 fn read(bytes: &[u8]) -> Result<usize, String> {
     let mut reader = Reader::new(detcd_core::SeededBugs::NONE);
-    reader.segment(SegmentName::default(), bytes, true).map_err(|damage| damage.to_string())?;
+    reader.read_segment(SegmentName::default(), bytes, true).map_err(|damage| damage.to_string())?;
     Ok(reader.finish().map_err(|damage| damage.to_string())?.entries.len())
 }
 

@@ -1,7 +1,7 @@
 //! Members of simulated runs are recorded like real ones, and their recordings are replayed.
 use crate::support::{TempDir, etcdsim, text};
 use bytes::Bytes;
-use detcd_driver::recorder::{Group, Replayer};
+use detcd_driver::recorder::{Replayer, TurnGroup};
 use detcd_simtests::{
     plan::{profile::Profile, token::Engine},
     run::{self, Options, recording::MemberFile},
@@ -9,7 +9,7 @@ use detcd_simtests::{
 
 /// Replays the files of one life, which must decide as before. Returns the turns and the compared states.
 fn replay(files: &[&MemberFile]) -> (u64, u64) {
-    let read = |file: &MemberFile| Group::read(&Bytes::copy_from_slice(&file.content)).expect(&file.name);
+    let read = |file: &MemberFile| TurnGroup::read(&Bytes::copy_from_slice(&file.content)).expect(&file.name);
     let (mut replayer, mut turns) = (Replayer::new(read(files[0])), 0);
     for index in 0..files.len() {
         while let Some(turn) = replayer.next_turn().unwrap() {
@@ -21,8 +21,8 @@ fn replay(files: &[&MemberFile]) -> (u64, u64) {
         assert!(!replayer.is_torn());
         if let Some(next) = files.get(index + 1) {
             let group = read(next);
-            assert!(replayer.is_followed_by(&group.head));
-            assert_eq!(replayer.follow(group), None, "before {}", next.name);
+            assert!(replayer.is_followed_by(&group.header));
+            assert_eq!(replayer.continue_with(group), None, "before {}", next.name);
         }
     }
     (turns, replayer.states_compared())

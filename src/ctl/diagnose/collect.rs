@@ -7,7 +7,7 @@ use std::{io, slice};
 
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_tokio::process::clock;
-use detcd_runtime_tokio::transport::tls::go_text;
+use detcd_runtime_tokio::transport::tls::go_error_message;
 use tokio::time::{Instant, timeout};
 
 use super::facts::{Alarm, Command, Facts, Hash, Hashes, Member, Prefixes, Read, Status, milliseconds};
@@ -166,12 +166,15 @@ async fn ask(settings: &Settings, endpoint: String) -> Answer {
     // A plain connection fails at once with its reason; gRPC would try again until the timeout.
     let stream = match http::connect(settings, &address).await {
         Ok(stream) => stream,
-        Err(error) => return Answer::failed(&endpoint, go_text(&error)),
+        Err(error) => return Answer::failed(&endpoint, go_error_message(&error)),
     };
     let fetching = async {
         let page = timeout(settings.command_timeout, http::get(settings, &address, stream, "/metrics")).await;
         let page = page.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        (page.map_err(|error| format!("/metrics: {}", go_text(&error))), clock::wall_nanos() / 1_000_000_000)
+        (
+            page.map_err(|error| format!("/metrics: {}", go_error_message(&error))),
+            clock::wall_nanos() / 1_000_000_000,
+        )
     };
     let asking = async {
         let mut client = Client::open_at(slice::from_ref(&address), settings, Timeout::Command)

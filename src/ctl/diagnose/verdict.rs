@@ -7,7 +7,7 @@ use detcd_driver::{DISK_FULL, OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
 use serde::Serialize;
 
 use super::facts::{Facts, Member, Metrics, Quantiles};
-use crate::cli::shell_word;
+use crate::cli::shell_quote;
 use crate::go::human_size;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -180,13 +180,13 @@ fn other_cluster(facts: &Facts, member: &Member, cluster: &str, found: &mut Find
     let (Some(healthy), false) = (ours.next(), member.peer_urls.is_empty()) else {
         let text = format!("{name} belongs to another cluster ({cluster})");
         return found
-            .problem(text, format!("etcdctl --endpoints {} member list", shell_word(&member.endpoint)));
+            .problem(text, format!("etcdctl --endpoints {} member list", shell_quote(&member.endpoint)));
     };
     let text = format!(
         "{name} has begun a cluster of its own ({cluster}): its data directory was empty and its --initial-cluster wrong. Stop \
          it, set its data directory aside, and start it with the settings that this prints"
     );
-    let (endpoint, urls) = (shell_word(&healthy.endpoint), shell_word(&member.peer_urls.join(",")));
+    let (endpoint, urls) = (shell_quote(&healthy.endpoint), shell_quote(&member.peer_urls.join(",")));
     let command =
         format!("etcdctl --endpoints {endpoint} member replace {} {urls} --remove-first", member.id);
     found.problem(text, command);
@@ -319,7 +319,7 @@ fn alarms(facts: &Facts, found: &mut Findings) {
 /// The peer URLs with which a member can join again, or a placeholder.
 fn peer_urls(facts: &Facts, id: &str) -> String {
     let member = facts.members.iter().find(|member| member.id == id && !member.peer_urls.is_empty());
-    member.map_or("http://HOST:2380".to_owned(), |member| shell_word(&member.peer_urls.join(",")))
+    member.map_or("http://HOST:2380".to_owned(), |member| shell_quote(&member.peer_urls.join(",")))
 }
 
 /// Whether a compaction of old revisions cannot free much. `None` if unread keys decide that.
@@ -358,7 +358,7 @@ fn answers(facts: &Facts, member: &Member, found: &mut Findings) {
                 let text = format!("{text}; but it is connected to {}", other.label());
                 found.warning(
                     text,
-                    format!("etcdctl --endpoints {} endpoint health", shell_word(&member.endpoint)),
+                    format!("etcdctl --endpoints {} endpoint health", shell_quote(&member.endpoint)),
                 );
             }
             None => found.add(Severity::Problem, text, name, "journalctl -u etcd -n 100"),
@@ -442,7 +442,7 @@ fn data(member: &Member, has_alarm: bool, found: &mut Findings) {
     let free = status.db_bytes - status.db_bytes_in_use;
     if free > FREE_BYTES.max(status.db_bytes / 2) {
         let text = format!("{} of the database file of {name} are free", human_size(free));
-        found.warning(text, format!("etcdctl --endpoints {} defrag", shell_word(&member.endpoint)));
+        found.warning(text, format!("etcdctl --endpoints {} defrag", shell_quote(&member.endpoint)));
     }
 }
 
@@ -474,7 +474,7 @@ fn machine(name: &str, metrics: &Metrics, found: &mut Findings) {
         warn(format!("{name} has {open} open files, and {limit} is the limit"), "systemctl edit etcd");
     }
     for (file, seconds) in &metrics.certificates {
-        let command = format!("openssl x509 -noout -dates -in {}", shell_word(file));
+        let command = format!("openssl x509 -noout -dates -in {}", shell_quote(file));
         let left = u64::try_from(*seconds).unwrap_or(0);
         if left == 0 {
             found.add(Severity::Problem, format!("{file} of {name} has expired"), name, command);

@@ -12,7 +12,7 @@ use super::lock::lock;
 use super::{FILES, log};
 use crate::cli::Exit;
 use crate::data_dir::files;
-use crate::go::describe;
+use crate::go::format_path_error;
 
 /// Defragments the storage of the etcd
 #[derive(Args, Debug)]
@@ -27,20 +27,20 @@ pub struct DefragArgs {
 impl DefragArgs {
     pub fn run(self, timeout: Duration) -> Result<(), Exit> {
         let folder = self.data_dir.ok_or_else(|| Exit::error("required flag(s) \"data-dir\" not set"))?;
-        let snaps = folder.join(snap::FOLDER);
-        let path = snaps.join(snap::BACKEND);
+        let snaps = folder.join(snap::SNAP_DIR);
+        let path = snaps.join(snap::BACKEND_FILE);
         let fields = serde_json::json!({ "path": path });
         let failed =
             |why| Exit::error(format!("Failed to defragment etcd data[{}] ({why})", folder.display()));
         let has_backend = FILES.has_backend(&snaps);
         if !has_backend && !is_of_detcd(&folder) {
-            return Err(failed(describe("stat", &path, &std::io::ErrorKind::NotFound.into())));
+            return Err(failed(format_path_error("stat", &path, &std::io::ErrorKind::NotFound.into())));
         }
         log("info", "defragmenting", &fields);
-        wal_dir::check_snaps(FILES, &folder).map_err(failed)?;
+        wal_dir::check_snap_dir(FILES, &folder).map_err(failed)?;
         if has_backend {
             let _lock = lock(&path, timeout)?;
-            if !FILES.is_stop_copy(&path) {
+            if !FILES.is_shutdown_copy(&path) {
                 defragment(&snaps, &path).map_err(failed)?;
             }
         }
@@ -51,7 +51,7 @@ impl DefragArgs {
 
 fn is_of_detcd(folder: &Path) -> bool {
     let is_image = |name: OsString| name.to_str().and_then(snap::parse_image_name).is_some();
-    let has_image = std::fs::read_dir(folder.join(snap::FOLDER))
+    let has_image = std::fs::read_dir(folder.join(snap::SNAP_DIR))
         .is_ok_and(|names| names.flatten().any(|name| is_image(name.file_name())));
     let wals = folder.join("member/wal");
     // The disk that a link leads to may not be mounted.
@@ -65,5 +65,5 @@ fn defragment(snaps: &Path, path: &Path) -> Result<(), String> {
     }
     let version = found.loaded.storage_version.clone();
     files::write_backend(path, found.loaded, version.as_deref())?;
-    FILES.sync_folder(snaps)
+    FILES.fsync_dir(snaps)
 }

@@ -35,7 +35,7 @@ impl ImportArgs {
         let (from, to) = (&self.from_data_dir, &self.data_dir);
         restored::require_empty(FILES, to)?;
         let wals = self.from_wal_dir.clone().unwrap_or_else(|| log_folder(from));
-        let source = import::read(FILES, &from.join(snap::FOLDER), &wals)?;
+        let source = import::read(FILES, &from.join(snap::SNAP_DIR), &wals)?;
         let fields = serde_json::json!({ "from": from, "data-dir": to, "index": source.index() });
         log("info", "importing data directory", &fields);
         source.write_to(FILES, to)?;

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use detcd_core::checkpoint::{Inspected, Loaded, snap};
+use detcd_core::checkpoint::{Inspection, LoadedState, snap};
 use detcd_core::version::Version;
-use detcd_core::wal::{FOUNDING_TERM, Replayed};
+use detcd_core::wal::{BOOTSTRAP_TERM, ReplayedWal};
 use detcd_driver::startup::wal_dir;
 use detcd_proto::Message as _;
 use detcd_proto::etcdserverpb::InternalRaftRequest;
@@ -21,7 +21,7 @@ use super::lock::lock;
 use super::{FILES, log, log_folder};
 use crate::cli::Exit;
 use crate::data_dir::files;
-use crate::go::{self, describe};
+use crate::go::{self, format_path_error};
 
 const AFTER_HELP: &str = "\
 etcd also refuses a directory whose cluster version is above its own. `etcdctl downgrade enable <version>` lowers both \
@@ -67,16 +67,16 @@ impl MigrateArgs {
             return Err(Exit::error(format!("required flag(s) {} not set", names.join(", "))));
         };
         let target = parse_target(target).map_err(Exit::bad_args)?;
-        let backend = folder.join(snap::FOLDER).join(snap::BACKEND);
-        fs::metadata(&backend).map_err(|error| Exit::error(describe("stat", &backend, &error)))?;
-        wal_dir::check_snaps(FILES, folder).map_err(Exit::error)?;
+        let backend = folder.join(snap::SNAP_DIR).join(snap::BACKEND_FILE);
+        fs::metadata(&backend).map_err(|error| Exit::error(format_path_error("stat", &backend, &error)))?;
+        wal_dir::check_snap_dir(FILES, folder).map_err(Exit::error)?;
         // detcd locks the directory, etcd the file.
         let _locks = (lock(folder, timeout)?, lock(&backend, timeout)?);
         self.migrate(folder, &backend, target).map_err(Exit::error)
     }
 
     fn migrate(&self, folder: &Path, backend: &Path, target: Version) -> Result<(), String> {
-        let snaps = folder.join(snap::FOLDER);
+        let snaps = folder.join(snap::SNAP_DIR);
         let found = newest_state(&snaps, backend)?;
         let current = current_version(&found.loaded)?;
         if current == target {
@@ -88,7 +88,7 @@ impl MigrateArgs {
         }
         let steps = steps(current, target).and_then(|steps| {
             if target < current {
-                check_log(&FILES.replay(&log_folder(folder), 0)?, target)?;
+                check_log(&FILES.replay_wal(&log_folder(folder), 0)?, target)?;
             }
             Ok(steps)
         });
@@ -101,7 +101,7 @@ impl MigrateArgs {
         };
         let stored = (target >= FIRST_STORED).then(|| target.to_string());
         files::write_backend(backend, found.loaded, stored.as_deref())?;
-        FILES.sync_folder(&snaps)?;
+        FILES.fsync_dir(&snaps)?;
         match steps {
             Some(steps) => {
                 for step in steps {
@@ -143,16 +143,16 @@ fn short(version: Version) -> String {
 }
 
 /// The state in the backend file, or in a newer checkpoint of detcd.
-fn newest_state(snaps: &Path, backend: &Path) -> Result<Inspected, String> {
-    let held = if FILES.has_backend(snaps) { FILES.locate(backend)?.index } else { 0 };
-    let names = fs::read_dir(snaps).map_err(|error| describe("open", snaps, &error))?;
+fn newest_state(snaps: &Path, backend: &Path) -> Result<Inspection, String> {
+    let held = if FILES.has_backend(snaps) { FILES.read_log_position(backend)?.index } else { 0 };
+    let names = fs::read_dir(snaps).map_err(|error| format_path_error("open", snaps, &error))?;
     let images = names.flatten().filter_map(|name| snap::parse_image_name(name.file_name().to_str()?));
     // Only detcd's checkpoints have checksums.
-    let own = images.filter(|index| *index > held && snaps.join(snap::sums_name(*index)).exists()).max();
+    let own = images.filter(|index| *index > held && snaps.join(snap::checksums_name(*index)).exists()).max();
     match own {
         Some(index) => {
             let path = snaps.join(snap::image_name(index));
-            FILES.check_sums(&path, &snaps.join(snap::sums_name(index)))?;
+            FILES.verify_checksums(&path, &snaps.join(snap::checksums_name(index)))?;
             FILES.inspect(&path).flatten()
         }
         None if FILES.has_backend(snaps) => {
@@ -164,8 +164,8 @@ fn newest_state(snaps: &Path, backend: &Path) -> Result<Inspected, String> {
 
 /// The state before the log's first entry, for a member that has not written a checkpoint yet. Every server that starts on it
 /// reads the whole log. Its storage version is that of the cluster.
-fn unwritten_state(wals: &Path) -> Result<Inspected, String> {
-    let log = FILES.replay(wals, 0)?;
+fn unwritten_state(wals: &Path) -> Result<Inspection, String> {
+    let log = FILES.replay_wal(wals, 0)?;
     if log.entries.first().is_none_or(|first| first.index != 1) {
         return Err("there is no checkpoint, and the log lacks its first entries".to_owned());
     }
@@ -175,14 +175,14 @@ fn unwritten_state(wals: &Path) -> Result<Inspected, String> {
         Version::parse(&request.cluster_version_set?.ver)
     });
     let version = versions.last().unwrap_or(NEWEST);
-    let mut loaded = Loaded::nothing(&log.metadata);
+    let mut loaded = LoadedState::empty(&log.metadata);
     // Without a term, the file counts as older than etcd 3.5.
-    loaded.log_position.term = FOUNDING_TERM;
+    loaded.log_position.term = BOOTSTRAP_TERM;
     loaded.storage_version = (version >= FIRST_STORED).then(|| Version { patch: 0, ..version }.to_string());
-    Ok(Inspected { hash: 0, revision: 0, size: 0, has_unknown_data: false, loaded })
+    Ok(Inspection { hash: 0, revision: 0, size: 0, has_unknown_data: false, loaded })
 }
 
-fn current_version(loaded: &Loaded) -> Result<Version, String> {
+fn current_version(loaded: &LoadedState) -> Result<Version, String> {
     match &loaded.storage_version {
         Some(text) => Version::parse(text).ok_or_else(|| format!("{text:?} is not a storage version")),
         None if loaded.log_position.term > 0 => Ok(v3(5)),
@@ -217,7 +217,7 @@ fn steps(current: Version, target: Version) -> Result<Vec<Version>, String> {
 }
 
 /// Fails if the log has an entry that `target` cannot read. So far, etcd has such entries only for its own tests.
-fn check_log(replayed: &Replayed, target: Version) -> Result<(), String> {
+fn check_log(replayed: &ReplayedWal, target: Version) -> Result<(), String> {
     let from = replayed.snapshots.last().map_or(0, |mark| mark.index);
     let needed = replayed.entries.iter().filter(|entry| entry.index > from).filter_map(|entry| {
         let request = InternalRaftRequest::decode(entry.data.clone()?).ok()?;

@@ -96,7 +96,9 @@ pub fn etcdutl(args: Vec<OsString>) -> ExitCode {
 
 /// The folder of a data directory's log. Warns if the directory is a copy that links to the log of its original.
 fn log_folder(data_dir: &Path) -> PathBuf {
-    wal_dir::log_of(FILES, data_dir, |why| log("warn", &why, &serde_json::json!({ "data-dir": data_dir })))
+    wal_dir::resolve_for_reading(FILES, data_dir, |why| {
+        log("warn", &why, &serde_json::json!({ "data-dir": data_dir }))
+    })
 }
 
 /// The machine's files, with this tool's log.
@@ -105,7 +107,7 @@ const FILES: Files = Files { log: &log_line, ..files::FILES };
 fn log_line(level: Level, line: &Line) {
     let json = |value: &line::Value| match value {
         line::Value::Number(number) => Value::from(*number),
-        line::Value::Switch(is_on) => Value::from(*is_on),
+        line::Value::Bool(is_on) => Value::from(*is_on),
         line::Value::Word(text) | line::Value::Text(text) => Value::from(text.as_str()),
         line::Value::List(items) => Value::from(items.as_slice()),
     };

@@ -80,7 +80,7 @@ impl RestoreArgs {
             Some(0) => Ok(None),
             Some(bump) => Ok(Some(bump)),
             None if self.keep_revisions => Ok(None),
-            None => Ok(Some(restored::SKIP)),
+            None => Ok(Some(restored::REVISION_BUMP)),
         }
     }
 
@@ -92,8 +92,8 @@ impl RestoreArgs {
         let me = me.ok_or("this member is not in --initial-cluster")?;
         let folder = or(&self.data_dir, || PathBuf::from(format!("{}.etcd", self.name)));
         let wals = or(&self.wal_dir, || folder.join("member/wal"));
-        restored::check(FILES, &folder, &wals)?;
-        let snaps = folder.join(snap::FOLDER);
+        restored::check_target_dirs(FILES, &folder, &wals)?;
+        let snaps = folder.join(snap::SNAP_DIR);
         let fields =
             serde_json::json!({ "path": file, "wal-dir": wals, "data-dir": folder, "snap-dir": snaps });
         log("info", "restoring snapshot", &fields);
@@ -102,7 +102,7 @@ impl RestoreArgs {
             files::check_digest(file)?;
         }
         let loaded = FILES.load(file)?;
-        let cluster = ClusterId::of_members(members.iter().map(|member| member.id)).to_string();
+        let cluster = ClusterId::from_members(members.iter().map(|member| member.id)).to_string();
         for member in &members {
             let added = serde_json::json!({
                 "cluster-id": cluster,

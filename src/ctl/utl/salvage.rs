@@ -11,15 +11,15 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
-use detcd_core::checkpoint::{Image, Loaded, SalvageOptions, Salvaged, salvage, snap};
-use detcd_core::wal::{Account, End, SegmentName, Stray, StrayKind, Superseded};
+use detcd_core::checkpoint::{Image, LoadedState, SalvageOptions, SalvagedState, salvage, snap};
+use detcd_core::wal::{SalvageAnalysis, SegmentName, SupersededEntries, UnusedReason, UnusedRun, WalEnd};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 use super::{FILES, log, log_folder};
 use crate::cli::{Exit, write_out};
 use crate::data_dir::files;
-use crate::go::describe;
+use crate::go::format_path_error;
 
 const AFTER_HELP: &str = "\
 For a cluster without any healthy member. Otherwise, remove this member and add it again instead.
@@ -73,26 +73,26 @@ impl SalvageArgs {
         if flock(&lock, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
             return Err(format!("{} is in use: stop the member first", folder.display()));
         }
-        let snaps = folder.join(snap::FOLDER);
-        let names = FILES.names_if_any(&snaps)?;
-        let named = names.iter().map(|name| name.strip_suffix(snap::BROKEN).unwrap_or(name));
+        let snaps = folder.join(snap::SNAP_DIR);
+        let names = FILES.list_sorted_or_empty(&snaps)?;
+        let named = names.iter().map(|name| name.strip_suffix(snap::BROKEN_SUFFIX).unwrap_or(name));
         let named =
             named.filter_map(|name| snap::parse_image_name(name).or(snap::parse_name(name).map(|it| it.1)));
         let options = SalvageOptions {
-            until_lost: self.until_lost,
+            stop_at_first_loss: self.until_lost,
             apply_unverified: self.apply_unverified,
-            named_index: named.max().unwrap_or(0),
+            snapshot_file_index: named.max().unwrap_or(0),
             ..SalvageOptions::default()
         };
         let image = self.newest_image(&snaps, &names);
         let is_suspect = image.as_ref().is_some_and(|image| image.is_suspect);
-        let Salvaged { view, log_position, account, applied } =
+        let SalvagedState { view, log_position, report: account, applied_count } =
             salvage(image.map(|image| image.loaded), &segments(&log_folder(folder))?, options)?
                 .ok_or("neither a checkpoint nor an entry of the log is readable")?;
         let (index, revision, keys) = (log_position.index, view.keyspace.revision(), view.keyspace.len());
         files::write_snapshot(file, Image::new(view, &log_position))?;
         let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
-        FILES.sync_folder(parent.unwrap_or(Path::new(".")))?;
+        FILES.fsync_dir(parent.unwrap_or(Path::new(".")))?;
         let mut text = format!(
             "Saved as {}: {keys} keys at revision {revision}, up to log index {index}\n",
             file.display()
@@ -100,7 +100,7 @@ impl SalvageArgs {
         if is_suspect {
             text += "The checkpoint has a wrong checksum: some values may be corrupt\n";
         }
-        text.extend(report(&account, applied).into_iter().map(|line| line + "\n"));
+        text.extend(report(&account, applied_count).into_iter().map(|line| line + "\n"));
         Ok((text, is_suspect || account.has_loss()))
     }
 
@@ -109,23 +109,28 @@ impl SalvageArgs {
         let mut images: Vec<(u64, PathBuf, Option<PathBuf>)> = Vec::new();
         for name in names {
             // A member renamed this damaged checkpoint; --skip-hash-check may still use it.
-            let aside = name.strip_suffix(snap::BROKEN);
-            let suffix = if aside.is_some() { snap::BROKEN } else { "" };
+            let aside = name.strip_suffix(snap::BROKEN_SUFFIX);
+            let suffix = if aside.is_some() { snap::BROKEN_SUFFIX } else { "" };
             if let Some(index) = snap::parse_image_name(aside.unwrap_or(name)) {
-                images.push((index, folder.join(name), Some(folder.join(snap::sums_name(index) + suffix))));
+                images.push((
+                    index,
+                    folder.join(name),
+                    Some(folder.join(snap::checksums_name(index) + suffix)),
+                ));
             }
         }
         if FILES.has_backend(folder) {
-            let (path, sums) = (folder.join(snap::BACKEND), folder.join(snap::BACKEND_SUMS));
+            let (path, sums) = (folder.join(snap::BACKEND_FILE), folder.join(snap::BACKEND_CHECKSUMS_FILE));
             // If its index is unreadable, it is tried last.
-            let (index, is_changed) = FILES.locate(&path).map_or((0, false), |it| (it.index, it.is_changed));
+            let (index, is_changed) =
+                FILES.read_log_position(&path).map_or((0, false), |it| (it.index, it.is_modified));
             // etcd leaves the checksums as they are when it writes to the file.
             let sums = (sums.exists() && !is_changed).then_some(sums);
             images.push((index, path, sums));
         }
         images.sort_by_key(|(index, path, sums)| (Reverse(*index), sums.is_none(), path.clone()));
         images.into_iter().find_map(|(_, path, sums)| {
-            let checked = sums.map_or(Ok(()), |sums| FILES.check_sums(&path, &sums));
+            let checked = sums.map_or(Ok(()), |sums| FILES.verify_checksums(&path, &sums));
             let loaded =
                 if self.skip_hash_check { Ok(()) } else { checked.clone() }.and_then(|()| FILES.load(&path));
             let loaded =
@@ -139,34 +144,38 @@ impl SalvageArgs {
 }
 
 struct Checkpoint {
-    loaded: Loaded,
+    loaded: LoadedState,
     /// Its checksums are wrong.
     is_suspect: bool,
 }
 
 /// The lines that tell what became of each index. `applied`: the number of kept entries in the snapshot.
-fn report(account: &Account, applied: usize) -> Vec<String> {
-    let Account { start, kept, lost, .. } = account;
+fn report(account: &SalvageAnalysis, applied: usize) -> Vec<String> {
+    let SalvageAnalysis { checkpoint_index, kept_entries, lost_ranges, .. } = account;
     let mut lines = Vec::new();
-    lines.extend((*start > 0).then(|| format!("In the checkpoint: {}", indices(&(1..=*start)))));
-    let (applied, left_out) = kept.split_at(applied);
+    lines.extend(
+        (*checkpoint_index > 0).then(|| format!("In the checkpoint: {}", indices(&(1..=*checkpoint_index)))),
+    );
+    let (applied, left_out) = kept_entries.split_at(applied);
     for (label, entries) in [("Kept", applied), ("Left out by --until-lost", left_out)] {
         for run in entries.chunk_by(|one, next| one.index + 1 == next.index) {
             let range = run.first().zip(run.last()).map(|(first, last)| first.index..=last.index);
             lines.extend(range.map(|range| format!("{label}: {}", indices(&range))));
         }
     }
-    for Superseded { indices: range, term } in &account.superseded {
+    for SupersededEntries { indices: range, term } in &account.superseded {
         lines.push(format!("Superseded by a later leader: {} of term {term}", indices(range)));
     }
-    lines.extend(account.mended.iter().map(|damage| format!("Corrected one flipped bit: {damage}")));
+    lines.extend(
+        account.corrected_bit_flips.iter().map(|damage| format!("Corrected one flipped bit: {damage}")),
+    );
     lines.extend(account.damages.iter().map(|damage| format!("Damaged: {damage}")));
-    for Stray { kind, segment, offset, indices: range } in &account.strays {
+    for UnusedRun { kind, segment, offset, indices: range } in &account.unused_runs {
         let (label, what, advice) = match kind {
-            StrayKind::Stale => ("Ignored", "stale records", ""),
-            StrayKind::Foreign => ("Ignored", "records of another member or cluster", ""),
-            StrayKind::Torn => ("Ignored", "records of a torn write", ""),
-            StrayKind::Unverified => (
+            UnusedReason::Stale => ("Ignored", "stale records", ""),
+            UnusedReason::Foreign => ("Ignored", "records of another member or cluster", ""),
+            UnusedReason::Torn => ("Ignored", "records of a torn write", ""),
+            UnusedReason::Unverified => (
                 "Possibly lost",
                 "records that may be another cluster's",
                 "; --apply-unverified applies them",
@@ -175,25 +184,27 @@ fn report(account: &Account, applied: usize) -> Vec<String> {
         let range = range.as_ref().map_or(String::new(), |range| format!(", with {}", indices(range)));
         lines.push(format!("{label}: {what}{range} (segment {segment}, byte {offset}){advice}"));
     }
-    for lost in lost {
-        let plural = if lost.start() == lost.end() { "" } else { "s" };
-        lines.push(format!("Lost: the change{plural} of {}", indices(lost)));
+    for lost_ranges in lost_ranges {
+        let plural = if lost_ranges.start() == lost_ranges.end() { "" } else { "s" };
+        lines.push(format!("Lost: the change{plural} of {}", indices(lost_ranges)));
     }
-    if let Some(first) = lost.first() {
+    if let Some(first) = lost_ranges.first() {
         if applied.last().is_some_and(|last| last.index > *first.start()) {
             lines.push("Later changes were made without them; --until-lost leaves those out".to_string());
         }
         // Each entry makes one revision at most.
-        let bump = lost.iter().map(|lost| lost.end() - lost.start() + 1).sum::<u64>() + left_out.len() as u64;
+        let bump =
+            lost_ranges.iter().map(|lost_ranges| lost_ranges.end() - lost_ranges.start() + 1).sum::<u64>()
+                + left_out.len() as u64;
         lines.push(format!(
             "Revisions can be lower than before by up to {bump}: restore with --bump-revision {bump} --mark-compacted"
         ));
     }
     lines.push(match (&account.end, account.damages.first()) {
-        (End::Damaged(damage), _) => format!("Later changes are lost: {damage}"),
-        (End::NoLog, _) => "Later changes are lost: the log is not readable".to_string(),
-        (End::Whole, Some(damage)) if !left_out.is_empty() => format!("Later changes are lost: {damage}"),
-        (End::Whole, _) => "The log was read to its end".to_string(),
+        (WalEnd::Damaged(damage), _) => format!("Later changes are lost: {damage}"),
+        (WalEnd::NoWal, _) => "Later changes are lost: the log is not readable".to_string(),
+        (WalEnd::Intact, Some(damage)) if !left_out.is_empty() => format!("Later changes are lost: {damage}"),
+        (WalEnd::Intact, _) => "The log was read to its end".to_string(),
     });
     lines
 }
@@ -212,7 +223,7 @@ fn log_problem(level: &str, what: &str, path: &Path, why: &str) {
 fn segments(folder: &Path) -> Result<Vec<(SegmentName, Bytes)>, String> {
     let read = |name: SegmentName| {
         let path = folder.join(name.file_name());
-        Ok((name, fs::read(&path).map_err(|error| describe("read", &path, &error))?.into()))
+        Ok((name, fs::read(&path).map_err(|error| format_path_error("read", &path, &error))?.into()))
     };
     FILES.segments(folder)?.into_iter().map(read).collect()
 }

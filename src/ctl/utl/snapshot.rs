@@ -10,7 +10,7 @@ use super::{FILES, restore};
 use crate::cli::Exit;
 use crate::ctl::print::{Format, Summary};
 use crate::data_dir::files;
-use crate::go::{describe, human_size};
+use crate::go::{format_path_error, human_size};
 
 /// Manages etcd node snapshots
 #[derive(Debug, Subcommand)]
@@ -42,7 +42,7 @@ impl StatusArgs {
             return Err(Exit::bad_args("snapshot status requires exactly one argument"));
         };
         let path = Path::new(file);
-        fs::metadata(path).map_err(|error| Exit::error(describe("stat", path, &error)))?;
+        fs::metadata(path).map_err(|error| Exit::error(format_path_error("stat", path, &error)))?;
         files::check_content(path).map_err(Exit::error)?;
         let found = FILES.inspect(path).map_err(|why| {
             Exit::error(format!("snapshot file integrity check failed. 1 errors found.\n{why}"))

@@ -286,7 +286,7 @@ mod tests {
     use super::*;
     use crate::proxy::watch::outbox::Delivery;
     use detcd_proto::{etcdserverpb::WatchCreateRequest, mvccpb::KeyValue};
-    use detcd_runtime_tokio::api::grpc::front::Front;
+    use detcd_runtime_tokio::api::grpc::front::GrpcFrontend;
     use tokio::sync::mpsc::{Receiver, channel, unbounded_channel};
 
     struct Clients {
@@ -296,7 +296,7 @@ mod tests {
 
     impl Clients {
         fn new() -> Clients {
-            let metrics = ProxyMetrics::new(Front::new(0).calls()).unwrap();
+            let metrics = ProxyMetrics::new(GrpcFrontend::new(0).call_metrics()).unwrap();
             Clients { groups: Groups::new(Arc::new(metrics)), inboxes: Vec::new() }
         }
 

@@ -139,7 +139,7 @@ impl Session {
     }
 
     async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Status> {
-        let (key, range_end) = (watch::key_of(&request), request.range_end.clone());
+        let (key, range_end) = (watch::start_key(&request), request.range_end.clone());
         let target = Target { caller: self.caller.clone(), key, range_end };
         match self.check_access(&target).await {
             Ok(header) => self.header = header,
@@ -156,7 +156,7 @@ impl Session {
             return Ok(());
         }
         if KeyRange::new(target.key.clone(), target.range_end.clone()).is_empty() {
-            self.reject(watch::RANGE_EMPTY.to_owned()).await;
+            self.reject(watch::EMPTY_RANGE_REASON.to_owned()).await;
             return Ok(());
         }
         let id = match request.watch_id {
@@ -168,7 +168,7 @@ impl Session {
                 self.next_id - 1
             }
             id if self.watchers.contains_key(&id) => {
-                self.reject(watch::ID_TAKEN.to_owned()).await;
+                self.reject(watch::DUPLICATE_ID_REASON.to_owned()).await;
                 return Ok(());
             }
             id => id,
@@ -263,7 +263,7 @@ impl Stream for Replies {
                     return Poll::Ready(Some(Ok(response)));
                 }
                 Some(Delivery::Response { response, fragment: true }) => {
-                    self.parts = watch::split(response, PART_BYTES, SeededBugs::NONE).into();
+                    self.parts = watch::split_into_fragments(response, PART_BYTES, SeededBugs::NONE).into();
                 }
                 Some(Delivery::ProgressAsked(missing)) => {
                     self.progress = Some(Progress { missing, header: None });

@@ -1,7 +1,7 @@
 //! TLS handshakes, and the log lines of the failed ones.
 use super::{Servers, tls_client};
 use crate::support::{in_time, json};
-use detcd_runtime_tokio::transport::{socket::Stream, tls::go_text};
+use detcd_runtime_tokio::transport::{socket::Stream, tls::go_error_message};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
@@ -56,5 +56,5 @@ async fn alpn_is_optional_but_must_overlap() {
     }
     let stream = Stream::Tcp(TcpStream::connect(&servers.secure.address).await.unwrap());
     let error = tls_client().connect(&servers.secure.address, &["other"], stream).await.unwrap_err();
-    assert_eq!(go_text(&error), "remote error: tls: no application protocol");
+    assert_eq!(go_error_message(&error), "remote error: tls: no application protocol");
 }

@@ -38,36 +38,38 @@ fn a_later_term_beats_a_longer_log() {
 }
 
 #[test]
-fn a_slice_keeps_to_its_size_but_has_at_least_one_entry() {
+fn a_slice_respects_its_byte_limit_but_has_at_least_one_entry() {
     let log = log((0, 0), &[1; 5]);
-    let one = log.cost_between(0, 1);
+    let entry_bytes = log.bytes_between(0, 1);
     assert_eq!(indexes(&log.slice(2, 9, u64::MAX)), [2, 3, 4, 5]);
-    assert_eq!(indexes(&log.slice(2, 9, 2 * one)), [2, 3]);
-    assert_eq!(indexes(&log.slice(2, 9, 3 * one - 1)), [2, 3]);
+    assert_eq!(indexes(&log.slice(2, 9, 2 * entry_bytes)), [2, 3]);
+    assert_eq!(indexes(&log.slice(2, 9, 3 * entry_bytes - 1)), [2, 3]);
     assert_eq!(indexes(&log.slice(2, 9, 0)), [2]);
     assert_eq!(indexes(&log.slice(6, 9, 100)), [0u64; 0]);
 }
 
 #[test]
-fn the_surplus_is_what_exceeds_a_size() {
+fn entries_beyond_the_byte_limit_are_evictable() {
     let mut log = log((3, 1), &[1; 4]);
-    let one = log.cost_between(3, 4);
-    let surplus =
-        |log: &Log| [0, 1, one, 4 * one - 1, 4 * one, u64::MAX].map(|bytes| log.last_surplus(bytes));
+    let entry_bytes = log.bytes_between(3, 4);
+    let surplus = |log: &Log| {
+        [0, 1, entry_bytes, 4 * entry_bytes - 1, 4 * entry_bytes, u64::MAX]
+            .map(|bytes| log.last_evictable_index(bytes))
+    };
     assert_eq!(surplus(&log), [7, 6, 6, 3, 3, 3]);
-    log.forget_upto(5);
+    log.evict_upto(5);
     assert_eq!(surplus(&log), [7, 6, 6, 5, 5, 5]);
 }
 
 #[test]
-fn the_cost_of_a_range_survives_truncation() {
+fn byte_accounting_survives_truncation() {
     let mut log = log((4, 1), &[1, 1, 1]);
-    let whole = log.cost_between(4, 7);
+    let whole = log.bytes_between(4, 7);
     log.truncate(5);
-    assert_eq!(log.cost_between(4, 7), 0, "beyond the end there is nothing to count");
+    assert_eq!(log.bytes_between(4, 7), 0, "beyond the end there is nothing to count");
     log.append(entry(6, 2, 10));
     log.append(entry(7, 2, 10));
-    assert_eq!(log.cost_between(4, 7), whole);
+    assert_eq!(log.bytes_between(4, 7), whole);
 }
 
 /// The example in the discussion of etcd's rejection hints: a follower with a long uncommitted tail of an old term.
@@ -93,51 +95,51 @@ fn terms_below_the_base_are_unknown() {
 #[test]
 fn a_second_membership_change_proves_the_first_committed() {
     let mut log = Log::new((0, 0), vec![entry(1, 1, 0), conf_change(2, 1), entry(3, 1, 0)]);
-    assert_eq!(log.proven_commit(), 0);
+    assert_eq!(log.implied_commit_index(), 0);
     log.append(conf_change(4, 1));
-    assert_eq!(log.proven_commit(), 2);
+    assert_eq!(log.implied_commit_index(), 2);
     assert_eq!(log.conf_change_after(0), Some(2));
     assert_eq!(log.conf_change_after(2), Some(4));
     log.truncate(3);
     assert_eq!(log.conf_change_after(2), None);
-    assert_eq!(log.proven_commit(), 0);
+    assert_eq!(log.implied_commit_index(), 0);
 }
 
 #[test]
 #[should_panic(expected = "an entry must follow on the last one")]
-fn a_gap_panics() {
+fn appending_after_an_index_gap_panics() {
     log((0, 0), &[1, 1]).append(entry(4, 1, 0));
 }
 
 #[test]
-fn dropped_entries_leave_a_base() {
+fn eviction_advances_the_base_index() {
     let mut log = log((2, 1), &[1, 2, 2, 3]);
-    let rest = log.cost_between(4, 6);
-    log.forget_upto(4);
+    let rest = log.bytes_between(4, 6);
+    log.evict_upto(4);
     assert_eq!((log.base_index(), log.last_index(), log.last_term()), (4, 6, 3));
     assert_eq!([3, 4, 5].map(|index| log.term(index)), [None, Some(2), Some(2)]);
     assert_eq!(indexes(&log.slice(4, 9, u64::MAX)), [0u64; 0], "dropped entries are not returned");
-    let one = log.cost_between(4, 5);
-    assert_eq!(indexes(&log.slice(5, 9, one)), [5]);
-    assert_eq!((log.cost_between(4, 6), log.cost_between(0, 6)), (rest, rest));
-    log.forget_upto(3);
+    let entry_bytes = log.bytes_between(4, 5);
+    assert_eq!(indexes(&log.slice(5, 9, entry_bytes)), [5]);
+    assert_eq!((log.bytes_between(4, 6), log.bytes_between(0, 6)), (rest, rest));
+    log.evict_upto(3);
     assert_eq!(log.base_index(), 4, "dropped entries stay dropped");
-    log.forget_upto(6);
+    log.evict_upto(6);
     assert_eq!((log.last_index(), log.last_term(), log.term(6)), (6, 3, Some(3)));
     log.append(entry(7, 3, 10));
-    assert_eq!((log.cost_between(6, 7), indexes(&log.slice(7, 9, 1))), (one, vec![7]));
+    assert_eq!((log.bytes_between(6, 7), indexes(&log.slice(7, 9, 1))), (entry_bytes, vec![7]));
 }
 
 #[test]
 fn membership_changes_are_dropped_with_their_entries() {
     let mut log = Log::new((0, 0), vec![conf_change(1, 1), entry(2, 1, 0), conf_change(3, 1)]);
-    assert_eq!(log.proven_commit(), 1);
-    log.forget_upto(2);
-    assert_eq!((log.proven_commit(), log.conf_change_after(2)), (0, Some(3)));
+    assert_eq!(log.implied_commit_index(), 1);
+    log.evict_upto(2);
+    assert_eq!((log.implied_commit_index(), log.conf_change_after(2)), (0, Some(3)));
 }
 
 #[test]
 #[should_panic(expected = "only what is there can be forgotten")]
 fn entries_beyond_the_end_cannot_be_dropped() {
-    log((0, 0), &[1, 1]).forget_upto(3);
+    log((0, 0), &[1, 1]).evict_upto(3);
 }

@@ -7,14 +7,14 @@ fn membership(voters: &[u64], outgoing: &[u64]) -> Membership {
 }
 
 /// The highest value that a quorum has reached, given that member `i` has reached `values[i - 1]`.
-fn reached(voters: &[u64], outgoing: &[u64], values: &[u64]) -> u64 {
-    membership(voters, outgoing).reached(|member| values[member.0 as usize - 1])
+fn quorum_value(voters: &[u64], outgoing: &[u64], values: &[u64]) -> u64 {
+    membership(voters, outgoing).quorum_value(|member| values[member.0 as usize - 1])
 }
 
 /// Tallies `votes`, one character per member: `y` grants, `n` rejects, anything else is no response.
 fn tally(voters: &[u64], outgoing: &[u64], votes: &str) -> VoteResult {
     let votes = votes.as_bytes();
-    membership(voters, outgoing).tally(|member| match votes[member.0 as usize - 1] {
+    membership(voters, outgoing).tally_votes(|member| match votes[member.0 as usize - 1] {
         b'y' => Some(true),
         b'n' => Some(false),
         _ => None,
@@ -22,21 +22,21 @@ fn tally(voters: &[u64], outgoing: &[u64], votes: &str) -> VoteResult {
 }
 
 #[test]
-fn a_majority_has_reached_the_middle_value() {
-    assert_eq!(reached(&[1], &[], &[7]), 7);
-    assert_eq!(reached(&[1, 2], &[], &[7, 5]), 5);
-    assert_eq!(reached(&[1, 2, 3], &[], &[7, 5, 0]), 5);
-    assert_eq!(reached(&[1, 2, 3, 4], &[], &[9, 8, 7, 6]), 7);
-    assert_eq!(reached(&[1, 2, 3, 4, 5], &[], &[1, 9, 9, 3, 0]), 3);
-    assert_eq!(reached(&[], &[], &[]), 0);
+fn the_quorum_value_is_the_median() {
+    assert_eq!(quorum_value(&[1], &[], &[7]), 7);
+    assert_eq!(quorum_value(&[1, 2], &[], &[7, 5]), 5);
+    assert_eq!(quorum_value(&[1, 2, 3], &[], &[7, 5, 0]), 5);
+    assert_eq!(quorum_value(&[1, 2, 3, 4], &[], &[9, 8, 7, 6]), 7);
+    assert_eq!(quorum_value(&[1, 2, 3, 4, 5], &[], &[1, 9, 9, 3, 0]), 3);
+    assert_eq!(quorum_value(&[], &[], &[]), 0);
 }
 
 #[test]
-fn both_halves_must_have_reached_it() {
-    assert_eq!(reached(&[1, 2, 3], &[3, 4, 5], &[9, 9, 9, 2, 1]), 2);
-    assert_eq!(reached(&[1, 2, 3], &[3, 4, 5], &[1, 2, 3, 9, 9]), 2);
+fn a_joint_quorum_value_needs_both_majorities() {
+    assert_eq!(quorum_value(&[1, 2, 3], &[3, 4, 5], &[9, 9, 9, 2, 1]), 2);
+    assert_eq!(quorum_value(&[1, 2, 3], &[3, 4, 5], &[1, 2, 3, 9, 9]), 2);
     // A majority of the union of incoming and outgoing voters is not a joint quorum.
-    assert_eq!(reached(&[1], &[2, 3, 4], &[0, 9, 9, 9]), 0);
+    assert_eq!(quorum_value(&[1], &[2, 3, 4], &[0, 9, 9, 9]), 0);
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn an_election_is_pending_until_a_majority_decides() {
 }
 
 #[test]
-fn both_halves_must_elect() {
+fn a_joint_election_needs_both_majorities() {
     assert_eq!(tally(&[1, 2, 3], &[3, 4, 5], "yy---"), VoteResult::Pending);
     assert_eq!(tally(&[1, 2, 3], &[3, 4, 5], "yynnn"), VoteResult::Lost);
     assert_eq!(tally(&[1, 2, 3], &[3, 4, 5], "y-yy-"), VoteResult::Won);

@@ -4,18 +4,18 @@
 //! the next leaf by rank. That costs one descent per lowest-level branch and needs no stack.
 use super::{
     Counted, Key, Probe,
-    node::{Child, LeafPosition, Measure, Node},
+    node::{Child, EntryCounts, LeafPosition, Node},
 };
 use crate::meter;
 
 pub struct Iter<'a, K: Key, V> {
     root: &'a Node<K, V>,
-    select: fn(&'a Node<K, V>, usize) -> LeafPosition<'a, K, V>,
+    select_by_rank: fn(&'a Node<K, V>, usize) -> LeafPosition<'a, K, V>,
     /// These functions find the first and the last value in a slice that the iterator yields. A per-value predicate
     /// would cost more calls.
-    first_seen: fn(&[V]) -> Option<usize>,
-    last_seen: fn(&[V]) -> Option<usize>,
-    size: fn(Measure) -> usize,
+    find_first: fn(&[V]) -> Option<usize>,
+    find_last: fn(&[V]) -> Option<usize>,
+    entry_count: fn(EntryCounts) -> usize,
     /// The rank of the next entry from the front.
     next: usize,
     /// One past the rank of the next entry from the back.
@@ -23,7 +23,7 @@ pub struct Iter<'a, K: Key, V> {
     /// The front leaf and the first position in it not visited yet.
     front: Option<LeafPosition<'a, K, V>>,
     /// The right siblings of the front leaf. Empty until the iterator leaves its first leaf.
-    neighbours: &'a [Child<K, V>],
+    siblings: &'a [Child<K, V>],
     /// The back leaf and the number of positions in it not visited yet.
     back: Option<LeafPosition<'a, K, V>>,
 }
@@ -35,35 +35,35 @@ impl<K: Key, V> Clone for Iter<'_, K, V> {
 }
 
 impl<'a, K: Key, V> Iter<'a, K, V> {
-    pub(super) fn items(root: &'a Node<K, V>, next: usize, end: usize) -> Self {
+    pub(super) fn over_all(root: &'a Node<K, V>, next: usize, end: usize) -> Self {
         Iter {
             root,
-            select: Node::select_item,
-            first_seen: |values| (!values.is_empty()).then_some(0),
-            last_seen: |values| values.len().checked_sub(1),
-            size: |measure| measure.items,
+            select_by_rank: Node::select_item,
+            find_first: |values| (!values.is_empty()).then_some(0),
+            find_last: |values| values.len().checked_sub(1),
+            entry_count: |counts| counts.total,
             next,
             end: end.max(next),
             front: None,
-            neighbours: &[],
+            siblings: &[],
             back: None,
         }
     }
 
-    pub(super) fn counted(root: &'a Node<K, V>, next: usize, end: usize) -> Self
+    pub(super) fn over_counted(root: &'a Node<K, V>, next: usize, end: usize) -> Self
     where
         V: Counted,
     {
         Iter {
             root,
-            select: Node::select_counted,
-            first_seen: |values| values.iter().position(V::counts),
-            last_seen: |values| values.iter().rposition(V::counts),
-            size: |measure| measure.counted,
+            select_by_rank: Node::select_counted,
+            find_first: |values| values.iter().position(V::is_counted),
+            find_last: |values| values.iter().rposition(V::is_counted),
+            entry_count: |counts| counts.counted,
             next,
             end: end.max(next),
             front: None,
-            neighbours: &[],
+            siblings: &[],
             back: None,
         }
     }
@@ -71,17 +71,17 @@ impl<'a, K: Key, V> Iter<'a, K, V> {
     /// The leaf with the next entry, and its position there.
     fn next_leaf(&mut self) -> LeafPosition<'a, K, V> {
         if self.front.is_none() {
-            return (self.select)(self.root, self.next);
+            return (self.select_by_rank)(self.root, self.next);
         }
-        let size = self.size;
-        let Some(at) = self.neighbours.iter().position(|child| size(child.measure) > 0) else {
-            self.neighbours = self.root.leaves_behind(self.next, size);
-            Node::fetch_leaves(self.neighbours, self.end - self.next, size, self.first_seen);
-            return (self.select)(self.root, self.next);
+        let entry_count = self.entry_count;
+        let Some(at) = self.siblings.iter().position(|child| entry_count(child.counts) > 0) else {
+            self.siblings = self.root.right_sibling_leaves(self.next, entry_count);
+            Node::prefetch_leaves(self.siblings, self.end - self.next, entry_count, self.find_first);
+            return (self.select_by_rank)(self.root, self.next);
         };
-        let leaf = &self.neighbours[at].node;
-        self.neighbours = &self.neighbours[at + 1..];
-        (self.select)(leaf, 0)
+        let leaf = &self.siblings[at].node;
+        self.siblings = &self.siblings[at + 1..];
+        (self.select_by_rank)(leaf, 0)
     }
 
     /// Skips all entries before the position `before`.
@@ -90,10 +90,10 @@ impl<'a, K: Key, V> Iter<'a, K, V> {
         V: Counted,
     {
         meter::records(1);
-        let rank = (self.size)(self.root.rank(&before));
+        let rank = (self.entry_count)(self.root.rank(&before));
         if rank > self.next {
             self.next = rank.min(self.end);
-            (self.front, self.neighbours) = (None, &[]);
+            (self.front, self.siblings) = (None, &[]);
         }
     }
 }
@@ -107,7 +107,7 @@ impl<'a, K: Key, V> Iterator for Iter<'a, K, V> {
         }
         meter::records(1);
         let in_leaf = self.front.and_then(|(leaf, from)| {
-            let at = from + (self.first_seen)(&leaf.values[from..])?;
+            let at = from + (self.find_first)(&leaf.values[from..])?;
             Some((leaf, at))
         });
         let (leaf, at) = in_leaf.unwrap_or_else(|| self.next_leaf());
@@ -119,14 +119,14 @@ impl<'a, K: Key, V> Iterator for Iter<'a, K, V> {
     fn nth(&mut self, n: usize) -> Option<Self::Item> {
         if n > 0 {
             self.next = self.next.saturating_add(n).min(self.end);
-            (self.front, self.neighbours) = (None, &[]);
+            (self.front, self.siblings) = (None, &[]);
         }
         self.next()
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        let left = self.end - self.next;
-        (left, Some(left))
+        let remaining = self.end - self.next;
+        (remaining, Some(remaining))
     }
 }
 
@@ -138,10 +138,10 @@ impl<K: Key, V> DoubleEndedIterator for Iter<'_, K, V> {
         meter::records(1);
         self.end -= 1;
         let in_leaf = self.back.and_then(|(leaf, upto)| {
-            let at = (self.last_seen)(&leaf.values[..upto])?;
+            let at = (self.find_last)(&leaf.values[..upto])?;
             Some((leaf, at))
         });
-        let (leaf, at) = in_leaf.unwrap_or_else(|| (self.select)(self.root, self.end));
+        let (leaf, at) = in_leaf.unwrap_or_else(|| (self.select_by_rank)(self.root, self.end));
         self.back = Some((leaf, at));
         Some(leaf.entry(at))
     }

@@ -1,15 +1,16 @@
 //! `Vec` helpers for tree nodes that keep spare capacity small.
-use super::node::MOST;
+use super::node::FANOUT_MAX;
 use alloc::vec::Vec;
 
 /// A node's vectors grow by this many elements instead of doubling: most of a large tree's memory is in half-full
 /// nodes.
-const STEP: usize = 4;
+const CAPACITY_STEP: usize = 4;
 
 /// Copies a node's vector with room to grow. A full vector gets none: nearly every change to a full node splits it or
 /// replaces an element.
-pub(super) fn copy_with_spare<T: Clone>(list: &[T]) -> Vec<T> {
-    let capacity = if list.len() == MOST { MOST } else { (list.len() / STEP + 1) * STEP };
+pub(super) fn copy_with_spare_capacity<T: Clone>(list: &[T]) -> Vec<T> {
+    let capacity =
+        if list.len() == FANOUT_MAX { FANOUT_MAX } else { (list.len() / CAPACITY_STEP + 1) * CAPACITY_STEP };
     let mut copy = Vec::with_capacity(capacity);
     copy.extend_from_slice(list);
     copy
@@ -17,7 +18,7 @@ pub(super) fn copy_with_spare<T: Clone>(list: &[T]) -> Vec<T> {
 
 pub(super) fn insert_at<T>(list: &mut Vec<T>, at: usize, item: T) {
     if list.len() == list.capacity() {
-        list.reserve_exact(STEP);
+        list.reserve_exact(CAPACITY_STEP);
     }
     list.insert(at, item);
 }
@@ -29,23 +30,23 @@ pub(super) fn append<T>(list: &mut Vec<T>, more: Vec<T>) {
 }
 
 /// Splits the list; both parts keep little spare capacity.
-pub(super) fn cut<T>(list: &mut Vec<T>, at: usize) -> Vec<T> {
+pub(super) fn split_and_shrink<T>(list: &mut Vec<T>, at: usize) -> Vec<T> {
     let right = list.split_off(at);
-    trim(list);
+    shrink_capacity(list);
     right
 }
 
 /// Removes a range and returns its first item.
 pub(super) fn remove_range<T>(list: &mut Vec<T>, range: core::ops::Range<usize>) -> Option<T> {
     let first = list.drain(range).next();
-    trim(list);
+    shrink_capacity(list);
     first
 }
 
-fn trim<T>(list: &mut Vec<T>) {
-    if size_of::<T>() > 0 && list.capacity() > list.len() + 3 * STEP {
+fn shrink_capacity<T>(list: &mut Vec<T>) {
+    if size_of::<T>() > 0 && list.capacity() > list.len() + 3 * CAPACITY_STEP {
         // Copy into a new allocation: mimalloc keeps the whole block when it shrinks by less than half.
-        let mut smaller = Vec::with_capacity((list.len() / STEP + 1) * STEP);
+        let mut smaller = Vec::with_capacity((list.len() / CAPACITY_STEP + 1) * CAPACITY_STEP);
         smaller.append(list);
         *list = smaller;
     }

@@ -20,14 +20,14 @@ mod search;
 #[cfg(test)]
 mod tests;
 
-pub use descent::FETCHED_TOGETHER;
+pub use descent::PREFETCH_BATCH;
 pub use iter::Iter;
-use node::{Measure, Node};
-pub use search::{Head, Key, Probe};
+use node::{EntryCounts, Node};
+pub use search::{AbbreviatedKey, Key, Probe};
 
 /// Selects the entries, such as live keys, that the tree counts separately and that its `*_counted` methods see.
 pub trait Counted {
-    fn counts(&self) -> bool {
+    fn is_counted(&self) -> bool {
         true
     }
 }
@@ -36,18 +36,18 @@ impl Counted for () {}
 
 pub struct Tree<K: Key, V> {
     root: Arc<Node<K, V>>,
-    measure: Measure,
+    entry_counts: EntryCounts,
 }
 
 impl<K: Key, V> Clone for Tree<K, V> {
     fn clone(&self) -> Self {
-        Tree { root: self.root.clone(), measure: self.measure }
+        Tree { root: self.root.clone(), entry_counts: self.entry_counts }
     }
 }
 
 impl<K: Key, V> Default for Tree<K, V> {
     fn default() -> Self {
-        Tree { root: Arc::new(Node::empty()), measure: Measure::default() }
+        Tree { root: Arc::new(Node::empty()), entry_counts: EntryCounts::default() }
     }
 }
 
@@ -63,16 +63,16 @@ impl<K: Key, V> Tree<K, V> {
     }
 
     pub fn len(&self) -> usize {
-        self.measure.items
+        self.entry_counts.total
     }
 
     pub fn is_empty(&self) -> bool {
-        self.measure.items == 0
+        self.entry_counts.total == 0
     }
 
     /// The number of entries for which [`Counted::is_counted`] is true.
-    pub fn counted(&self) -> usize {
-        self.measure.counted
+    pub fn counted_len(&self) -> usize {
+        self.entry_counts.counted
     }
 
     pub fn first(&self) -> Option<(&K, &V)> {
@@ -84,11 +84,11 @@ impl<K: Key, V> Tree<K, V> {
     }
 
     pub fn iter(&self) -> Iter<'_, K, V> {
-        Iter::items(&self.root, 0, self.measure.items)
+        Iter::over_all(&self.root, 0, self.entry_counts.total)
     }
 
-    pub fn by_ranks(&self, ranks: core::ops::Range<usize>) -> Iter<'_, K, V> {
-        Iter::items(&self.root, ranks.start, ranks.end)
+    pub fn range_by_rank(&self, ranks: core::ops::Range<usize>) -> Iter<'_, K, V> {
+        Iter::over_all(&self.root, ranks.start, ranks.end)
     }
 
     /// The last entry before the position `upto`.
@@ -98,8 +98,8 @@ impl<K: Key, V> Tree<K, V> {
     }
 
     /// Prefetches the search paths of the first [`PREFETCH_BATCH`] `keys` into the CPU cache.
-    pub fn fetch_paths<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        self.root.fetch_paths(keys);
+    pub fn prefetch_paths<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        self.root.prefetch_paths(keys);
     }
 
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
@@ -122,7 +122,7 @@ impl<K: Key, V: Counted> Tree<K, V> {
     /// The number of entries that precede the probe's position.
     pub fn rank(&self, before: impl Probe<K>) -> usize {
         meter::records(1);
-        self.root.rank(&before).items
+        self.root.rank(&before).total
     }
 
     /// The entry at zero-based position `rank` in key order.
@@ -140,38 +140,38 @@ impl<K: Key, V: Counted> Tree<K, V> {
         self.root.rank(&before).counted
     }
 
-    pub fn range(&self, before: impl Probe<K>, within: impl Probe<K>) -> Iter<'_, K, V> {
-        Iter::items(&self.root, self.rank(before), self.rank(within))
+    pub fn range(&self, before: impl Probe<K>, end: impl Probe<K>) -> Iter<'_, K, V> {
+        Iter::over_all(&self.root, self.rank(before), self.rank(end))
     }
 
     /// Like [`Tree::range`], but yields only entries for which [`Counted::is_counted`] is true.
-    pub fn range_counted(&self, before: impl Probe<K>, within: impl Probe<K>) -> Iter<'_, K, V> {
-        Iter::counted(&self.root, self.rank_counted(before), self.rank_counted(within))
+    pub fn range_counted(&self, before: impl Probe<K>, end: impl Probe<K>) -> Iter<'_, K, V> {
+        Iter::over_counted(&self.root, self.rank_counted(before), self.rank_counted(end))
     }
 
     /// The length of [`Tree::range_counted`], without walking it.
-    pub fn count_range(&self, before: impl Probe<K>, within: impl Probe<K>) -> usize {
-        self.rank_counted(within).saturating_sub(self.rank_counted(before))
+    pub fn count_range(&self, before: impl Probe<K>, end: impl Probe<K>) -> usize {
+        self.rank_counted(end).saturating_sub(self.rank_counted(before))
     }
 }
 
 impl<K: Key, V: Counted + Clone> Tree<K, V> {
     /// Inserts an entry, and returns the key's previous value, if any.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
-        self.insert_after(key, value, |_, _| ())
+        self.insert_and_edit_previous(key, value, |_, _| ())
     }
 
     /// Like [`Tree::insert`]. If the key is new, `edit` may change the value of the entry before it.
-    pub fn insert_after(&mut self, key: K, value: V, edit: impl FnOnce(&K, &mut V)) -> Option<V> {
+    pub fn insert_and_edit_previous(&mut self, key: K, value: V, edit: impl FnOnce(&K, &mut V)) -> Option<V> {
         meter::records(1);
-        let path = self.root.guess(&search::Behind(&key)).map(|(_, path)| path);
+        let path = self.root.guess_leaf(&search::AfterKey(&key)).map(|(_, path)| path);
         let inserted = Node::insert(&mut self.root, key, value, path, true, edit);
         if let Some(split) = inserted.split {
-            let left = core::mem::replace(&mut self.root, Arc::new(Node::empty()));
-            self.root = Arc::new(Node::root_of(left, split));
+            let target_len = core::mem::replace(&mut self.root, Arc::new(Node::empty()));
+            self.root = Arc::new(Node::new_root(target_len, split));
         }
-        self.measure = self.measure.plus(inserted.change);
-        inserted.replaced
+        self.entry_counts = self.entry_counts.plus(inserted.counts_delta);
+        inserted.old_value
     }
 
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
@@ -190,17 +190,17 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
 
     /// Removes the last `count` entries before the position `upto`, leaf by leaf.
     pub fn remove_before(&mut self, upto: impl Probe<K>, count: usize) {
-        let left = self.len().saturating_sub(count);
-        while self.len() > left && self.remove_in_leaf(&upto, self.len() - left).is_some() {}
+        let target_len = self.len().saturating_sub(count);
+        while self.len() > target_len && self.remove_in_leaf(&upto, self.len() - target_len).is_some() {}
     }
 
-    fn remove_in_leaf(&mut self, upto: &impl Probe<K>, most: usize) -> Option<(K, V)> {
+    fn remove_in_leaf(&mut self, upto: &impl Probe<K>, count_max: usize) -> Option<(K, V)> {
         meter::records(1);
-        let removed = Node::remove(&mut self.root, upto, most)?;
+        let removed = Node::remove(&mut self.root, upto, count_max)?;
         while let Some(child) = self.root.only_child() {
             self.root = child;
         }
-        self.measure = self.measure.minus(removed.measure);
+        self.entry_counts = self.entry_counts.minus(removed.counts);
         Some((removed.key, removed.value))
     }
 
@@ -209,15 +209,15 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
     pub fn replace_keys(
         &mut self,
         rank: usize,
-        most: usize,
-        mut equal: impl FnMut(&K, &V) -> Option<K>,
+        count_max: usize,
+        mut replacement: impl FnMut(&K, &V) -> Option<K>,
     ) -> usize {
         let (leaf, from) = self.root.select_item(rank);
-        let keys = leaf.keys.iter().enumerate().skip(from).take(most);
+        let keys = leaf.keys.iter().enumerate().skip(from).take(count_max);
         let visited = keys.len();
         meter::records(visited);
         let replacements: Vec<(usize, K)> =
-            keys.filter_map(|(at, key)| Some((at, equal(key, &leaf.values[at])?))).collect();
+            keys.filter_map(|(at, key)| Some((at, replacement(key, &leaf.values[at])?))).collect();
         // Avoid copying a shared leaf if nothing in it is replaced.
         if !replacements.is_empty() {
             Node::replace_keys(&mut self.root, rank, replacements);
@@ -232,7 +232,7 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
     {
         self.get(key)?;
         let (result, change) = Node::edit(&mut self.root, &|k: &K| k.borrow() <= key, change)?;
-        self.measure = self.measure.plus(change);
+        self.entry_counts = self.entry_counts.plus(change);
         Some(result)
     }
 }

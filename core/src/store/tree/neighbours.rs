@@ -1,57 +1,61 @@
 //! Finds and prefetches sibling leaves, for sequential iteration.
 use super::{
     Key,
-    descent::KEYS_IN_LINE,
-    node::{Child, Measure, Node},
+    descent::KEYS_PER_CACHE_LINE,
+    node::{Child, EntryCounts, Node},
 };
 use crate::prefetch::prefetch;
 
 impl<K: Key, V> Node<K, V> {
     /// The right siblings of the leaf that holds the entry at `rank`. `entry_count` selects which entries the rank
     /// counts.
-    pub fn leaves_behind(&self, mut rank: usize, size: fn(Measure) -> usize) -> &[Child<K, V>] {
-        let (mut node, mut behind) = (self, &[][..]);
+    pub fn right_sibling_leaves(
+        &self,
+        mut rank: usize,
+        entry_count: fn(EntryCounts) -> usize,
+    ) -> &[Child<K, V>] {
+        let (mut node, mut siblings) = (self, &[][..]);
         while let Node::Branch(branch) = node {
             let mut children = branch.children.iter();
             for child in children.by_ref() {
                 node = &child.node;
-                let Some(rest) = rank.checked_sub(size(child.measure)) else { break };
+                let Some(rest) = rank.checked_sub(entry_count(child.counts)) else { break };
                 rank = rest;
             }
-            behind = children.as_slice();
+            siblings = children.as_slice();
         }
-        behind
+        siblings
     }
 
     /// Prefetches the leaves that hold the next `entries` entries. Leaves are scattered in memory, and back-to-back
     /// loads let their cache misses overlap.
-    pub fn fetch_leaves(
+    pub fn prefetch_leaves(
         leaves: &[Child<K, V>],
         entries: usize,
-        size: fn(Measure) -> usize,
-        first_seen: fn(&[V]) -> Option<usize>,
+        entry_count: fn(EntryCounts) -> usize,
+        find_first: fn(&[V]) -> Option<usize>,
     ) {
-        let mut passed = 0;
+        let mut offset = 0;
         let needed = leaves.iter().take_while(|child| {
-            passed += size(child.measure);
-            passed <= entries
+            offset += entry_count(child.counts);
+            offset <= entries
         });
         let leaves = &leaves[..needed.count()];
         for child in leaves {
-            prefetch(child.node.width());
+            prefetch(child.node.fanout());
         }
         for child in leaves {
             if let Node::Leaf(leaf) = &*child.node {
-                prefetch(leaf.values.get(..1).map(first_seen));
+                prefetch(leaf.values.get(..1).map(find_first));
             }
         }
         for child in leaves {
             let Node::Leaf(leaf) = &*child.node else { continue };
             // Prefetch only cache lines with a key that the iterator yields: old versions can fill most of a leaf.
             let mut from = 0;
-            while let Some(passed) = leaf.values.get(from..).and_then(first_seen) {
-                leaf.keys[from + passed].touch();
-                from = (from + passed + 1).next_multiple_of(KEYS_IN_LINE);
+            while let Some(offset) = leaf.values.get(from..).and_then(find_first) {
+                leaf.keys[from + offset].prefetch_slot();
+                from = (from + offset + 1).next_multiple_of(KEYS_PER_CACHE_LINE);
             }
         }
     }

@@ -6,38 +6,38 @@
 use super::{
     Counted, Key, Probe,
     descent::Path,
-    lists::{append, copy_with_spare, cut, insert_at, remove_range},
-    search::{self, Before, Behind, Head},
+    lists::{append, copy_with_spare_capacity, insert_at, remove_range, split_and_shrink},
+    search::{self, AbbreviatedKey, AfterKey, BeforeKey},
 };
 use alloc::{sync::Arc, vec, vec::Vec};
 
 /// The maximum number of entries in a leaf or children in a branch. Larger nodes make the tree shallower but cost more
 /// to copy.
-pub(super) const MOST: usize = 32;
+pub(super) const FANOUT_MAX: usize = 32;
 /// A node with fewer entries or children is merged with a sibling, or borrows from it.
-pub(super) const LEAST: usize = MOST / 4;
+pub(super) const FANOUT_MIN: usize = FANOUT_MAX / 4;
 
 /// The number of all entries and of [`Counted`] entries in a subtree. Arithmetic wraps, so it can also hold a negative
 /// delta.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Measure {
-    pub items: usize,
+pub(super) struct EntryCounts {
+    pub total: usize,
     pub counted: usize,
 }
 
-impl Measure {
-    pub fn of(value: &impl Counted) -> Measure {
-        Measure { items: 1, counted: usize::from(value.counts()) }
+impl EntryCounts {
+    pub fn for_value(value: &impl Counted) -> EntryCounts {
+        EntryCounts { total: 1, counted: usize::from(value.is_counted()) }
     }
-    pub fn plus(self, other: Measure) -> Measure {
-        Measure {
-            items: self.items.wrapping_add(other.items),
+    pub fn plus(self, other: EntryCounts) -> EntryCounts {
+        EntryCounts {
+            total: self.total.wrapping_add(other.total),
             counted: self.counted.wrapping_add(other.counted),
         }
     }
-    pub fn minus(self, other: Measure) -> Measure {
-        Measure {
-            items: self.items.wrapping_sub(other.items),
+    pub fn minus(self, other: EntryCounts) -> EntryCounts {
+        EntryCounts {
+            total: self.total.wrapping_sub(other.total),
             counted: self.counted.wrapping_sub(other.counted),
         }
     }
@@ -51,8 +51,8 @@ pub(super) enum Node<K: Key, V> {
 /// A leaf's entries, sorted by key. Keys and values are in separate vectors because values are small.
 pub(super) struct Leaf<K: Key, V> {
     /// The length of a prefix that all keys in the leaf share.
-    pub skip: usize,
-    pub heads: Vec<K::Head>,
+    pub prefix_len: usize,
+    pub abbreviated_keys: Vec<K::AbbreviatedKey>,
     pub keys: Vec<K>,
     pub values: Vec<V>,
 }
@@ -63,22 +63,22 @@ pub(super) type LeafPosition<'a, K, V> = (&'a Leaf<K, V>, usize);
 pub(super) struct Branch<K: Key, V> {
     /// The first key of every child but the first. Copies of the branch share the separators and their abbreviations,
     /// which change only when nodes split or merge.
-    pub firsts: Arc<[K]>,
-    pub skip: usize,
+    pub separators: Arc<[K]>,
+    pub prefix_len: usize,
     /// `triomphe::Arc` has no weak count, so a full array is in the same allocator size class as a leaf's. In a size
     /// class with short-lived records, each array would pin a page.
-    pub heads: triomphe::Arc<[K::Head]>,
+    pub abbreviated_keys: triomphe::Arc<[K::AbbreviatedKey]>,
     pub children: Vec<Child<K, V>>,
 }
 
 pub(super) struct Child<K: Key, V> {
     pub node: Arc<Node<K, V>>,
-    pub measure: Measure,
+    pub counts: EntryCounts,
 }
 
 impl<K: Key, V> Clone for Child<K, V> {
     fn clone(&self) -> Self {
-        Child { node: self.node.clone(), measure: self.measure }
+        Child { node: self.node.clone(), counts: self.counts }
     }
 }
 
@@ -87,92 +87,101 @@ impl<K: Key, V: Clone> Clone for Node<K, V> {
     fn clone(&self) -> Self {
         match self {
             Node::Leaf(leaf) => Node::Leaf(Leaf {
-                skip: leaf.skip,
-                heads: copy_with_spare(&leaf.heads),
-                keys: copy_with_spare(&leaf.keys),
-                values: copy_with_spare(&leaf.values),
+                prefix_len: leaf.prefix_len,
+                abbreviated_keys: copy_with_spare_capacity(&leaf.abbreviated_keys),
+                keys: copy_with_spare_capacity(&leaf.keys),
+                values: copy_with_spare_capacity(&leaf.values),
             }),
             Node::Branch(branch) => Node::Branch(Branch {
-                firsts: branch.firsts.clone(),
-                skip: branch.skip,
-                heads: branch.heads.clone(),
-                children: copy_with_spare(&branch.children),
+                separators: branch.separators.clone(),
+                prefix_len: branch.prefix_len,
+                abbreviated_keys: branch.abbreviated_keys.clone(),
+                children: copy_with_spare_capacity(&branch.children),
             }),
         }
     }
 }
 
 /// The new right sibling that results from splitting a full node.
-pub(super) struct Split<K: Key, V> {
-    pub first: K,
+pub(super) struct NodeSplit<K: Key, V> {
+    pub separator: K,
     pub right: Child<K, V>,
 }
 
-pub(super) struct Inserted<K: Key, V> {
-    pub replaced: Option<V>,
+pub(super) struct InsertResult<K: Key, V> {
+    pub old_value: Option<V>,
     /// The change in the subtree's entry counts, including any split-off sibling.
-    pub change: Measure,
-    pub split: Option<Split<K, V>>,
+    pub counts_delta: EntryCounts,
+    pub split: Option<NodeSplit<K, V>>,
 }
 
-pub(super) struct Removed<K, V> {
+pub(super) struct RemoveResult<K, V> {
     pub key: K,
     pub value: V,
     /// The counts of all removed entries. `key` and `value` belong to the first removed entry.
-    pub measure: Measure,
+    pub counts: EntryCounts,
     /// The new first key of the subtree, if the old one was removed and entries are left.
-    first: Option<K>,
+    new_first_key: Option<K>,
 }
 
 impl<K: Key, V> Leaf<K, V> {
-    pub fn of(keys: Vec<K>, values: Vec<V>) -> Self {
-        let (skip, heads) = search::heads(&keys);
-        Leaf { skip, heads, keys, values }
+    pub fn new(keys: Vec<K>, values: Vec<V>) -> Self {
+        let (prefix_len, abbreviated_keys) = search::abbreviated_keys(&keys);
+        Leaf { prefix_len, abbreviated_keys, keys, values }
     }
 
     #[cfg(test)]
-    pub fn assert_heads(&self) {
-        let shares = |key: &K| key.bytes()[..self.skip] == self.keys[0].bytes()[..self.skip];
-        assert!(self.keys.iter().all(shares));
-        assert!(self.heads == search::heads_behind(&self.keys, self.skip));
+    pub fn assert_abbreviated_keys(&self) {
+        let has_prefix = |key: &K| key.bytes()[..self.prefix_len] == self.keys[0].bytes()[..self.prefix_len];
+        assert!(self.keys.iter().all(has_prefix));
+        assert!(self.abbreviated_keys == search::abbreviate_keys(&self.keys, self.prefix_len));
     }
 
     /// The number of entries in this leaf that precede the probe's position.
-    pub fn cut(&self, probe: &impl Probe<K>) -> usize {
+    pub fn partition_point(&self, probe: &impl Probe<K>) -> usize {
         // Read the common prefix from the entry just before the position, which most searches read next anyway.
-        search::cut(&self.keys, &self.heads, self.skip, probe, |end| end.saturating_sub(1))
+        search::partition_point(&self.keys, &self.abbreviated_keys, self.prefix_len, probe, |end| {
+            end.saturating_sub(1)
+        })
     }
 
     /// Recomputes the common prefix and the abbreviated keys after arbitrary key changes.
-    fn renew_heads(&mut self) {
-        (self.skip, self.heads) = search::heads(&self.keys);
+    fn recompute_abbreviated_keys(&mut self) {
+        (self.prefix_len, self.abbreviated_keys) = search::abbreviated_keys(&self.keys);
     }
 
     /// Moves the entries from this position on to a new leaf.
     fn split_off(&mut self, at: usize) -> Self {
-        let (heads, keys, values) =
-            (cut(&mut self.heads, at), cut(&mut self.keys, at), cut(&mut self.values, at));
-        let mut right = Leaf { skip: self.skip, heads, keys, values };
+        let (abbreviated_keys, keys, values) = (
+            split_and_shrink(&mut self.abbreviated_keys, at),
+            split_and_shrink(&mut self.keys, at),
+            split_and_shrink(&mut self.values, at),
+        );
+        let mut right = Leaf { prefix_len: self.prefix_len, abbreviated_keys, keys, values };
         for part in [&mut *self, &mut right] {
             // Recompute the abbreviated keys only if necessary, because that dereferences every key.
-            if !K::Head::are_distinct(&part.heads) {
-                part.renew_heads();
+            if !K::AbbreviatedKey::have_short_common_prefix(&part.abbreviated_keys) {
+                part.recompute_abbreviated_keys();
             }
         }
         right
     }
 
     /// Updates the abbreviated keys after a key was inserted at index `at`.
-    fn add_head(&mut self, at: usize) {
+    fn insert_abbreviated_key(&mut self, at: usize) {
         let key = &self.keys[at];
         // Any other key can show whether the new key has the common prefix. Use its predecessor, which is still in
         // cache.
         let other = if at == 0 { self.keys.last() } else { self.keys.get(at - 1) };
-        if other.is_some_and(|other| search::share(key, other, self.skip)) {
-            insert_at(&mut self.heads, at, K::Head::of(key.bytes(), self.skip));
+        if other.is_some_and(|other| search::have_same_prefix(key, other, self.prefix_len)) {
+            insert_at(
+                &mut self.abbreviated_keys,
+                at,
+                K::AbbreviatedKey::abbreviate(key.bytes(), self.prefix_len),
+            );
         } else {
-            self.skip = other.map_or(0, |other| search::shared(key, other));
-            self.heads = search::heads_behind(&self.keys, self.skip);
+            self.prefix_len = other.map_or(0, |other| search::common_prefix_len(key, other));
+            self.abbreviated_keys = search::abbreviate_keys(&self.keys, self.prefix_len);
         }
     }
 
@@ -180,7 +189,7 @@ impl<K: Key, V> Leaf<K, V> {
     fn add(&mut self, at: usize, key: K, value: V) {
         insert_at(&mut self.keys, at, key);
         insert_at(&mut self.values, at, value);
-        self.add_head(at);
+        self.insert_abbreviated_key(at);
     }
 
     pub fn entry(&self, at: usize) -> (&K, &V) {
@@ -189,98 +198,106 @@ impl<K: Key, V> Leaf<K, V> {
 }
 
 impl<K: Key, V> Branch<K, V> {
-    pub fn of(firsts: Vec<K>, children: Vec<Child<K, V>>) -> Self {
-        let (skip, heads) = search::heads(&firsts);
-        Branch { firsts: firsts.into(), skip, heads: heads.into(), children }
+    pub fn new(separators: Vec<K>, children: Vec<Child<K, V>>) -> Self {
+        let (prefix_len, abbreviated_keys) = search::abbreviated_keys(&separators);
+        Branch {
+            separators: separators.into(),
+            prefix_len,
+            abbreviated_keys: abbreviated_keys.into(),
+            children,
+        }
     }
 
     /// The index of the child that contains the probe's position.
     pub fn child_at(&self, probe: &impl Probe<K>) -> usize {
         // Always read the common prefix from the first separator, so that it stays in the CPU cache.
-        search::cut(&self.firsts, &self.heads, self.skip, probe, |_| 0)
+        search::partition_point(&self.separators, &self.abbreviated_keys, self.prefix_len, probe, |_| 0)
     }
 
-    fn change_firsts(&mut self, change: impl FnOnce(&mut Vec<K>)) {
-        let mut firsts = copy_with_spare(&self.firsts);
-        change(&mut firsts);
-        self.set_firsts(firsts);
+    fn edit_separators(&mut self, change: impl FnOnce(&mut Vec<K>)) {
+        let mut separators = copy_with_spare_capacity(&self.separators);
+        change(&mut separators);
+        self.set_separators(separators);
     }
 
     /// Inserts a separator. Reuses the other abbreviated keys if possible, because recomputing them dereferences every
     /// key.
-    fn insert_first(&mut self, at: usize, first: K) {
-        if self.firsts.len() < 2 || !search::share(&first, &self.firsts[0], self.skip) {
-            return self.change_firsts(|firsts| firsts.insert(at, first));
+    fn insert_separator(&mut self, at: usize, first: K) {
+        if self.separators.len() < 2
+            || !search::have_same_prefix(&first, &self.separators[0], self.prefix_len)
+        {
+            return self.edit_separators(|separators| separators.insert(at, first));
         }
-        let head = K::Head::of(first.bytes(), self.skip);
-        self.heads = [&self.heads[..at], &[head], &self.heads[at..]].concat().into();
-        let (before, behind) = self.firsts.split_at(at);
-        self.firsts = before.iter().cloned().chain([first]).chain(behind.iter().cloned()).collect();
+        let abbreviated = K::AbbreviatedKey::abbreviate(first.bytes(), self.prefix_len);
+        self.abbreviated_keys =
+            [&self.abbreviated_keys[..at], &[abbreviated], &self.abbreviated_keys[at..]].concat().into();
+        let (before, after) = self.separators.split_at(at);
+        self.separators = before.iter().cloned().chain([first]).chain(after.iter().cloned()).collect();
     }
 
-    fn set_firsts(&mut self, firsts: Vec<K>) {
-        let (skip, heads) = search::heads(&firsts);
-        self.firsts = firsts.into();
-        self.skip = skip;
-        self.heads = heads.into();
+    fn set_separators(&mut self, separators: Vec<K>) {
+        let (prefix_len, abbreviated_keys) = search::abbreviated_keys(&separators);
+        self.separators = separators.into();
+        self.prefix_len = prefix_len;
+        self.abbreviated_keys = abbreviated_keys.into();
     }
 }
 
 impl<K: Key, V> Node<K, V> {
     pub fn empty() -> Self {
-        Node::Leaf(Leaf::of(Vec::new(), Vec::new()))
+        Node::Leaf(Leaf::new(Vec::new(), Vec::new()))
     }
 
     /// Creates a root above the old root and its split-off sibling.
-    pub fn root_of(left: Arc<Node<K, V>>, split: Split<K, V>) -> Self
+    pub fn new_root(left: Arc<Node<K, V>>, split: NodeSplit<K, V>) -> Self
     where
         V: Counted,
     {
-        let measure = left.measure();
-        let children = vec![Child { node: left, measure }, split.right];
-        Node::Branch(Branch::of(vec![split.first], children))
+        let counts = left.counts();
+        let children = vec![Child { node: left, counts }, split.right];
+        Node::Branch(Branch::new(vec![split.separator], children))
     }
 
     /// The number of entries of a leaf, or of children of a branch.
-    pub fn width(&self) -> usize {
+    pub fn fanout(&self) -> usize {
         match self {
             Node::Leaf(leaf) => leaf.keys.len(),
             Node::Branch(branch) => branch.children.len(),
         }
     }
 
-    pub fn measure(&self) -> Measure
+    pub fn counts(&self) -> EntryCounts
     where
         V: Counted,
     {
         match self {
-            Node::Leaf(leaf) => Measure {
-                items: leaf.keys.len(),
-                counted: leaf.values.iter().filter(|value| value.counts()).count(),
+            Node::Leaf(leaf) => EntryCounts {
+                total: leaf.keys.len(),
+                counted: leaf.values.iter().filter(|value| value.is_counted()).count(),
             },
             Node::Branch(branch) => {
-                branch.children.iter().fold(Measure::default(), |sum, child| sum.plus(child.measure))
+                branch.children.iter().fold(EntryCounts::default(), |sum, child| sum.plus(child.counts))
             }
         }
     }
 
-    pub fn rank(&self, before: &impl Probe<K>) -> Measure
+    pub fn rank(&self, before: &impl Probe<K>) -> EntryCounts
     where
         V: Counted,
     {
-        let mut sum = Measure::default();
+        let mut sum = EntryCounts::default();
         let mut node = self;
         loop {
             match node {
                 Node::Branch(branch) => {
                     let at = branch.child_at(before);
-                    sum = branch.children[..at].iter().fold(sum, |sum, child| sum.plus(child.measure));
+                    sum = branch.children[..at].iter().fold(sum, |sum, child| sum.plus(child.counts));
                     node = &branch.children[at].node;
                 }
                 Node::Leaf(leaf) => {
-                    let items = leaf.cut(before);
-                    let counted = leaf.values[..items].iter().filter(|value| value.counts()).count();
-                    return sum.plus(Measure { items, counted });
+                    let total = leaf.partition_point(before);
+                    let counted = leaf.values[..total].iter().filter(|value| value.is_counted()).count();
+                    return sum.plus(EntryCounts { total, counted });
                 }
             }
         }
@@ -292,7 +309,7 @@ impl<K: Key, V> Node<K, V> {
         loop {
             match node {
                 Node::Branch(branch) => {
-                    node = descend(branch, &mut rank, |measure| measure.items);
+                    node = descend(branch, &mut rank, |counts| counts.total);
                 }
                 Node::Leaf(leaf) => return (leaf, rank),
             }
@@ -308,11 +325,13 @@ impl<K: Key, V> Node<K, V> {
         loop {
             match node {
                 Node::Branch(branch) => {
-                    node = descend(branch, &mut rank, |measure| measure.counted);
+                    node = descend(branch, &mut rank, |counts| counts.counted);
                 }
                 Node::Leaf(leaf) => {
-                    let mut counting = (0..leaf.values.len()).filter(|at| leaf.values[*at].counts());
-                    let at = counting.nth(rank).expect("the branch above said that so many entries count");
+                    let mut counted_indices =
+                        (0..leaf.values.len()).filter(|at| leaf.values[*at].is_counted());
+                    let at =
+                        counted_indices.nth(rank).expect("the branch above said that so many entries count");
                     return (leaf, at);
                 }
             }
@@ -335,14 +354,14 @@ impl<K: Key, V> Node<K, V> {
 fn descend<'a, K: Key, V>(
     branch: &'a Branch<K, V>,
     rank: &mut usize,
-    size: impl Fn(Measure) -> usize,
+    entry_count: impl Fn(EntryCounts) -> usize,
 ) -> &'a Node<K, V> {
     for child in &branch.children {
-        let here = size(child.measure);
-        if *rank < here {
+        let child_len = entry_count(child.counts);
+        if *rank < child_len {
             return &child.node;
         }
-        *rank -= here;
+        *rank -= child_len;
     }
     unreachable!("a rank is below the measure of the node it is looked up in")
 }
@@ -355,22 +374,22 @@ impl<K: Key, V: Counted + Clone> Node<K, V> {
         key: K,
         value: V,
         mut path: Option<Path>,
-        at_end: bool,
+        is_rightmost: bool,
         edit: impl FnOnce(&K, &mut V),
-    ) -> Inserted<K, V> {
+    ) -> InsertResult<K, V> {
         match Arc::make_mut(this) {
-            Node::Leaf(leaf) => leaf.insert(key, value, at_end, edit),
+            Node::Leaf(leaf) => leaf.insert(key, value, is_rightmost, edit),
             Node::Branch(branch) => {
-                let at = path.as_mut().map_or_else(|| branch.child_at(&Behind(&key)), Path::next_child);
-                let child_at_end = at_end && at + 1 == branch.children.len();
+                let at = path.as_mut().map_or_else(|| branch.child_at(&AfterKey(&key)), Path::next_child);
+                let is_child_rightmost = is_rightmost && at + 1 == branch.children.len();
                 let child = &mut branch.children[at];
-                let inserted = Node::insert(&mut child.node, key, value, path, child_at_end, edit);
-                child.measure = child.measure.plus(inserted.change);
-                let Some(Split { first, right }) = inserted.split else { return inserted };
-                child.measure = child.measure.minus(right.measure);
+                let inserted = Node::insert(&mut child.node, key, value, path, is_child_rightmost, edit);
+                child.counts = child.counts.plus(inserted.counts_delta);
+                let Some(NodeSplit { separator, right }) = inserted.split else { return inserted };
+                child.counts = child.counts.minus(right.counts);
                 insert_at(&mut branch.children, at + 1, right);
-                branch.insert_first(at, first);
-                Inserted { split: branch.split_if_full(at_end), ..inserted }
+                branch.insert_separator(at, separator);
+                InsertResult { split: branch.split_if_full(is_rightmost), ..inserted }
             }
         }
     }
@@ -379,20 +398,20 @@ impl<K: Key, V: Counted + Clone> Node<K, V> {
         this: &mut Arc<Self>,
         upto: &impl Probe<K>,
         change: impl FnOnce(&mut V) -> R,
-    ) -> Option<(R, Measure)> {
+    ) -> Option<(R, EntryCounts)> {
         match Arc::make_mut(this) {
             Node::Leaf(leaf) => {
-                let at = leaf.cut(upto).checked_sub(1)?;
+                let at = leaf.partition_point(upto).checked_sub(1)?;
                 let value = &mut leaf.values[at];
-                let before = Measure::of(value);
+                let before = EntryCounts::for_value(value);
                 let result = change(value);
-                Some((result, Measure::of(value).minus(before)))
+                Some((result, EntryCounts::for_value(value).minus(before)))
             }
             Node::Branch(branch) => {
                 let at = branch.child_at(upto);
                 let child = &mut branch.children[at];
                 let (result, change) = Node::edit(&mut child.node, upto, change)?;
-                child.measure = child.measure.plus(change);
+                child.counts = child.counts.plus(change);
                 Some((result, change))
             }
         }
@@ -411,51 +430,57 @@ impl<K: Key, V: Counted + Clone> Node<K, V> {
             }
             Node::Branch(branch) => {
                 let mut at = 0;
-                while rank >= branch.children[at].measure.items {
-                    rank -= branch.children[at].measure.items;
+                while rank >= branch.children[at].counts.total {
+                    rank -= branch.children[at].counts.total;
                     at += 1;
                 }
                 let first = Node::replace_keys(&mut branch.children[at].node, rank, replacements)?;
                 let Some(before) = at.checked_sub(1) else { return Some(first) };
-                Arc::make_mut(&mut branch.firsts)[before] = first;
+                Arc::make_mut(&mut branch.separators)[before] = first;
                 None
             }
         }
     }
 
     /// Removes up to `count_max` entries just before the position `upto`, all from one leaf.
-    pub fn remove(this: &mut Arc<Self>, upto: &impl Probe<K>, most: usize) -> Option<Removed<K, V>> {
+    pub fn remove(
+        this: &mut Arc<Self>,
+        upto: &impl Probe<K>,
+        count_max: usize,
+    ) -> Option<RemoveResult<K, V>> {
         match Arc::make_mut(this) {
             Node::Leaf(leaf) => {
-                let end = leaf.cut(upto);
-                let at = end.saturating_sub(most);
-                let measure = leaf.values[at..end].iter().map(Measure::of).reduce(Measure::plus)?;
+                let end = leaf.partition_point(upto);
+                let at = end.saturating_sub(count_max);
+                let counts =
+                    leaf.values[at..end].iter().map(EntryCounts::for_value).reduce(EntryCounts::plus)?;
                 let key = remove_range(&mut leaf.keys, at..end)?;
                 let value = remove_range(&mut leaf.values, at..end)?;
-                remove_range(&mut leaf.heads, at..end);
-                let first = if at == 0 { leaf.keys.first().cloned() } else { None };
-                Some(Removed { key, value, measure, first })
+                remove_range(&mut leaf.abbreviated_keys, at..end);
+                let new_first_key = if at == 0 { leaf.keys.first().cloned() } else { None };
+                Some(RemoveResult { key, value, counts, new_first_key })
             }
             Node::Branch(branch) => {
                 let at = branch.child_at(upto);
                 let child = &mut branch.children[at];
-                let mut removed = Node::remove(&mut child.node, upto, most)?;
-                child.measure = child.measure.minus(removed.measure);
-                let width = child.node.width();
+                let mut removed = Node::remove(&mut child.node, upto, count_max)?;
+                child.counts = child.counts.minus(removed.counts);
+                let fanout = child.node.fanout();
                 if at > 0
-                    && let Some(first) = removed.first.take()
+                    && let Some(new_first_key) = removed.new_first_key.take()
                 {
-                    branch.change_firsts(|firsts| firsts[at - 1] = first);
+                    branch.edit_separators(|separators| separators[at - 1] = new_first_key);
                 }
-                if width == 0 {
+                if fanout == 0 {
                     branch.children.remove(at);
                     if at > 0 {
-                        branch.change_firsts(|firsts| drop(firsts.remove(at - 1)));
-                    } else if !branch.firsts.is_empty() {
-                        branch.change_firsts(|firsts| removed.first = Some(firsts.remove(0)));
+                        branch.edit_separators(|separators| drop(separators.remove(at - 1)));
+                    } else if !branch.separators.is_empty() {
+                        branch
+                            .edit_separators(|separators| removed.new_first_key = Some(separators.remove(0)));
                     }
-                } else if width < LEAST && branch.children.len() > 1 {
-                    branch.balance(at.saturating_sub(1));
+                } else if fanout < FANOUT_MIN && branch.children.len() > 1 {
+                    branch.rebalance(at.saturating_sub(1));
                 }
                 Some(removed)
             }
@@ -464,97 +489,109 @@ impl<K: Key, V: Counted + Clone> Node<K, V> {
 }
 
 impl<K: Key, V: Counted + Clone> Leaf<K, V> {
-    fn insert(&mut self, key: K, value: V, at_end: bool, edit: impl FnOnce(&K, &mut V)) -> Inserted<K, V> {
-        let mut change = Measure::of(&value);
-        let at = self.cut(&Before(&key));
+    fn insert(
+        &mut self,
+        key: K,
+        value: V,
+        is_rightmost: bool,
+        edit: impl FnOnce(&K, &mut V),
+    ) -> InsertResult<K, V> {
+        let mut counts_delta = EntryCounts::for_value(&value);
+        let at = self.partition_point(&BeforeKey(&key));
         // Compare the abbreviated keys first, which is cheaper than dereferencing the key.
-        if self.heads.get(at) == Some(&K::Head::of(key.bytes(), self.skip)) && self.keys[at] == key {
+        if self.abbreviated_keys.get(at) == Some(&K::AbbreviatedKey::abbreviate(key.bytes(), self.prefix_len))
+            && self.keys[at] == key
+        {
             let replaced = core::mem::replace(&mut self.values[at], value);
-            change = change.minus(Measure::of(&replaced));
-            return Inserted { replaced: Some(replaced), change, split: None };
+            counts_delta = counts_delta.minus(EntryCounts::for_value(&replaced));
+            return InsertResult { old_value: Some(replaced), counts_delta, split: None };
         }
         // A new key's predecessor, if it has one, is always in the same leaf.
         if let Some(before) = at.checked_sub(1) {
             let neighbour = &mut self.values[before];
-            let was = Measure::of(neighbour);
+            let old_counts = EntryCounts::for_value(neighbour);
             edit(&self.keys[before], neighbour);
-            change = change.plus(Measure::of(neighbour)).minus(was);
+            counts_delta = counts_delta.plus(EntryCounts::for_value(neighbour)).minus(old_counts);
         }
-        if self.keys.len() < MOST {
+        if self.keys.len() < FANOUT_MAX {
             self.add(at, key, value);
-            return Inserted { replaced: None, change, split: None };
+            return InsertResult { old_value: None, counts_delta, split: None };
         }
         // Split before inserting, so that no vector grows beyond a full leaf and keeps that capacity.
-        let cut_at = if at_end && at == MOST { MOST } else { MOST / 2 };
-        let mut right = self.split_off(cut_at);
-        if at < cut_at {
+        let split_at = if is_rightmost && at == FANOUT_MAX { FANOUT_MAX } else { FANOUT_MAX / 2 };
+        let mut right = self.split_off(split_at);
+        if at < split_at {
             self.add(at, key, value);
         } else {
-            right.add(at - cut_at, key, value);
+            right.add(at - split_at, key, value);
         }
-        let first = right.keys[0].clone();
+        let separator = right.keys[0].clone();
         let node = Node::Leaf(right);
-        let split = Split { first, right: Child { measure: node.measure(), node: Arc::new(node) } };
-        Inserted { replaced: None, change, split: Some(split) }
+        let split = NodeSplit { separator, right: Child { counts: node.counts(), node: Arc::new(node) } };
+        InsertResult { old_value: None, counts_delta, split: Some(split) }
     }
 }
 
 impl<K: Key, V: Counted + Clone> Branch<K, V> {
-    fn split_if_full(&mut self, at_end: bool) -> Option<Split<K, V>> {
-        if self.children.len() <= MOST {
+    fn split_if_full(&mut self, is_rightmost: bool) -> Option<NodeSplit<K, V>> {
+        if self.children.len() <= FANOUT_MAX {
             return None;
         }
         // The right edge grows by appends, so keep the left branch full instead of splitting it in half.
-        let cut_at = if at_end { MOST } else { MOST / 2 };
-        let right = Branch::of(self.firsts[cut_at..].to_vec(), cut(&mut self.children, cut_at));
-        let first = self.firsts[cut_at - 1].clone();
-        self.set_firsts(self.firsts[..cut_at - 1].to_vec());
+        let split_at = if is_rightmost { FANOUT_MAX } else { FANOUT_MAX / 2 };
+        let right =
+            Branch::new(self.separators[split_at..].to_vec(), split_and_shrink(&mut self.children, split_at));
+        let separator = self.separators[split_at - 1].clone();
+        self.set_separators(self.separators[..split_at - 1].to_vec());
         let node = Node::Branch(right);
-        Some(Split { first, right: Child { measure: node.measure(), node: Arc::new(node) } })
+        Some(NodeSplit { separator, right: Child { counts: node.counts(), node: Arc::new(node) } })
     }
 
     /// Merges children `left` and `left + 1`, or redistributes their contents evenly if one node cannot hold both.
-    fn balance(&mut self, left: usize) {
+    fn rebalance(&mut self, left: usize) {
         let right = Arc::unwrap_or_clone(self.children.remove(left + 1).node);
-        let between = self.firsts[left].clone();
+        let separator = self.separators[left].clone();
         let child = &mut self.children[left];
         let split = match (Arc::make_mut(&mut child.node), right) {
             (Node::Leaf(a), Node::Leaf(b)) => {
                 append(&mut a.keys, b.keys);
                 append(&mut a.values, b.values);
-                let split = (a.keys.len() > MOST).then(|| {
+                let split = (a.keys.len() > FANOUT_MAX).then(|| {
                     let middle = a.keys.len() / 2;
-                    let right = Leaf::of(cut(&mut a.keys, middle), cut(&mut a.values, middle));
+                    let right = Leaf::new(
+                        split_and_shrink(&mut a.keys, middle),
+                        split_and_shrink(&mut a.values, middle),
+                    );
                     (right.keys[0].clone(), Node::Leaf(right))
                 });
-                a.renew_heads();
+                a.recompute_abbreviated_keys();
                 split
             }
             (Node::Branch(a), Node::Branch(b)) => {
-                let mut firsts = a.firsts.to_vec();
-                firsts.push(between);
-                firsts.extend_from_slice(&b.firsts);
+                let mut separators = a.separators.to_vec();
+                separators.push(separator);
+                separators.extend_from_slice(&b.separators);
                 append(&mut a.children, b.children);
-                let split = (a.children.len() > MOST).then(|| {
+                let split = (a.children.len() > FANOUT_MAX).then(|| {
                     let middle = a.children.len() / 2;
-                    let right = firsts.split_off(middle);
-                    let first = firsts.pop().expect("half of many is at least one");
-                    let children = cut(&mut a.children, middle);
-                    (first, Node::Branch(Branch::of(right, children)))
+                    let right = separators.split_off(middle);
+                    let first = separators.pop().expect("half of many is at least one");
+                    let children = split_and_shrink(&mut a.children, middle);
+                    (first, Node::Branch(Branch::new(right, children)))
                 });
-                a.set_firsts(firsts);
+                a.set_separators(separators);
                 split
             }
             (Node::Leaf(_), Node::Branch(_)) | (Node::Branch(_), Node::Leaf(_)) => {
                 unreachable!("all leaves are equally deep")
             }
         };
-        child.measure = child.node.measure();
+        child.counts = child.node.counts();
         match split {
-            None => self.change_firsts(|firsts| drop(firsts.remove(left))),
+            None => self.edit_separators(|separators| drop(separators.remove(left))),
             Some((first, node)) => {
-                self.change_firsts(|firsts| firsts[left] = first);
-                let right = Child { measure: node.measure(), node: Arc::new(node) };
+                self.edit_separators(|separators| separators[left] = first);
+                let right = Child { counts: node.counts(), node: Arc::new(node) };
                 insert_at(&mut self.children, left + 1, right);
             }
         }

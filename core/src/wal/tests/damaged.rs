@@ -2,12 +2,12 @@
 use super::*;
 
 /// The number of zero bytes after the last record, as in a preallocated file.
-const ZEROS: usize = 600;
+const TRAILING_ZERO_BYTES: usize = 600;
 
 /// A WAL whose writes differ in entry count and in the sector boundaries that they cross. One value contains all-zero
 /// sectors.
-fn varied(has_stamps: bool) -> Files {
-    let (mut files, mut writer) = (Files::default(), Writer::create(&META, BIG));
+fn wal_with_varied_writes(has_stamps: bool) -> SegmentFiles {
+    let (mut files, mut writer) = (SegmentFiles::default(), Writer::create(&METADATA, LARGE_SEGMENT_BYTES));
     if !has_stamps {
         writer = writer.without_stamps();
     }
@@ -15,41 +15,42 @@ fn varied(has_stamps: bool) -> Files {
     let mut index = 1;
     for sizes in sizes {
         let entries: Vec<_> = sizes.iter().zip(index..).map(|(size, index)| entry(index, 2, *size)).collect();
-        writer.save(&entries, Some(&state(2, index - 1)));
+        writer.save(&entries, Some(&hard_state(2, index - 1)));
         files.write(&mut writer);
         index += entries.len() as u64;
     }
     let zeros = [vec![7; 20], vec![0; 1023], vec![7; 20]].concat();
     writer.save(&[raftpb::Entry { data: Some(zeros.into()), ..entry(index, 2, 0) }], None);
     files.write(&mut writer);
-    writer.mark(&walpb::Snapshot { index: 3, term: 2, ..Default::default() });
+    writer.mark_checkpoint(&walpb::Snapshot { index: 3, term: 2, ..Default::default() });
     files.write(&mut writer);
     files
 }
 
 /// A WAL with several segments of two entries each.
-fn segmented() -> Files {
-    let (mut files, mut writer) = (Files::default(), Writer::create(&META, 150));
+fn wal_with_small_segments() -> SegmentFiles {
+    let (mut files, mut writer) = (SegmentFiles::default(), Writer::create(&METADATA, 150));
     for index in 1..=7 {
-        writer.save(&[entry(index, 1, 12)], Some(&state(1, index - 1)));
+        writer.save(&[entry(index, 1, 12)], Some(&hard_state(1, index - 1)));
         files.write(&mut writer);
     }
     assert!(files.0.len() > 2);
     files
 }
 
-fn left(files: &Files) -> Account {
+fn salvage(files: &SegmentFiles) -> SalvageAnalysis {
     let segments: Vec<_> = files.0.iter().map(|(name, bytes)| (*name, Bytes::from(bytes.clone()))).collect();
-    account(&segments, &Base::default(), true, SeededBugs::NONE)
+    salvage_analysis(&segments, &SalvageBase::default(), true, SeededBugs::NONE)
 }
 
 /// After any bit flip, either replay loses nothing, or it reports damage and salvage recovers every entry.
 #[test]
-fn any_flipped_bit_is_found_and_put_right() {
-    for mut files in [varied(true), varied(false), segmented()] {
-        let whole = files.read().unwrap();
-        files.0.last_mut().unwrap().1.resize(whole.tail.good_bytes as usize + ZEROS, 0);
-        let (mut harmless, mut found) = (0, 0);
+fn any_bit_flip_is_harmless_or_corrected() {
+    for mut files in [wal_with_varied_writes(true), wal_with_varied_writes(false), wal_with_small_segments()]
+    {
+        let intact_wal = files.read().unwrap();
+        files.0.last_mut().unwrap().1.resize(intact_wal.tail.valid_bytes as usize + TRAILING_ZERO_BYTES, 0);
+        let (mut harmless, mut detected) = (0, 0);
         for segment in 0..files.0.len() {
             for bit in 0..files.0[segment].1.len() * 8 {
                 // In long stretches of zeros (inside a value or after the last record), test only a sample of the bits.
@@ -60,26 +61,26 @@ fn any_flipped_bit_is_found_and_put_right() {
                 files.0[segment].1[bit / 8] ^= 1 << (bit % 8);
                 let at = format!("segment {segment}, byte {}, bit {}", bit / 8, bit % 8);
                 match files.read() {
-                    Ok(log) => {
+                    Ok(wal) => {
                         assert_eq!(
-                            (&log.entries, log.hard_state),
-                            (&whole.entries, whole.hard_state),
+                            (&wal.entries, wal.hard_state),
+                            (&intact_wal.entries, intact_wal.hard_state),
                             "{at}"
                         );
-                        assert_eq!(log.snapshots, whole.snapshots, "{at}");
+                        assert_eq!(wal.snapshots, intact_wal.snapshots, "{at}");
                         harmless += 1;
                     }
                     Err(_) => {
-                        let left = left(&files);
-                        assert!(left.kept == whole.entries, "{at}: {left:?}");
-                        found += 1;
+                        let salvage = salvage(&files);
+                        assert!(salvage.kept_entries == intact_wal.entries, "{at}: {salvage:?}");
+                        detected += 1;
                     }
                 }
                 files.0[segment].1[bit / 8] ^= 1 << (bit % 8);
             }
         }
         // Flips in padding, in stamps and in some of the trailing zeros are harmless in an otherwise intact WAL.
-        assert!(found > 3 * harmless / 4, "{found} found, {harmless} harmless");
+        assert!(detected > 3 * harmless / 4, "{detected} found, {harmless} harmless");
     }
 }
 
@@ -95,101 +96,105 @@ fn lose_sectors(bytes: &mut [u8], from: usize, lost: impl Fn(usize) -> bool) {
 
 /// A missing sector that held a single set bit must not be mistaken for a bit flip.
 #[test]
-fn a_missing_sector_with_one_bit_is_no_damage() {
-    let mut cut = 0;
-    for ones in 300..500 {
-        let (mut files, mut writer) = (Files::default(), Writer::create(&META, BIG).without_stamps());
+fn a_missing_sector_is_not_mistaken_for_a_bit_flip() {
+    let mut truncations = 0;
+    for nonzero_bytes in 300..500 {
+        let (mut files, mut writer) =
+            (SegmentFiles::default(), Writer::create(&METADATA, LARGE_SEGMENT_BYTES).without_stamps());
         writer.save(&[entry(1, 1, 8)], None);
         files.write(&mut writer);
-        let data = [vec![7; ones], vec![0; 30], vec![16]].concat();
+        let data = [vec![7; nonzero_bytes], vec![0; 30], vec![16]].concat();
         writer.save(&[raftpb::Entry { data: Some(data.into()), ..entry(2, 1, 0) }], None);
         files.write(&mut writer);
         let bytes = &mut files.0[0].1;
         let bits: u32 = bytes.iter().skip(512).map(|byte| byte.count_ones()).sum();
         if bits == 1 {
             bytes[512..].fill(0);
-            let log = files.read().unwrap();
-            assert_eq!((log.entries.len(), log.tail.torn), (1, true));
-            cut += 1;
+            let wal = files.read().unwrap();
+            assert_eq!((wal.entries.len(), wal.tail.is_torn), (1, true));
+            truncations += 1;
         }
     }
-    assert!(cut > 10, "{cut}");
+    assert!(truncations > 10, "{truncations}");
 }
 
 proptest! {
     /// A power loss can drop any sectors of the last write. Recovery must keep all earlier writes.
     #[test]
-    fn an_interrupted_write_is_cut_off(
+    fn a_torn_write_is_truncated(
         writes in proptest::collection::vec(proptest::collection::vec(0usize..1500, 1..6), 1..12),
         lost in any::<u32>(),
         zeros in 0usize..2000,
-        torn_before in any::<bool>(),
+        has_earlier_tear in any::<bool>(),
     ) {
-        let (mut files, mut writer) = (Files::default(), Writer::create(&META, BIG));
+        let (mut files, mut writer) = (SegmentFiles::default(), Writer::create(&METADATA, LARGE_SEGMENT_BYTES));
         let (mut index, mut synced) = (1, 0);
         for (number, sizes) in writes.iter().enumerate() {
             synced = files.0.last().map_or(0, |(_, bytes)| bytes.len());
             let entries: Vec<_> = sizes.iter().zip(index..).map(|(size, index)| entry(index, 1, *size)).collect();
-            writer.save(&entries, Some(&state(1, index - 1)));
+            writer.save(&entries, Some(&hard_state(1, index - 1)));
             files.write(&mut writer);
-            if torn_before && number == writes.len() / 2 && number + 1 < writes.len() {
+            if has_earlier_tear && number == writes.len() / 2 && number + 1 < writes.len() {
                 // Simulate an earlier power loss and a restart.
                 lose_sectors(&mut files.0[0].1, synced, |sector| lost >> (sector % 31) & 2 != 0);
-                let log = files.read().unwrap();
-                files.0[0].1.truncate(log.tail.good_bytes as usize);
-                writer = Writer::resume(&log, BIG);
-                index = log.last_index() + 1;
+                let wal = files.read().unwrap();
+                files.0[0].1.truncate(wal.tail.valid_bytes as usize);
+                writer = Writer::resume(&wal, LARGE_SEGMENT_BYTES);
+                index = wal.last_index() + 1;
                 continue;
             }
             index += entries.len() as u64;
         }
-        let before = Files(vec![(files.0[0].0, files.0[0].1[..synced].to_vec())]);
+        let before = SegmentFiles(vec![(files.0[0].0, files.0[0].1[..synced].to_vec())]);
         let acknowledged = if synced == 0 { Vec::new() } else { before.read().unwrap().entries };
         let end = files.0[0].1.len();
         files.0[0].1.resize(end + zeros, 0);
         // The first write cannot be torn: it is complete before the file gets its final name.
         if synced > 0 {
             lose_sectors(&mut files.0[0].1, synced, |sector| lost >> (sector % 32) & 1 != 0);
-            let log = files.read().unwrap();
-            prop_assert!(log.entries.len() >= acknowledged.len());
-            prop_assert_eq!(&log.entries[..acknowledged.len()], &acknowledged[..]);
+            let wal = files.read().unwrap();
+            prop_assert!(wal.entries.len() >= acknowledged.len());
+            prop_assert_eq!(&wal.entries[..acknowledged.len()], &acknowledged[..]);
         }
     }
 
     /// A zeroed page is damage, not a torn tail, if a later write proves that the page was fsynced.
     #[test]
     fn a_lost_page_in_the_middle_is_damage(pages in 3usize..8, lost in any::<usize>(), size in 0usize..400) {
-        let (mut files, mut writer) = (Files::default(), Writer::create(&META, BIG));
+        let (mut files, mut writer) = (SegmentFiles::default(), Writer::create(&METADATA, LARGE_SEGMENT_BYTES));
         for index in 1.. {
-            writer.save(&[entry(index, 1, size + index as usize % 50)], Some(&state(1, index - 1)));
+            writer.save(&[entry(index, 1, size + index as usize % 50)], Some(&hard_state(1, index - 1)));
             files.write(&mut writer);
             if files.0[0].1.len() > pages * 4096 {
                 break;
             }
         }
-        let whole = files.read().unwrap();
+        let intact_wal = files.read().unwrap();
         let lost = lost % (pages - 1) * 4096;
         files.0[0].1[lost..lost + 4096].fill(0);
         prop_assert!(files.read().is_err());
-        let left = left(&files).kept.len();
+        let salvage = salvage(&files).kept_entries.len();
         // Salvage loses only the records that overlap the zeroed page.
-        prop_assert!(left + 4096 / (size + 50) + 4 > whole.entries.len(), "{} of {}", left, whole.entries.len());
+        prop_assert!(salvage + 4096 / (size + 50) + 4 > intact_wal.entries.len(), "{} of {}", salvage, intact_wal.entries.len());
     }
 }
 
 /// The CRC of the first record after a hole cannot be verified, so salvage keeps that record only if its sector shows
 /// no damage.
 #[test]
-fn a_changed_entry_after_a_hole_in_its_sector_is_not_kept() {
-    let mut files = varied(true);
-    let (whole, written) = (files.read().unwrap(), files.0[0].1.clone());
+fn salvage_drops_a_corrupt_entry_after_a_hole_in_its_sector() {
+    let mut files = wal_with_varied_writes(true);
+    let (intact_wal, written) = (files.read().unwrap(), files.0[0].1.clone());
     for hole in (64..400).step_by(8) {
         for changed in hole + 8..hole + 108 {
             files.0[0].1.clone_from(&written);
             files.0[0].1[hole..hole + 8].fill(0);
             files.0[0].1[changed] ^= 4;
-            let kept = left(&files).kept;
-            assert!(kept.iter().all(|entry| whole.entries.contains(entry)), "{hole}, {changed}: {kept:?}");
+            let kept = salvage(&files).kept_entries;
+            assert!(
+                kept.iter().all(|entry| intact_wal.entries.contains(entry)),
+                "{hole}, {changed}: {kept:?}"
+            );
         }
     }
 }

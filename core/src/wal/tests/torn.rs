@@ -3,12 +3,12 @@
 use super::*;
 use crate::{
     Rng,
-    wal::frame::{BLOCK, SECTOR},
+    wal::frame::{BLOCK_BYTES, SECTOR_BYTES},
 };
 use core::ops::Range;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Writers {
+enum WriterKind {
     Stamped,
     /// Writes like etcd: no stamps, and no fsync after a write that only raises the commit index.
     Unstamped,
@@ -18,67 +18,69 @@ enum Writers {
 struct Wal {
     bytes: Vec<u8>,
     /// The byte ranges between consecutive fsyncs, each with the last entry index before the range.
-    windows: Vec<(Range<usize>, u64)>,
+    fsync_batches: Vec<(Range<usize>, u64)>,
     last_index: u64,
 }
 
 /// Generates a random WAL. Every entry's payload repeats the byte `fill`.
-fn generate(rng: &mut Rng, writers: Writers, windows: u64, size_max: u64, fill: u8) -> Wal {
-    let mut wal = Wal { bytes: Vec::new(), windows: Vec::new(), last_index: 0 };
-    let mut is_etcd = writers == Writers::Unstamped;
-    let mut writer = Writer::create(&META, BIG);
+fn generate_wal(rng: &mut Rng, writer_kind: WriterKind, fsync_batches: u64, size_max: u64, fill: u8) -> Wal {
+    let mut wal = Wal { bytes: Vec::new(), fsync_batches: Vec::new(), last_index: 0 };
+    let mut is_etcd = writer_kind == WriterKind::Unstamped;
+    let mut writer = Writer::create(&METADATA, LARGE_SEGMENT_BYTES);
     writer = if is_etcd { writer.without_stamps() } else { writer };
-    wal.bytes.extend(writer.take().unwrap().1);
-    for _ in 0..windows {
-        if writers == Writers::Mixed && rng.below(4) == 0 {
+    wal.bytes.extend(writer.take_write().unwrap().1);
+    for _ in 0..fsync_batches {
+        if writer_kind == WriterKind::Mixed && rng.below(4) == 0 {
             is_etcd = !is_etcd;
-            writer = Writer::resume(&read(&wal.bytes).unwrap(), BIG);
+            writer = Writer::resume(&read(&wal.bytes).unwrap(), LARGE_SEGMENT_BYTES);
             writer = if is_etcd { writer.without_stamps() } else { writer };
         }
         let (start, before) = (wal.bytes.len(), wal.last_index);
         for _ in 0..if is_etcd { rng.below(3) } else { 0 } {
-            writer.save(&[], Some(&state(2, before)));
+            writer.save(&[], Some(&hard_state(2, before)));
         }
         wal.last_index += 1 + rng.below(3);
         for index in before + 1..=wal.last_index {
             let data = vec![fill; rng.below(size_max) as usize];
             writer.save(&[raftpb::Entry { data: Some(data.into()), ..entry(index, 2, 0) }], None);
         }
-        writer.save(&[], Some(&state(2, before)));
-        wal.bytes.extend(writer.take().unwrap().1);
-        wal.windows.push((start..wal.bytes.len(), before));
+        writer.save(&[], Some(&hard_state(2, before)));
+        wal.bytes.extend(writer.take_write().unwrap().1);
+        wal.fsync_batches.push((start..wal.bytes.len(), before));
     }
     wal
 }
 
-fn read(bytes: &[u8]) -> Result<Replayed, Damage> {
+fn read(bytes: &[u8]) -> Result<ReplayedWal, Damage> {
     let mut reader = Reader::new(SeededBugs::NONE);
-    reader.segment(SegmentName::default(), bytes, true)?;
+    reader.read_segment(SegmentName::default(), bytes, true)?;
     reader.finish()
 }
 
-const ALL: [Writers; 3] = [Writers::Stamped, Writers::Unstamped, Writers::Mixed];
+const WRITER_KINDS: [WriterKind; 3] = [WriterKind::Stamped, WriterKind::Unstamped, WriterKind::Mixed];
 
 #[test]
 fn any_sectors_of_the_last_write_can_be_missing() {
-    for (seed, writers) in (0..240).zip(ALL.into_iter().cycle()) {
+    for (seed, writer_kind) in (0..240).zip(WRITER_KINDS.into_iter().cycle()) {
         let rng = &mut Rng::from_seed(seed);
-        let (windows, fill) = (1 + rng.below(12), [7, 0][rng.below(2) as usize]);
-        let wal = generate(rng, writers, windows, 1100, fill);
-        let (window, synced) = wal.windows.last().unwrap().clone();
-        let sectors: Vec<usize> = (window.start / SECTOR * SECTOR..window.end).step_by(SECTOR).collect();
+        let (fsync_batches, fill) = (1 + rng.below(12), [7, 0][rng.below(2) as usize]);
+        let wal = generate_wal(rng, writer_kind, fsync_batches, 1100, fill);
+        let (batch, synced) = wal.fsync_batches.last().unwrap().clone();
+        let sectors: Vec<usize> =
+            (batch.start / SECTOR_BYTES * SECTOR_BYTES..batch.end).step_by(SECTOR_BYTES).collect();
         for missing in 0..1 << sectors.len() {
             let mut bytes = wal.bytes.clone();
             // Test both endings: preallocated zeros follow the write, or the file ends inside it.
-            let len = window.start + rng.below(2 * window.len() as u64) as usize;
-            bytes.resize(window.end + SECTOR, 0);
+            let len = batch.start + rng.below(2 * batch.len() as u64) as usize;
+            bytes.resize(batch.end + SECTOR_BYTES, 0);
             for (_, at) in sectors.iter().enumerate().filter(|(bit, _)| missing >> bit & 1 == 1) {
-                bytes[window.start.max(*at)..at + SECTOR].fill(0);
+                bytes[batch.start.max(*at)..at + SECTOR_BYTES].fill(0);
             }
             for bytes in [&bytes[..], &bytes[..len.min(bytes.len())]] {
-                let log = read(bytes).unwrap_or_else(|why| panic!("seed {seed}, sectors {missing:b}: {why}"));
+                let replayed =
+                    read(bytes).unwrap_or_else(|reason| panic!("seed {seed}, sectors {missing:b}: {reason}"));
                 assert!(
-                    log.last_index() >= synced && log.tail.good_bytes >= window.start as u64,
+                    replayed.last_index() >= synced && replayed.tail.valid_bytes >= batch.start as u64,
                     "seed {seed}"
                 );
             }
@@ -89,21 +91,22 @@ fn any_sectors_of_the_last_write_can_be_missing() {
 /// Damage is indistinguishable from a torn write if the first damaged frame has an all-zero sector and no intact frame
 /// proves a later write. With stamps, one frame of the last write is proof; without stamps, it takes two intact writes.
 #[test]
-fn a_bad_block_is_truncated_only_where_the_file_cannot_tell() {
+fn a_bad_block_is_truncated_only_if_it_looks_like_a_torn_write() {
     let (mut refused, mut truncated) = (0, 0);
-    for (seed, writers) in (0..30).zip(ALL.into_iter().cycle()) {
+    for (seed, writer_kind) in (0..30).zip(WRITER_KINDS.into_iter().cycle()) {
         let rng = &mut Rng::from_seed(seed);
         let size_max = [40, 300, 1500][rng.below(3) as usize];
-        let wal = generate(rng, writers, 12_000 / (size_max + 100), size_max, 7);
-        let foreign = generate(rng, writers, 12_000 / (size_max + 100), size_max, 9).bytes;
-        for size in [SECTOR, BLOCK] {
+        let wal = generate_wal(rng, writer_kind, 12_000 / (size_max + 100), size_max, 7);
+        let foreign = generate_wal(rng, writer_kind, 12_000 / (size_max + 100), size_max, 9).bytes;
+        for size in [SECTOR_BYTES, BLOCK_BYTES] {
             let block = |bytes: &[u8], rng: &mut Rng| {
                 let mut block = bytes[rng.below(bytes.len() as u64) as usize / size * size..].to_vec();
                 block.resize(size, 0);
                 block
             };
             for at in (0..wal.bytes.len() + size).step_by(size) {
-                let lost_write = wal.windows.iter().map(|(window, _)| window.start).find(|start| *start > at);
+                let lost_write =
+                    wal.fsync_batches.iter().map(|(batch, _)| batch.start).find(|start| *start > at);
                 let mut stale =
                     wal.bytes.iter().take(lost_write.unwrap_or(0)).skip(at).copied().collect::<Vec<_>>();
                 stale.resize(size, 0);
@@ -111,23 +114,30 @@ fn a_bad_block_is_truncated_only_where_the_file_cannot_tell() {
                     let mut bytes = wal.bytes.clone();
                     bytes.resize(wal.bytes.len().next_multiple_of(size) + 2 * size, 0);
                     bytes[at..at + size].copy_from_slice(&content);
-                    let Ok(log) = read(&bytes) else {
+                    let Ok(replayed) = read(&bytes) else {
                         refused += 1;
                         continue;
                     };
-                    let end = log.tail.good_bytes as usize;
+                    let end = replayed.tail.valid_bytes as usize;
                     if end >= wal.bytes.len() || bytes[..end] != wal.bytes[..end] {
                         // Either nothing is lost, or the first block was replaced by another valid WAL of this member.
-                        assert!(at == 0 || log.last_index() == wal.last_index, "seed {seed}, byte {at}");
+                        assert!(at == 0 || replayed.last_index() == wal.last_index, "seed {seed}, byte {at}");
                         continue;
                     }
                     truncated += 1;
-                    let next = frame::Header::read(&wal.bytes, end).unwrap().next();
-                    let is_zero =
-                        |at: usize| bytes[at..(at + 1).next_multiple_of(SECTOR)].iter().all(|it| *it == 0);
-                    assert!((end.next_multiple_of(SECTOR)..next).step_by(SECTOR).chain([end]).any(is_zero));
-                    let intact = wal.windows.iter().filter(|(window, _)| window.start >= at + size).count();
-                    let intact_max = usize::from(writers != Writers::Stamped);
+                    let next = frame::FrameHeader::read(&wal.bytes, end).unwrap().next_offset();
+                    let is_zero = |at: usize| {
+                        bytes[at..(at + 1).next_multiple_of(SECTOR_BYTES)].iter().all(|it| *it == 0)
+                    };
+                    assert!(
+                        (end.next_multiple_of(SECTOR_BYTES)..next)
+                            .step_by(SECTOR_BYTES)
+                            .chain([end])
+                            .any(is_zero)
+                    );
+                    let intact =
+                        wal.fsync_batches.iter().filter(|(batch, _)| batch.start >= at + size).count();
+                    let intact_max = usize::from(writer_kind != WriterKind::Stamped);
                     assert!(
                         intact <= intact_max,
                         "seed {seed}: {size} bytes at {at} hide {intact} later writes"
@@ -141,10 +151,11 @@ fn a_bad_block_is_truncated_only_where_the_file_cannot_tell() {
 
 /// Stamps wrap around after seven writes, so the frames after the hole have the stamp that a torn write would have.
 #[test]
-fn seven_lost_writes_are_no_torn_write() {
-    let mut told = 0;
+fn stamp_wraparound_does_not_hide_seven_lost_writes() {
+    let mut detected = 0;
     for size in 500..508 {
-        let (mut files, mut writer) = (Files::default(), Writer::create(&META, BIG));
+        let (mut files, mut writer) =
+            (SegmentFiles::default(), Writer::create(&METADATA, LARGE_SEGMENT_BYTES));
         let mut starts = Vec::new();
         for index in 1..=9 {
             starts.push(files.0.first().map_or(0, |(_, bytes)| bytes.len()));
@@ -155,20 +166,20 @@ fn seven_lost_writes_are_no_torn_write() {
         bytes[starts[1]..starts[8]].fill(0);
         let has_padding = bytes[starts[8] + 7] & 7 > 0;
         assert_eq!(read(bytes).is_err(), has_padding, "{size}");
-        told += usize::from(has_padding);
+        detected += usize::from(has_padding);
     }
-    assert_eq!(told, 7);
+    assert_eq!(detected, 7);
 }
 
 #[test]
-fn a_torn_value_may_hold_frames() {
+fn wal_frames_inside_a_torn_value_are_ignored() {
     for shift in 0..8 {
-        let mut files = twenty();
+        let mut files = wal_with_twenty_entries();
         let data = [vec![7; shift], files.0[0].1.clone(), vec![7; 9000]].concat();
-        let mut writer = Writer::resume(&files.read().unwrap(), BIG);
+        let mut writer = Writer::resume(&files.read().unwrap(), LARGE_SEGMENT_BYTES);
         writer.save(&[raftpb::Entry { data: Some(data.into()), ..entry(21, 1, 0) }], None);
         files.write(&mut writer);
-        files.0[0].1[2 * BLOCK..].fill(0);
+        files.0[0].1[2 * BLOCK_BYTES..].fill(0);
         assert_eq!(files.read().unwrap().last_index(), 20);
     }
 }
@@ -176,14 +187,14 @@ fn a_torn_value_may_hold_frames() {
 /// Recordings of every format version store this checksum, so it must not change.
 #[test]
 fn padding_is_left_out_of_the_checksum_of_a_write() {
-    let mut writer = Writer::create(&META, BIG);
+    let mut writer = Writer::create(&METADATA, LARGE_SEGMENT_BYTES);
     writer.save(&(1..=9).map(|index| entry(index, 1, index as usize)).collect::<Vec<_>>(), None);
-    let write = writer.take().unwrap().1;
+    let write = writer.take_write().unwrap().1;
     let (mut plain, mut at) = (write.to_vec(), 0);
-    while let Some(header) = frame::Header::read(&write, at) {
-        assert_eq!(header.write_start(&write), (header.data.end < header.next()).then_some(0));
-        plain[header.data.end..header.next()].fill(0);
-        at = header.next();
+    while let Some(header) = frame::FrameHeader::read(&write, at) {
+        assert_eq!(header.write_start(&write), (header.data.end < header.next_offset()).then_some(0));
+        plain[header.data.end..header.next_offset()].fill(0);
+        at = header.next_offset();
     }
     assert!(plain != write);
     assert_eq!(checksum_without_padding(&write), frame::chain(0, &plain));

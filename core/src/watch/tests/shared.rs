@@ -4,12 +4,12 @@ use super::*;
 /// Creates watchers with and without `prev_kv` on two streams, then writes one revision.
 fn watchers_with_different_options(world: &mut World) {
     world.put("a", "1");
-    for stream in [A, B] {
+    for stream in [STREAM_A, STREAM_B] {
         for prev_kv in [false, true, true] {
-            world.create(stream, WatchCreateRequest { prev_kv, ..create("a", "b", 0) });
+            world.create_watcher(stream, WatchCreateRequest { prev_kv, ..create("a", "b", 0) });
         }
     }
-    world.replies();
+    world.take_replies();
     world.write(&[("a", Some("2")), ("aa", Some("3"))]);
 }
 
@@ -19,24 +19,24 @@ fn only_watchers_with_the_same_options_share_events() {
     watchers_with_different_options(&mut world);
     let expected: Vec<String> = ["1 #0", "1 #1", "1 #2", "2 #0", "2 #1", "2 #2"]
         .map(|watcher| {
-            let was = if watcher.ends_with("#0") { "" } else { " was 1" };
-            format!("{watcher} @3 put a=2@3{was} put aa=3@3")
+            let prev_suffix = if watcher.ends_with("#0") { "" } else { " was 1" };
+            format!("{watcher} @3 put a=2@3{prev_suffix} put aa=3@3")
         })
         .into();
-    assert_eq!(world.replies(), expected);
+    assert_eq!(world.take_replies(), expected);
 }
 
 #[cfg(feature = "seeded-bugs")]
 #[test]
-fn a_watcher_gets_the_encoding_of_another() {
-    let [wrong, right] =
-        [SeededBugs::only(crate::SeededBug::ForeignEncoding), SeededBugs::NONE].map(|bugs| {
-            let mut world = World::with(bugs, 10_000);
+fn seeded_bug_sends_another_watchers_encoding() {
+    let [with_bug, without_bug] = [SeededBugs::only(crate::SeededBug::ForeignEncoding), SeededBugs::NONE]
+        .map(|bugs| {
+            let mut world = World::with_bugs_and_batch_size(bugs, 10_000);
             watchers_with_different_options(&mut world);
-            world.replies()
+            world.take_replies()
         });
-    assert_eq!(wrong[0], right[0]);
-    assert_eq!(wrong[1], "1 #1 @3 put a=2@3 put aa=3@3");
+    assert_eq!(with_bug[0], without_bug[0]);
+    assert_eq!(with_bug[1], "1 #1 @3 put a=2@3 put aa=3@3");
 }
 
 proptest! {
@@ -69,14 +69,14 @@ proptest! {
         let events = Events::encoded(rest.clone(), messages.len());
         let response = response_to(7, &SharedReply { watch_ids: vec![7], revision: 3, events, fragment: true });
         prop_assert_eq!(&response.events, &messages);
-        let head = WatchResponse { events: Vec::new(), ..response.clone() };
+        let header = WatchResponse { events: Vec::new(), ..response.clone() };
         let mut encoded = Vec::new();
         while !rest.is_empty() {
-            encoded.push(next_fragment(&mut rest, head.encoded_len(), bytes_max, SeededBugs::NONE));
+            encoded.push(next_fragment(&mut rest, header.encoded_len(), bytes_max, SeededBugs::NONE));
         }
-        let pieces = split(response, bytes_max, SeededBugs::NONE);
-        prop_assert_eq!(encoded.len(), pieces.len());
-        for ((bytes, more), piece) in encoded.iter().zip(pieces) {
+        let fragments = split_into_fragments(response, bytes_max, SeededBugs::NONE);
+        prop_assert_eq!(encoded.len(), fragments.len());
+        for ((bytes, more), piece) in encoded.iter().zip(fragments) {
             prop_assert_eq!(*more, piece.fragment);
             let events = WatchResponse { events: piece.events, ..WatchResponse::default() };
             prop_assert_eq!(&bytes[..], &events.encode_to_vec());

@@ -27,7 +27,7 @@
 //! | `status [1]` | prints the Raft status |
 //! | `quietly COMMAND` | runs a command without output |
 use super::show;
-use crate::raft_machine::{Disk, Machine, Settings, torn, voters};
+use crate::raft_machine::{Disk, Machine, Settings, tear_write, voters};
 use bytes::Bytes;
 use detcd_core::raft::Raft;
 use detcd_core::{MemberId, Moment, SeededBugs, Span};
@@ -42,37 +42,37 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Cluster {
     settings: Settings,
     nodes: BTreeMap<u64, Node>,
-    first: ConfState,
+    initial_conf_state: ConfState,
     queue: Vec<Message>,
-    cut: BTreeSet<u64>,
+    isolated_members: BTreeSet<u64>,
     is_disk_manual: bool,
-    out: String,
+    output: String,
 }
 
 struct Node {
     machine: Machine,
     now: Moment,
     /// The last commit index printed for this member.
-    commit: u64,
+    printed_commit: u64,
     /// A snapshot that was offered and is not restored yet.
-    wanted: Option<SnapshotMetadata>,
+    offered_snapshot: Option<SnapshotMetadata>,
 }
 
 /// A parsed script command: its positional words in order, and its `name=value` arguments.
-struct Words<'a> {
-    plain: Vec<&'a str>,
+struct CommandArgs<'a> {
+    positional: Vec<&'a str>,
     named: BTreeMap<&'a str, &'a str>,
 }
 
-impl<'a> Words<'a> {
-    fn of(line: &'a str) -> Words<'a> {
-        let (named, plain): (Vec<&str>, Vec<&str>) =
+impl<'a> CommandArgs<'a> {
+    fn parse(line: &'a str) -> CommandArgs<'a> {
+        let (named, positional): (Vec<&str>, Vec<&str>) =
             line.split_whitespace().partition(|word| word.contains('='));
-        Words { plain, named: named.into_iter().filter_map(|word| word.split_once('=')).collect() }
+        CommandArgs { positional, named: named.into_iter().filter_map(|word| word.split_once('=')).collect() }
     }
 
     fn member(&self, at: usize) -> u64 {
-        self.plain[at].parse().expect("a member's number")
+        self.positional[at].parse().expect("a member's number")
     }
 
     fn number(&self, name: &str) -> Option<u64> {
@@ -80,7 +80,7 @@ impl<'a> Words<'a> {
     }
 
     /// Parses the argument `name` as `index/term`; `(0, 0)` if it is absent.
-    fn place(&self, name: &str) -> (u64, u64) {
+    fn index_and_term(&self, name: &str) -> (u64, u64) {
         let Some(text) = self.named.get(name) else { return (0, 0) };
         let (index, term) = text.split_once('/').expect("index/term");
         (index.parse().expect("an index"), term.parse().expect("a term"))
@@ -102,9 +102,9 @@ impl<'a> Words<'a> {
 impl Cluster {
     pub fn new(bugs: SeededBugs) -> Cluster {
         let settings = Settings {
-            message_bytes: 1 << 20,
-            inflight: 16,
-            uncommitted_bytes: 1 << 20,
+            message_bytes_max: 1 << 20,
+            inflight_messages_max: 16,
+            uncommitted_bytes_max: 1 << 20,
             bugs,
             ..Settings::default()
         };
@@ -112,165 +112,170 @@ impl Cluster {
     }
 
     /// Runs a script command and returns its output.
-    pub fn command(&mut self, line: &str) -> String {
-        self.out.clear();
-        self.perform(line);
-        std::mem::take(&mut self.out)
+    pub fn run_command(&mut self, line: &str) -> String {
+        self.output.clear();
+        self.dispatch_command(line);
+        std::mem::take(&mut self.output)
     }
 
-    fn perform(&mut self, line: &str) {
-        let words = Words::of(line);
-        let rest = &words.plain[1..];
-        match words.plain[0] {
+    fn dispatch_command(&mut self, line: &str) {
+        let args = CommandArgs::parse(line);
+        let rest = &args.positional[1..];
+        match args.positional[0] {
             "quietly" => {
-                self.perform(line.split_once(' ').expect("a command").1);
-                self.out.clear();
+                self.dispatch_command(line.split_once(' ').expect("a command").1);
+                self.output.clear();
             }
-            "cluster" => self.cluster(&words),
-            "node" => self.place_node(&words),
-            "campaign" => self.campaign(words.member(1)),
+            "cluster" => self.init_cluster(&args),
+            "node" => self.restart_with_log(&args),
+            "campaign" => self.campaign(args.member(1)),
             "elect" => {
-                self.campaign(words.member(1));
-                self.settle();
-                self.out.clear();
+                self.campaign(args.member(1));
+                self.run_until_idle();
+                self.output.clear();
             }
-            "settle" => self.settle(),
+            "settle" => self.run_until_idle(),
             "tick" => {
                 let millis = rest[1].trim_end_matches("ms").parse().expect("milliseconds");
-                self.tick(words.member(1), Span::millis(millis));
+                self.tick(args.member(1), Span::millis(millis));
             }
             "propose" => {
                 let data: Vec<Bytes> = rest[1..].iter().map(|word| Bytes::from(word.to_string())).collect();
-                self.turn(words.member(1), |raft, _| {
-                    let answers = data.into_iter().map(|data| raft.propose(EntryType::EntryNormal, data));
-                    answers.filter_map(Result::err).map(|error| error.to_string()).collect()
+                self.turn(args.member(1), |raft, _| {
+                    let results = data.into_iter().map(|data| raft.propose(EntryType::EntryNormal, data));
+                    results.filter_map(Result::err).map(|error| error.to_string()).collect()
                 });
             }
             "read" => {
-                let ctx = words.number("ctx").expect("ctx=");
-                self.turn(words.member(1), |raft, _| error(raft.read_index(ctx)));
+                let ctx = args.number("ctx").expect("ctx=");
+                self.turn(args.member(1), |raft, _| error(raft.read_index(ctx)));
             }
             "transfer" => {
-                let to = words.number("to").map(MemberId);
-                self.turn(words.member(1), |raft, now| error(raft.transfer(now, to).map(|_| ())));
+                let to = args.number("to").map(MemberId);
+                self.turn(args.member(1), |raft, now| error(raft.transfer_leadership(now, to).map(|_| ())));
             }
             "conf-change" => {
-                let (kind, data) = (EntryType::EntryConfChangeV2, conf_change(&rest[1..]).encode_to_vec());
-                self.turn(words.member(1), |raft, _| error(raft.propose(kind, Bytes::from(data))));
+                let (kind, data) =
+                    (EntryType::EntryConfChangeV2, parse_conf_change(&rest[1..]).encode_to_vec());
+                self.turn(args.member(1), |raft, _| error(raft.propose(kind, Bytes::from(data))));
             }
             "deliver" if rest == ["all"] => self.deliver_all(),
             "deliver" => {
-                for (from, to) in links(rest[0]) {
-                    let messages = self.take(from, to, words.number("first"));
+                for (from, to) in parse_links(rest[0]) {
+                    let messages = self.take_messages(from, to, args.number("first"));
                     self.deliver(to, messages);
                 }
             }
             "drop" if rest == ["all"] => self.queue.clear(),
             "drop" => {
-                for (from, to) in links(rest[0]) {
-                    self.take(from, to, words.number("first"));
+                for (from, to) in parse_links(rest[0]) {
+                    self.take_messages(from, to, args.number("first"));
                 }
             }
             "repeat" => {
-                for (from, to) in links(rest[0]) {
-                    let again: Vec<Message> = self.on_link(from, to).cloned().collect();
+                for (from, to) in parse_links(rest[0]) {
+                    let again: Vec<Message> = self.queued_on_link(from, to).cloned().collect();
                     self.queue.extend(again);
                 }
             }
             "queue" => {
                 for message in &self.queue {
-                    self.out.push_str(&format!("{}\n", show::message(message)));
+                    self.output.push_str(&format!("{}\n", show::message(message)));
                 }
             }
-            "append" => self.append(rest[0], &words),
-            "snap" => self.snap(rest[0], &words),
-            "cut" => self.cut.extend([words.member(1)]),
+            "append" => self.inject_append(rest[0], &args),
+            "snap" => self.inject_snapshot(rest[0], &args),
+            "cut" => self.isolated_members.extend([args.member(1)]),
             "heal" => {
-                self.cut.remove(&words.member(1));
+                self.isolated_members.remove(&args.member(1));
             }
-            "persist" => self.persist(words.member(1)),
+            "persist" => self.persist(args.member(1)),
             "crash" => {
                 let (kept, is_torn) = (rest.contains(&"kept"), rest.contains(&"torn"));
-                self.machine(words.member(1)).crash(|write| match (kept, is_torn) {
+                self.machine(args.member(1)).crash(|write| match (kept, is_torn) {
                     (true, _) => Some(write),
-                    (false, true) => Some(torn(write, usize::MAX)),
+                    (false, true) => Some(tear_write(write, usize::MAX)),
                     (false, false) => None,
                 });
             }
-            "restart" => self.start(words.member(1)),
+            "restart" => self.start(args.member(1)),
             "lost" => {
-                let peer = MemberId(words.member(2));
-                self.turn(words.member(1), |raft, _| {
-                    raft.unreachable(peer);
+                let peer = MemberId(args.member(2));
+                self.turn(args.member(1), |raft, _| {
+                    raft.report_unreachable(peer);
                     Vec::new()
                 });
             }
-            "checkpoint" => self.checkpoint(words.member(1), words.number("keep").unwrap_or(0)),
+            "checkpoint" => self.checkpoint(args.member(1), args.number("keep").unwrap_or(0)),
             "restore" => {
-                let Some(snapshot) = self.node(words.member(1)).wanted.take() else {
-                    return self.out.push_str("nothing to restore\n");
+                let Some(snapshot) = self.node(args.member(1)).offered_snapshot.take() else {
+                    return self.output.push_str("nothing to restore\n");
                 };
-                self.turn(words.member(1), |raft, now| {
+                self.turn(args.member(1), |raft, now| {
                     let is_done = raft.restore(now, &snapshot);
                     (!is_done).then(|| "it is not needed any more".to_string()).into_iter().collect()
                 });
             }
             "shipped" => {
-                let (index, complete) = (words.number("at").expect("at="), !rest.contains(&"failed"));
-                for (from, to) in links(rest[0]) {
+                let (index, complete) = (args.number("at").expect("at="), !rest.contains(&"failed"));
+                for (from, to) in parse_links(rest[0]) {
                     self.turn(from, |raft, _| {
-                        raft.snapshot_sent(MemberId(to), index, complete);
+                        raft.report_snapshot(MemberId(to), index, complete);
                         Vec::new()
                     });
                 }
             }
             "status" => {
-                let one = rest.first().map(|_| words.member(1));
-                self.status(one);
+                let only_member = rest.first().map(|_| args.member(1));
+                self.print_status(only_member);
             }
             other => panic!("no such command: {other}"),
         }
     }
 
-    fn cluster(&mut self, words: &Words<'_>) {
-        *self = Cluster { out: std::mem::take(&mut self.out), ..Cluster::new(self.settings.bugs) };
-        self.is_disk_manual = words.named.get("disk") == Some(&"manual");
-        let Settings { message_bytes, inflight, uncommitted_bytes, .. } = self.settings;
-        self.settings.pre_vote = words.named.get("prevote") != Some(&"off");
-        self.settings.message_bytes = words.number("bytes").map_or(message_bytes, |bytes| bytes as usize);
-        self.settings.inflight = words.number("inflight").map_or(inflight, |inflight| inflight as usize);
-        self.settings.uncommitted_bytes = words.number("uncommitted").unwrap_or(uncommitted_bytes);
-        let n = words.number("n").expect("n=");
-        self.first = voters(1..=n);
-        for member in 1..=n + words.number("spare").unwrap_or(0) {
-            self.place(member, Disk::default());
+    fn init_cluster(&mut self, args: &CommandArgs<'_>) {
+        *self = Cluster { output: std::mem::take(&mut self.output), ..Cluster::new(self.settings.bugs) };
+        self.is_disk_manual = args.named.get("disk") == Some(&"manual");
+        let Settings { message_bytes_max, inflight_messages_max, uncommitted_bytes_max, .. } = self.settings;
+        self.settings.pre_vote = args.named.get("prevote") != Some(&"off");
+        self.settings.message_bytes_max =
+            args.number("bytes").map_or(message_bytes_max, |bytes| bytes as usize);
+        self.settings.inflight_messages_max = args
+            .number("inflight")
+            .map_or(inflight_messages_max, |inflight_messages_max| inflight_messages_max as usize);
+        self.settings.uncommitted_bytes_max = args.number("uncommitted").unwrap_or(uncommitted_bytes_max);
+        let n = args.number("n").expect("n=");
+        self.initial_conf_state = voters(1..=n);
+        for member in 1..=n + args.number("spare").unwrap_or(0) {
+            self.start_with_disk(member, Disk::default());
         }
     }
 
-    fn place_node(&mut self, words: &Words<'_>) {
-        let base = words.place("base");
-        let entries = words.entries(base.0);
+    fn restart_with_log(&mut self, args: &CommandArgs<'_>) {
+        let base = args.index_and_term("base");
+        let entries = args.entries(base.0);
         let last_term = entries.last().map_or(base.1, |entry| entry.term);
         let hard_state = HardState {
-            term: words.number("term").unwrap_or(last_term),
-            vote: words.number("vote").unwrap_or(0),
-            commit: words.number("commit").unwrap_or(0),
+            term: args.number("term").unwrap_or(last_term),
+            vote: args.number("vote").unwrap_or(0),
+            commit: args.number("commit").unwrap_or(0),
         };
-        self.place(words.member(1), Disk { base, entries, hard_state, snapshot: None });
+        self.start_with_disk(args.member(1), Disk { base, entries, hard_state, snapshot: None });
     }
 
-    fn place(&mut self, member: u64, disk: Disk) {
+    fn start_with_disk(&mut self, member: u64, disk: Disk) {
         let machine = Machine { disk, ..Machine::default() };
-        let node = Node { machine, now: Moment(0) + Span::secs(1), commit: 0, wanted: None };
+        let node =
+            Node { machine, now: Moment(0) + Span::secs(1), printed_commit: 0, offered_snapshot: None };
         self.nodes.insert(member, node);
         self.start(member);
     }
 
     fn start(&mut self, member: u64) {
         let node = self.nodes.get_mut(&member).expect("a member of this cluster");
-        let raft = node.machine.disk.start(member, &self.first, self.settings, member, node.now);
+        let raft = node.machine.disk.start(member, &self.initial_conf_state, self.settings, member, node.now);
         node.machine.raft = Some(raft);
-        (node.commit, node.wanted) = (0, None);
+        (node.printed_commit, node.offered_snapshot) = (0, None);
         self.turn(member, |_, _| Vec::new());
     }
 
@@ -280,14 +285,14 @@ impl Cluster {
         let index = raft.status().applied;
         let term = raft.entry_term(index).expect("the last applied entry is held");
         let snapshot = SnapshotMetadata { conf_state: raft.conf_state(), index, term };
-        machine.disk.checkpoint(snapshot.clone());
+        machine.disk.store_checkpoint(snapshot.clone());
         self.turn(member, |raft, _| {
-            raft.has_snapshot(snapshot);
-            raft.forget(index.saturating_sub(keep));
+            raft.register_snapshot(snapshot);
+            raft.evict_upto(index.saturating_sub(keep));
             Vec::new()
         });
         let machine = self.machine(member);
-        machine.disk.forget(machine.raft.as_ref().expect("it runs").base().0);
+        machine.disk.compact_log(machine.raft.as_ref().expect("it runs").base().0);
     }
 
     fn machine(&mut self, member: u64) -> &mut Machine {
@@ -330,44 +335,44 @@ impl Cluster {
     fn turn(&mut self, member: u64, input: impl FnOnce(&mut Raft, Moment) -> Vec<String>) {
         let now = self.node(member).now;
         let Some(mut raft) = self.machine(member).raft.take() else {
-            self.out.push_str(&format!("{member}: is down\n"));
+            self.output.push_str(&format!("{member}: is down\n"));
             return;
         };
         for error in input(&mut raft, now) {
-            self.out.push_str(&format!("{member}: refuses: {error}\n"));
+            self.output.push_str(&format!("{member}: refuses: {error}\n"));
         }
         loop {
-            raft.settle(now);
+            raft.flush(now);
             for note in raft.take_notes() {
-                self.out.push_str(&format!("{member}: {note}\n"));
+                self.output.push_str(&format!("{member}: {note}\n"));
             }
             for message in raft.take_messages() {
                 self.send(*message);
             }
-            if let Some(snapshot) = raft.take_offer() {
-                self.out.push_str(&format!("{member}: wants {}\n", show::snapshot(&snapshot)));
-                self.node(member).wanted = Some(snapshot);
+            if let Some(snapshot) = raft.take_received_snapshot() {
+                self.output.push_str(&format!("{member}: wants {}\n", show::snapshot(&snapshot)));
+                self.node(member).offered_snapshot = Some(snapshot);
             }
             let mut again = false;
             if let Some(write) = raft.take_write() {
-                self.out.push_str(&format!("{member}: {}\n", show::write(&write)));
-                self.machine(member).writing = Some(write);
+                self.output.push_str(&format!("{member}: {}\n", show::write(&write)));
+                self.machine(member).write_in_flight = Some(write);
                 if !self.is_disk_manual {
-                    let number = self.machine(member).sync().expect("a write was started");
-                    raft.persisted(now, number);
+                    let number = self.machine(member).complete_write().expect("a write was started");
+                    raft.on_persisted(now, number);
                     again = true;
                 }
             }
-            if raft.commit() > self.node(member).commit {
-                self.node(member).commit = raft.commit();
-                self.out.push_str(&format!("{member}: commit {}\n", raft.commit()));
+            if raft.commit() > self.node(member).printed_commit {
+                self.node(member).printed_commit = raft.commit();
+                self.output.push_str(&format!("{member}: commit {}\n", raft.commit()));
             }
-            if let Some(index) = raft.take_restored() {
-                self.out.push_str(&format!("{member}: jumps to {index}\n"));
+            if let Some(index) = raft.take_restored_index() {
+                self.output.push_str(&format!("{member}: jumps to {index}\n"));
             }
             self.apply(member, &mut raft, now);
-            for (ctx, index) in raft.take_reads() {
-                self.out.push_str(&format!("{member}: may read ctx={ctx} at {index}\n"));
+            for (ctx, index) in raft.take_read_states() {
+                self.output.push_str(&format!("{member}: may read ctx={ctx} at {index}\n"));
             }
             if !again && raft.deadline() > Moment(0) {
                 break;
@@ -384,7 +389,7 @@ impl Cluster {
                 return;
             }
             for entry in batch {
-                self.out.push_str(&format!("{member}: applies {}\n", show::entry(&entry)));
+                self.output.push_str(&format!("{member}: applies {}\n", show::entry(&entry)));
                 if entry.r#type == EntryType::EntryConfChangeV2 as i32 {
                     let change = ConfChangeV2::decode(entry.data.unwrap_or_default()).expect("a change");
                     raft.apply_conf_change(now, &change);
@@ -394,8 +399,9 @@ impl Cluster {
     }
 
     fn send(&mut self, message: Message) {
-        let lost = self.cut.contains(&message.from) || self.cut.contains(&message.to);
-        self.out.push_str(&format!("{}{}\n", show::message(&message), if lost { " (lost)" } else { "" }));
+        let lost =
+            self.isolated_members.contains(&message.from) || self.isolated_members.contains(&message.to);
+        self.output.push_str(&format!("{}{}\n", show::message(&message), if lost { " (lost)" } else { "" }));
         if !lost {
             self.queue.push(message);
         }
@@ -412,28 +418,28 @@ impl Cluster {
         panic!("the messages never end");
     }
 
-    fn append(&mut self, link: &str, words: &Words<'_>) {
-        let (index, log_term) = words.place("prev");
-        for (from, to) in links(link) {
+    fn inject_append(&mut self, link: &str, args: &CommandArgs<'_>) {
+        let (index, log_term) = args.index_and_term("prev");
+        for (from, to) in parse_links(link) {
             let message = Message {
                 r#type: MessageType::MsgApp as i32,
                 from,
                 to,
-                term: words.number("term").expect("term="),
+                term: args.number("term").expect("term="),
                 index,
                 log_term,
-                entries: words.entries(index),
-                commit: words.number("commit").unwrap_or(0),
+                entries: args.entries(index),
+                commit: args.number("commit").unwrap_or(0),
                 ..Message::default()
             };
             self.deliver(to, vec![message]);
         }
     }
 
-    fn snap(&mut self, link: &str, words: &Words<'_>) {
-        let (index, term) = words.place("at");
+    fn inject_snapshot(&mut self, link: &str, args: &CommandArgs<'_>) {
+        let (index, term) = args.index_and_term("at");
         let ids = |name| {
-            let list = words.named.get(name).copied().unwrap_or_default();
+            let list = args.named.get(name).copied().unwrap_or_default();
             let ids = list.split(',').filter(|id| !id.is_empty());
             ids.map(|id| id.parse().expect("a member's number")).collect()
         };
@@ -443,13 +449,13 @@ impl Cluster {
             voters_outgoing: ids("outgoing"),
             ..ConfState::default()
         };
-        for (from, to) in links(link) {
+        for (from, to) in parse_links(link) {
             let metadata = SnapshotMetadata { conf_state: conf_state.clone(), index, term };
             let message = Message {
                 r#type: MessageType::MsgSnap as i32,
                 from,
                 to,
-                term: words.number("term").expect("term="),
+                term: args.number("term").expect("term="),
                 snapshot: Some(Snapshot { data: None, metadata }),
                 ..Message::default()
             };
@@ -457,10 +463,10 @@ impl Cluster {
         }
     }
 
-    fn settle(&mut self) {
+    fn run_until_idle(&mut self) {
         loop {
             self.deliver_all();
-            let writing = self.nodes.iter().find(|(_, node)| node.machine.writing.is_some());
+            let writing = self.nodes.iter().find(|(_, node)| node.machine.write_in_flight.is_some());
             let Some(member) = writing.map(|(member, _)| *member) else { return };
             self.persist(member);
         }
@@ -468,7 +474,7 @@ impl Cluster {
 
     fn deliver(&mut self, to: u64, messages: Vec<Message>) {
         if messages.is_empty() {
-            return self.out.push_str("nothing to deliver\n");
+            return self.output.push_str("nothing to deliver\n");
         }
         self.turn(to, |raft, now| {
             for message in messages {
@@ -478,47 +484,47 @@ impl Cluster {
         });
     }
 
-    fn on_link(&self, from: u64, to: u64) -> impl Iterator<Item = &Message> {
+    fn queued_on_link(&self, from: u64, to: u64) -> impl Iterator<Item = &Message> {
         self.queue.iter().filter(move |message| (message.from, message.to) == (from, to))
     }
 
-    fn take(&mut self, from: u64, to: u64, first: Option<u64>) -> Vec<Message> {
-        let mut left = first.unwrap_or(u64::MAX);
-        let mut taken = Vec::new();
+    fn take_messages(&mut self, from: u64, to: u64, first: Option<u64>) -> Vec<Message> {
+        let mut remaining = first.unwrap_or(u64::MAX);
+        let mut messages = Vec::new();
         self.queue.retain(|message| {
-            let matches = (message.from, message.to) == (from, to) && left > 0;
+            let matches = (message.from, message.to) == (from, to) && remaining > 0;
             if matches {
-                left -= 1;
-                taken.push(message.clone());
+                remaining -= 1;
+                messages.push(message.clone());
             }
             !matches
         });
-        taken
+        messages
     }
 
     fn persist(&mut self, member: u64) {
-        let Some(number) = self.machine(member).sync() else {
-            return self.out.push_str("nothing to persist\n");
+        let Some(number) = self.machine(member).complete_write() else {
+            return self.output.push_str("nothing to persist\n");
         };
         self.turn(member, |raft, now| {
-            raft.persisted(now, number);
+            raft.on_persisted(now, number);
             Vec::new()
         });
     }
 
-    fn status(&mut self, one: Option<u64>) {
+    fn print_status(&mut self, only_member: Option<u64>) {
         for (member, node) in &self.nodes {
-            if one.is_some_and(|one| one != *member) {
+            if only_member.is_some_and(|only_member| only_member != *member) {
                 continue;
             }
             let Some(raft) = &node.machine.raft else {
-                self.out.push_str(&format!("{member}: is down\n"));
+                self.output.push_str(&format!("{member}: is down\n"));
                 continue;
             };
             let terms: Vec<u64> = (raft.base().0 + 1..=raft.last_index())
                 .map(|index| raft.entry_term(index).expect("it holds it"))
                 .collect();
-            self.out.push_str(&show::status(&raft.status(), &terms));
+            self.output.push_str(&show::status(&raft.status(), &terms));
         }
     }
 }
@@ -528,15 +534,15 @@ fn error<E: std::fmt::Display>(result: Result<(), E>) -> Vec<String> {
 }
 
 /// Parses `1->2` or `1->2,3` into `(from, to)` pairs.
-fn links(text: &str) -> Vec<(u64, u64)> {
+fn parse_links(text: &str) -> Vec<(u64, u64)> {
     let (from, to) = text.split_once("->").expect("1->2");
     let from = from.parse().expect("a sender");
     to.split(',').map(|to| (from, to.parse().expect("a receiver"))).collect()
 }
 
-fn conf_change(words: &[&str]) -> ConfChangeV2 {
+fn parse_conf_change(args: &[&str]) -> ConfChangeV2 {
     let mut change = ConfChangeV2::default();
-    for word in words {
+    for word in args {
         let kind = match &word[..1] {
             _ if *word == "explicit" => {
                 change.transition = ConfChangeTransition::JointExplicit as i32;

@@ -10,7 +10,7 @@ use detcd_core::SeededBugs;
 use std::{fs, path::Path};
 
 /// Runs a script and returns it with the outputs of this run.
-fn run(script: &str, bugs: SeededBugs) -> String {
+fn run_script(script: &str, bugs: SeededBugs) -> String {
     let mut cluster = Cluster::new(bugs);
     let mut out = String::new();
     let mut lines = script.lines().peekable();
@@ -24,7 +24,7 @@ fn run(script: &str, bugs: SeededBugs) -> String {
         if lines.next_if_eq(&"----").is_some() {
             while lines.next_if(|line| !line.is_empty()).is_some() {}
         }
-        let output = cluster.command(line);
+        let output = cluster.run_command(line);
         let output = if output.is_empty() { "ok\n".to_string() } else { output };
         out.push_str(&format!("{line}\n----\n{output}"));
     }
@@ -33,14 +33,14 @@ fn run(script: &str, bugs: SeededBugs) -> String {
 
 #[test]
 fn every_script_has_its_recorded_output() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/script/raft");
-    let mut paths: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/script/raft");
+    let mut paths: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
     assert!(!paths.is_empty());
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for path in paths {
         let script = fs::read_to_string(&path).unwrap();
-        let actual = run(&script, SeededBugs::NONE);
+        let actual = run_script(&script, SeededBugs::NONE);
         if actual == script {
             continue;
         }
@@ -48,7 +48,7 @@ fn every_script_has_its_recorded_output() {
             fs::write(&path, actual).unwrap();
         } else {
             let at = script.lines().zip(actual.lines()).position(|(a, b)| a != b).unwrap_or_default();
-            wrong.push(format!(
+            mismatches.push(format!(
                 "{}:{}\n  recorded: {}\n  actual:   {}",
                 path.display(),
                 at + 1,
@@ -57,36 +57,35 @@ fn every_script_has_its_recorded_output() {
             ));
         }
     }
-    assert!(wrong.is_empty(), "UPDATE=1 records the new output\n{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "UPDATE=1 records the new output\n{}", mismatches.join("\n"));
 }
 
 /// Seeded bugs that `raft_sim` finds rarely or never. Each bug must change the output of a script.
 #[cfg(feature = "seeded-bugs")]
 mod bugs {
-    use super::{Path, SeededBugs, fs, run};
+    use super::{Path, SeededBugs, fs, run_script};
     use detcd_core::SeededBug;
 
     /// Asserts that `bug` adds `bad_line` to the output of the script `name`.
-    fn goes_wrong(bug: SeededBug, name: &str, harm: &str) {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/script/raft");
-        let script =
-            fs::read_to_string(folder.join(name).with_extension("txt")).expect("a script of that name");
-        let actual = run(&script, SeededBugs::only(bug));
-        let count = |text: &str| text.lines().filter(|line| *line == harm).count();
+    fn assert_bug_adds_line(bug: SeededBug, name: &str, bad_line: &str) {
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/script/raft");
+        let script = fs::read_to_string(dir.join(name).with_extension("txt")).expect("a script of that name");
+        let actual = run_script(&script, SeededBugs::only(bug));
+        let count = |text: &str| text.lines().filter(|line| *line == bad_line).count();
         let first = script.lines().zip(actual.lines()).find(|(a, b)| a != b);
         assert!(count(&actual) > count(&script), "{}: {first:?}", bug.name());
     }
 
     #[test]
     fn commit_old_term_commits_entries_that_another_leader_may_overwrite() {
-        goes_wrong(SeededBug::CommitOldTerm, "figure_8", "5: commit 2");
+        assert_bug_adds_line(SeededBug::CommitOldTerm, "figure_8", "5: commit 2");
     }
     #[test]
-    fn readindex_ctx_reuse_lets_a_deposed_leader_answer() {
-        goes_wrong(SeededBug::ReadIndexCtxReuse, "read_late_answer", "1: may read ctx=2 at 1");
+    fn readindex_ctx_reuse_lets_a_deposed_leader_serve_a_read() {
+        assert_bug_adds_line(SeededBug::ReadIndexCtxReuse, "read_late_answer", "1: may read ctx=2 at 1");
     }
     #[test]
     fn lost_tail_still_votes_elects_a_leader_without_committed_entries() {
-        goes_wrong(SeededBug::LostTailStillVotes, "lost_tail", "2 -> 3 MsgVoteResp t2 yes");
+        assert_bug_adds_line(SeededBug::LostTailStillVotes, "lost_tail", "2 -> 3 MsgVoteResp t2 yes");
     }
 }

@@ -1,5 +1,5 @@
 //! Formats Raft messages, entries and states for script output. Log positions are printed as `index/term`.
-use detcd_core::raft::{Mode, Status, Write};
+use detcd_core::raft::{ProgressMode, Status, Write};
 use detcd_proto::Message as _;
 use detcd_proto::raftpb::{
     ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, HardState, Message, MessageType,
@@ -84,8 +84,8 @@ pub fn message(m: &Message) -> String {
 
 pub fn write(write: &Write) -> String {
     let state = write.hard_state.as_ref().map(hard_state).unwrap_or_default();
-    let restored = write.restored.as_ref().map(|one| format!(" {}", snapshot(one))).unwrap_or_default();
-    format!("writes #{}{restored}{}{state}", write.number, entries(&write.entries))
+    let restored = write.snapshot.as_ref().map(|one| format!(" {}", snapshot(one))).unwrap_or_default();
+    format!("writes #{}{restored}{}{state}", write.sequence, entries(&write.entries))
 }
 
 pub fn snapshot(snapshot: &SnapshotMetadata) -> String {
@@ -115,14 +115,14 @@ pub fn conf_state(state: &ConfState) -> String {
 }
 
 pub fn status(status: &Status, terms: &[u64]) -> String {
-    let some = |member: Option<detcd_core::MemberId>| member.unwrap_or_default().0;
+    let id_or_zero = |member: Option<detcd_core::MemberId>| member.unwrap_or_default().0;
     let mut out = format!(
         "{}: {:?} term={} vote={} leader={} commit={} applied={} durable={} terms={terms:?} {}\n",
         status.id,
         status.role,
         status.term,
-        some(status.vote),
-        some(status.leader),
+        id_or_zero(status.vote),
+        id_or_zero(status.leader),
         status.commit,
         status.applied,
         status.durable,
@@ -133,10 +133,10 @@ pub fn status(status: &Status, terms: &[u64]) -> String {
     }
     for peer in &status.peers {
         let mode = match peer.mode {
-            Mode::Probe { waiting: true } => "probe waiting".to_string(),
-            Mode::Probe { waiting: false } => "probe".to_string(),
-            Mode::Replicate => format!("replicate inflight={}", peer.inflight),
-            Mode::Snapshot { pending } => format!("snapshot {pending}"),
+            ProgressMode::Probe { waiting: true } => "probe waiting".to_string(),
+            ProgressMode::Probe { waiting: false } => "probe".to_string(),
+            ProgressMode::Replicate => format!("replicate inflight={}", peer.inflight),
+            ProgressMode::Snapshot { pending } => format!("snapshot {pending}"),
         };
         let silent = if peer.active { "" } else { " silent" };
         out.push_str(&format!(

@@ -1,5 +1,5 @@
 //! Event counters of a simulated Raft run.
-use super::world::Profile;
+use super::world::MembershipProfile;
 
 /// Event counters of a run. They show that the faults occurred and the invariants were exercised.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,12 +47,12 @@ impl Stats {
         self.hash ^= other.hash;
     }
 
-    pub fn assert_everything_happened(&self, profile: Profile) {
+    pub fn assert_all_counters_nonzero(&self, profile: MembershipProfile) {
         let Stats { elections, committed, reads, crashes, torn_writes, cuts, lost, repeated, .. } = *self;
         let mut all = vec![elections, committed, reads, crashes, torn_writes, cuts, lost, repeated];
         all.extend([self.transfers, self.rejections, self.misdelivered]);
         all.extend([self.forgotten, self.snapshots, self.snapshots_lost, self.restored]);
-        if profile == Profile::Changing {
+        if profile == MembershipProfile::Changing {
             all.push(self.conf_changes);
         }
         assert!(all.iter().all(|count| *count > 0), "something never happened: {self:?}");

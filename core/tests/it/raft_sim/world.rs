@@ -6,7 +6,7 @@ mod snapshots;
 
 use super::invariants::{DiskLog, Invariants};
 use super::stats::Stats;
-use crate::raft_machine::{Machine, Settings, torn, voters};
+use crate::raft_machine::{Machine, Settings, tear_write, voters};
 use detcd_core::raft::Raft;
 use detcd_core::{MemberId, Moment, Note, Rng, SeededBugs, Span};
 use detcd_proto::Message as _;
@@ -15,7 +15,7 @@ use snapshots::{CheckpointRates, is_snapshot};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Profile {
+pub enum MembershipProfile {
     /// The members never change.
     Fixed,
     /// Members are added, removed, and made learners or voters, one by one and several at a time.
@@ -28,22 +28,22 @@ enum Event {
         to: u64,
         message: Box<Message>,
     },
-    Synced {
+    WriteDurable {
         member: u64,
-        life: u64,
+        boot_count: u64,
         number: u64,
     },
     Wake {
         member: u64,
-        life: u64,
+        boot_count: u64,
     },
     Start {
         member: u64,
     },
     /// A checkpoint of the member's state is durable.
-    Checkpointed {
+    CheckpointDurable {
         member: u64,
-        life: u64,
+        boot_count: u64,
         snapshot: SnapshotMetadata,
     },
     /// The sender of a snapshot learns whether the transfer succeeded.
@@ -51,75 +51,75 @@ enum Event {
         from: u64,
         to: u64,
         index: u64,
-        complete: bool,
+        is_complete: bool,
     },
     /// The receiver of a snapshot has it on its disk.
     SnapshotStored {
         member: u64,
-        life: u64,
+        boot_count: u64,
         snapshot: SnapshotMetadata,
     },
     Propose,
     Read,
     Fault,
     Reconnect {
-        cuts: Vec<(u64, u64)>,
+        cut_links: Vec<(u64, u64)>,
     },
     /// Stops fault injection, so that the cluster can recover.
     Heal,
     /// A liveness check: long after the last fault, the leader must accept a proposal.
     FinalProposal,
     /// The final check: all members must have converged, or have made progress since the previous check.
-    End {
-        moved: u64,
+    CheckConvergence {
+        progress: u64,
     },
 }
 
 struct Node {
     machine: Machine,
     /// The number of times that the member has started. Events from an earlier boot are ignored.
-    life: u64,
+    boot_count: u64,
     applied: u64,
     applied_term: u64,
     /// A checkpoint is being written, or a received snapshot stored.
-    is_busy: bool,
+    is_writing_snapshot: bool,
     /// The time of the member's next wake-up. `Wake` events for any other time are stale.
-    wake: Moment,
+    wake_at: Moment,
     /// The member applies no entries before this time.
-    paused_until: Moment,
+    apply_paused_until: Moment,
 }
 
-struct Rates {
+struct FaultRates {
     loss_permille: u64,
-    repeat_permille: u64,
+    duplicate_permille: u64,
     delay_max: Span,
-    sync_max: Span,
-    fault_gap: Span,
-    propose_gap: Span,
+    fsync_latency_max: Span,
+    fault_interval_mean: Span,
+    propose_interval_mean: Span,
     critical_crash_permille: u64,
-    pause_permille: u64,
+    apply_pause_permille: u64,
     misdeliver_permille: u64,
 }
 
 pub struct World {
     rng: Rng,
-    profile: Profile,
+    profile: MembershipProfile,
     settings: Settings,
-    first: ConfState,
+    initial_conf_state: ConfState,
     now: Moment,
     queue: BTreeMap<(Moment, u64), Event>,
-    scheduled: u64,
+    events_scheduled: u64,
     nodes: BTreeMap<u64, Node>,
-    cuts: BTreeSet<(u64, u64)>,
-    rates: Rates,
+    cut_links: BTreeSet<(u64, u64)>,
+    rates: FaultRates,
     checkpoint_rates: CheckpointRates,
-    healed: bool,
+    is_healed: bool,
     /// Members that stay down, or receive no messages, after all other faults have healed.
-    dead: BTreeSet<u64>,
+    failed_members: BTreeSet<u64>,
     /// Set at the final proposal, long after the last fault. From then on, the leader must not lose its quorum.
-    is_calm: bool,
-    payloads: u64,
-    contexts: u64,
+    expects_stable_leader: bool,
+    last_payload_id: u64,
+    last_read_context: u64,
     invariants: Invariants,
     stats: Stats,
 }
@@ -127,59 +127,59 @@ pub struct World {
 const FAULTS_END: Moment = Moment(Span::secs(12).as_nanos());
 
 impl World {
-    pub fn new(seed: u64, profile: Profile, bugs: SeededBugs) -> World {
+    pub fn new(seed: u64, profile: MembershipProfile, bugs: SeededBugs) -> World {
         let mut rng = Rng::from_seed(seed);
         let count = [1, 3, 3, 3, 5, 5][rng.below(6) as usize];
-        let members = if profile == Profile::Changing { 5.max(count) } else { count };
+        let members = if profile == MembershipProfile::Changing { 5.max(count) } else { count };
         let election_timeout = Span::millis(100 + rng.below(500));
         let pre_vote = rng.below(4) > 0;
         // Keep the order of these random draws: recorded seeds depend on it.
-        let mut rates = Rates {
+        let mut rates = FaultRates {
             loss_permille: [0, 10, 50, 200][rng.below(4) as usize],
-            repeat_permille: [0, 10, 100][rng.below(3) as usize],
+            duplicate_permille: [0, 10, 100][rng.below(3) as usize],
             delay_max: Span::millis([2, 10, 50, 200][rng.below(4) as usize]),
-            sync_max: Span::millis([1, 10, 50, 300][rng.below(4) as usize]),
-            fault_gap: Span::millis(100 + rng.below(1500)),
-            propose_gap: Span::millis(1 + rng.below(60)),
+            fsync_latency_max: Span::millis([1, 10, 50, 300][rng.below(4) as usize]),
+            fault_interval_mean: Span::millis(100 + rng.below(1500)),
+            propose_interval_mean: Span::millis(1 + rng.below(60)),
             critical_crash_permille: [0, 20, 200, 500][rng.below(4) as usize],
-            pause_permille: [0, 0, 5, 50][rng.below(4) as usize],
+            apply_pause_permille: [0, 0, 5, 50][rng.below(4) as usize],
             misdeliver_permille: 0,
         };
         let settings = Settings {
             election_timeout,
             pre_vote,
-            message_bytes: [1, 100, 1000, 100_000][rng.below(4) as usize],
-            inflight: 1 + rng.below(8) as usize,
-            uncommitted_bytes: [2_000, 20_000, 100_000][rng.below(3) as usize],
+            message_bytes_max: [1, 100, 1000, 100_000][rng.below(4) as usize],
+            inflight_messages_max: 1 + rng.below(8) as usize,
+            uncommitted_bytes_max: [2_000, 20_000, 100_000][rng.below(3) as usize],
             bugs,
         };
         rates.misdeliver_permille = [0, 0, 5, 50][rng.below(4) as usize];
         let node = |_| Node {
             machine: Machine::default(),
-            life: 0,
+            boot_count: 0,
             applied: 0,
             applied_term: 0,
-            is_busy: false,
-            wake: Moment(0),
-            paused_until: Moment(0),
+            is_writing_snapshot: false,
+            wake_at: Moment(0),
+            apply_paused_until: Moment(0),
         };
         World {
             rng,
             profile,
             settings,
-            first: voters(1..=count),
+            initial_conf_state: voters(1..=count),
             now: Moment(1),
             queue: BTreeMap::new(),
-            scheduled: 0,
+            events_scheduled: 0,
             nodes: (1..=members).map(|member| (member, node(member))).collect(),
-            cuts: BTreeSet::new(),
+            cut_links: BTreeSet::new(),
             rates,
             checkpoint_rates: CheckpointRates::draw(seed),
-            healed: false,
-            dead: BTreeSet::new(),
-            is_calm: false,
-            payloads: 0,
-            contexts: 0,
+            is_healed: false,
+            failed_members: BTreeSet::new(),
+            expects_stable_leader: false,
+            last_payload_id: 0,
+            last_read_context: 0,
             invariants: Invariants::default(),
             stats: Stats::default(),
         }
@@ -187,28 +187,31 @@ impl World {
 
     pub fn run(mut self) -> Result<Stats, String> {
         for member in self.nodes.keys().copied().collect::<Vec<_>>() {
-            self.after(Span::ZERO, Event::Start { member });
+            self.schedule_after(Span::ZERO, Event::Start { member });
         }
-        self.after(Span::millis(1), Event::Propose);
-        self.after(Span::millis(1), Event::Read);
-        self.after(self.rates.fault_gap, Event::Fault);
+        self.schedule_after(Span::millis(1), Event::Propose);
+        self.schedule_after(Span::millis(1), Event::Read);
+        self.schedule_after(self.rates.fault_interval_mean, Event::Fault);
         self.queue.insert((FAULTS_END, u64::MAX), Event::Heal);
         while let Some(((at, _), event)) = self.queue.pop_first() {
             self.now = self.now.max(at);
-            if let Event::End { moved: before } = event {
-                let result = self.check_end();
-                let moved = |node: &Node| {
+            if let Event::CheckConvergence { progress: before } = event {
+                let result = self.check_convergence();
+                let progress = |node: &Node| {
                     node.applied + node.machine.disk.base.0 + node.machine.disk.entries.len() as u64
                 };
-                let now = self.nodes.values().map(moved).sum();
+                let now = self.nodes.values().map(progress).sum();
                 if result.is_err() && now > before {
                     // Catching up is slow with a small in-flight window, so keep waiting while members make progress.
-                    self.after(self.settings.election_timeout, Event::End { moved: now });
+                    self.schedule_after(
+                        self.settings.election_timeout,
+                        Event::CheckConvergence { progress: now },
+                    );
                     continue;
                 }
                 result?;
                 self.stats.committed = self.invariants.max_commit();
-                self.stats.reads = self.invariants.reads_answered;
+                self.stats.reads = self.invariants.reads_served;
                 return Ok(self.stats);
             }
             self.handle(event)?;
@@ -222,66 +225,68 @@ impl World {
     fn handle(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Deliver { from, to, message } => {
-                let arrives = !self.cuts.contains(&(from, to)) && self.nodes[&to].machine.raft.is_some();
+                let arrives = !self.cut_links.contains(&(from, to)) && self.nodes[&to].machine.raft.is_some();
                 if is_snapshot(&message) {
                     self.report_snapshot(from, to, &message, arrives);
                 }
                 if arrives {
-                    self.note_message(&message);
+                    self.record_delivery(&message);
                     self.turn(to, |raft, now| raft.step(now, MemberId(from), message))?;
                 }
             }
-            Event::Synced { member, life, number } => {
-                if self.is_alive(member, life) {
-                    self.node(member).machine.sync().expect("a write was under way");
-                    self.turn(member, |raft, now| raft.persisted(now, number))?;
+            Event::WriteDurable { member, boot_count, number } => {
+                if self.is_alive(member, boot_count) {
+                    self.node(member).machine.complete_write().expect("a write was under way");
+                    self.turn(member, |raft, now| raft.on_persisted(now, number))?;
                 }
             }
-            Event::Wake { member, life } => {
-                if self.is_alive(member, life) && self.nodes[&member].wake == self.now {
+            Event::Wake { member, boot_count } => {
+                if self.is_alive(member, boot_count) && self.nodes[&member].wake_at == self.now {
                     self.turn(member, |_, _| {})?;
                 }
             }
             Event::Start { member } => self.start(member)?,
-            Event::Checkpointed { member, life, snapshot } => self.checkpointed(member, life, snapshot)?,
-            Event::SnapshotReported { from, to, index, complete } => {
-                self.snapshot_reported(from, to, index, complete)?
+            Event::CheckpointDurable { member, boot_count, snapshot } => {
+                self.on_checkpoint_durable(member, boot_count, snapshot)?
             }
-            Event::SnapshotStored { member, life, snapshot } => {
-                self.snapshot_stored(member, life, &snapshot)?
+            Event::SnapshotReported { from, to, index, is_complete } => {
+                self.on_snapshot_reported(from, to, index, is_complete)?
+            }
+            Event::SnapshotStored { member, boot_count, snapshot } => {
+                self.on_snapshot_stored(member, boot_count, &snapshot)?
             }
             Event::Propose => {
                 self.propose()?;
-                if !self.healed {
-                    let gap = self.span(self.rates.propose_gap.times(2));
-                    self.after(gap, Event::Propose);
+                if !self.is_healed {
+                    let gap = self.random_span(self.rates.propose_interval_mean.times(2));
+                    self.schedule_after(gap, Event::Propose);
                 }
             }
             Event::Read => {
-                if let Some(member) = self.pick_running() {
-                    self.contexts += 1;
-                    let ctx = self.contexts;
-                    self.invariants.read_asked(ctx);
+                if let Some(member) = self.pick_running_member() {
+                    self.last_read_context += 1;
+                    let ctx = self.last_read_context;
+                    self.invariants.record_read_request(ctx);
                     self.turn(member, |raft, _| {
                         // The request fails if there is no leader, which is fine here.
                         let _ = raft.read_index(ctx);
                     })?;
                 }
-                if !self.healed {
-                    let gap = self.span(Span::millis(60));
-                    self.after(gap, Event::Read);
+                if !self.is_healed {
+                    let gap = self.random_span(Span::millis(60));
+                    self.schedule_after(gap, Event::Read);
                 }
             }
             Event::Fault => {
-                if !self.healed {
-                    self.fault()?;
-                    let gap = self.span(self.rates.fault_gap.times(2));
-                    self.after(gap, Event::Fault);
+                if !self.is_healed {
+                    self.inject_random_fault()?;
+                    let gap = self.random_span(self.rates.fault_interval_mean.times(2));
+                    self.schedule_after(gap, Event::Fault);
                 }
             }
             // Links that are cut after `Heal` are meant to stay cut.
-            Event::Reconnect { .. } if self.healed => {}
-            Event::Reconnect { cuts } => self.cuts.retain(|cut| !cuts.contains(cut)),
+            Event::Reconnect { .. } if self.is_healed => {}
+            Event::Reconnect { cut_links } => self.cut_links.retain(|cut| !cut_links.contains(cut)),
             Event::Heal => self.heal(),
             Event::FinalProposal => {
                 if self.leader().is_none() {
@@ -290,74 +295,82 @@ impl World {
                     let all: Vec<_> = all.map(|status| format!("\n  {status:?}")).collect();
                     return Err(format!("liveness: no leader long after the last fault:{}", all.concat()));
                 }
-                self.is_calm = true;
+                self.expects_stable_leader = true;
                 if !self.propose()? {
                     return Err(
                         "liveness: the leader takes no proposal long after the last fault".to_string()
                     );
                 }
-                self.after(self.settings.election_timeout.times(4), Event::End { moved: 0 });
+                self.schedule_after(
+                    self.settings.election_timeout.times(4),
+                    Event::CheckConvergence { progress: 0 },
+                );
             }
-            Event::End { .. } => {}
+            Event::CheckConvergence { .. } => {}
         }
         Ok(())
     }
 
     fn heal(&mut self) {
-        self.healed = true;
-        self.cuts.clear();
+        self.is_healed = true;
+        self.cut_links.clear();
         self.rates.loss_permille = 0;
-        self.rates.repeat_permille = 0;
+        self.rates.duplicate_permille = 0;
         self.rates.misdeliver_permille = 0;
         self.rates.critical_crash_permille = 0;
-        self.rates.pause_permille = 0;
+        self.rates.apply_pause_permille = 0;
         self.rates.delay_max = Span::millis(2);
-        self.rates.sync_max = Span::millis(2);
+        self.rates.fsync_latency_max = Span::millis(2);
         self.fail_a_minority();
         for member in self.nodes.keys().copied().collect::<Vec<_>>() {
             if self.nodes[&member].machine.raft.is_none() {
-                self.after(Span::ZERO, Event::Start { member });
+                self.schedule_after(Span::ZERO, Event::Start { member });
             }
         }
         // Without PreVote, candidates that cannot win disrupt the candidate that can, so an election may take many more
         // timeouts.
-        let patience = if self.settings.pre_vote { 10 } else { 50 };
+        let election_timeouts_max = if self.settings.pre_vote { 10 } else { 50 };
         // Add 3 s for the slowest write or message that may still be in flight.
-        self.after(Span::secs(3) + self.settings.election_timeout.times(patience), Event::FinalProposal);
+        self.schedule_after(
+            Span::secs(3) + self.settings.election_timeout.times(election_timeouts_max),
+            Event::FinalProposal,
+        );
     }
 
     /// Permanently crashes up to a minority, or cuts all links into one member. The majority must make progress
     /// regardless.
     fn fail_a_minority(&mut self) {
         let members = self.nodes.len() as u64;
-        let spare = (members - 1) / 2;
-        if self.profile == Profile::Changing || spare == 0 {
+        let tolerated_failures = (members - 1) / 2;
+        if self.profile == MembershipProfile::Changing || tolerated_failures == 0 {
             return;
         }
-        let one = 1 + self.rng.below(members);
+        let victim = 1 + self.rng.below(members);
         match self.rng.below(4) {
             0 => {}
             1 => {
-                self.dead.insert(one);
-                self.cuts.extend((1..=members).map(|other| (other, one)));
+                self.failed_members.insert(victim);
+                self.cut_links.extend((1..=members).map(|other| (other, victim)));
             }
             // Crash a minority that starts at the leader or at a random member.
             _ => {
-                let first = if self.rng.below(2) == 0 { self.leader().unwrap_or(one) } else { one };
-                for member in (first..first + 1 + self.rng.below(spare)).map(|at| 1 + (at - 1) % members) {
+                let first = if self.rng.below(2) == 0 { self.leader().unwrap_or(victim) } else { victim };
+                for member in
+                    (first..first + 1 + self.rng.below(tolerated_failures)).map(|at| 1 + (at - 1) % members)
+                {
                     self.crash(member);
-                    self.dead.insert(member);
+                    self.failed_members.insert(member);
                 }
             }
         }
     }
 
     fn leader(&self) -> Option<u64> {
-        self.nodes.keys().copied().find(|member| self.leads(*member))
+        self.nodes.keys().copied().find(|member| self.is_voting_leader(*member))
     }
 
     /// Checks that every live member has applied the leader's whole log, including the final proposal.
-    fn check_end(&self) -> Result<(), String> {
+    fn check_convergence(&self) -> Result<(), String> {
         let Some(leader) = self.leader() else { return Err("liveness: no leader at the end".to_string()) };
         let status = self.nodes[&leader].machine.raft.as_ref().expect("it leads").status();
         if status.commit != status.last_index {
@@ -366,12 +379,15 @@ impl World {
         let state = &status.conf_state;
         for member in state.voters.iter().chain(&state.learners).chain(&state.voters_outgoing) {
             let node = &self.nodes[member];
-            if self.dead.contains(member) {
+            if self.failed_members.contains(member) {
                 continue;
             }
             if node.applied != status.commit {
-                let theirs = node.machine.raft.as_ref().map(Raft::status);
-                return Err(format!("liveness: {member} lags at {}: {theirs:?} {status:?}", node.applied));
+                let member_status = node.machine.raft.as_ref().map(Raft::status);
+                return Err(format!(
+                    "liveness: {member} lags at {}: {member_status:?} {status:?}",
+                    node.applied
+                ));
             }
         }
         if state.auto_leave {
@@ -380,7 +396,7 @@ impl World {
         Ok(())
     }
 
-    fn leads(&self, member: u64) -> bool {
+    fn is_voting_leader(&self, member: u64) -> bool {
         self.nodes[&member].machine.raft.as_ref().is_some_and(|raft| {
             raft.is_leader() && {
                 let status = raft.status();
@@ -397,19 +413,19 @@ impl World {
     }
 
     fn start(&mut self, member: u64) -> Result<(), String> {
-        let is_dead = self.healed && self.dead.contains(&member);
+        let is_dead = self.is_healed && self.failed_members.contains(&member);
         if self.nodes[&member].machine.raft.is_some() || is_dead {
             return Ok(());
         }
         let (seed, now) = (self.rng.u64(), self.now);
         let node = self.nodes.get_mut(&member).expect("a member of this cluster");
         let disk = &node.machine.disk;
-        node.life += 1;
+        node.boot_count += 1;
         (node.applied, node.applied_term) =
             disk.snapshot.as_ref().map_or((0, 0), |snapshot| (snapshot.index, snapshot.term));
-        node.is_busy = false;
-        node.wake = Moment(0);
-        node.machine.raft = Some(disk.start(member, &self.first, self.settings, seed, now));
+        node.is_writing_snapshot = false;
+        node.wake_at = Moment(0);
+        node.machine.raft = Some(disk.start(member, &self.initial_conf_state, self.settings, seed, now));
         self.turn(member, |_, _| {})
     }
 
@@ -426,7 +442,7 @@ impl World {
             _ => {
                 self.stats.torn_writes += 1;
                 let entries = (part % (write.entries.len() as u64 + 1)) as usize;
-                Some(torn(write, entries))
+                Some(tear_write(write, entries))
             }
         });
         self.stats.crashes += 1;
@@ -437,29 +453,30 @@ impl World {
         self.stats.turns += 1;
         let now = self.now;
         let mut raft = self.node(member).machine.raft.take().expect("alive");
-        let result = self.turn_of(member, &mut raft, now, input);
-        let (life, wake) = (self.nodes[&member].life, raft.deadline());
+        let result = self.drive_raft(member, &mut raft, now, input);
+        let (boot_count, wake_at) = (self.nodes[&member].boot_count, raft.deadline());
         self.node(member).machine.raft = Some(raft);
         let is_critical = result?;
         // If applying is paused, the member must wake up when the pause is over.
-        let paused_until = self.nodes[&member].paused_until;
-        let wake = if paused_until > now { wake.min(paused_until) } else { wake }.max(Moment(now.0 + 1));
-        if wake < Moment(u64::MAX) && wake != self.nodes[&member].wake {
-            self.node(member).wake = wake;
-            self.schedule(wake, Event::Wake { member, life });
+        let apply_paused_until = self.nodes[&member].apply_paused_until;
+        let wake_at = if apply_paused_until > now { wake_at.min(apply_paused_until) } else { wake_at }
+            .max(Moment(now.0 + 1));
+        if wake_at < Moment(u64::MAX) && wake_at != self.nodes[&member].wake_at {
+            self.node(member).wake_at = wake_at;
+            self.schedule(wake_at, Event::Wake { member, boot_count });
         }
-        if is_critical && !self.healed && self.rng.below(1000) < self.rates.critical_crash_permille {
+        if is_critical && !self.is_healed && self.rng.below(1000) < self.rates.critical_crash_permille {
             self.crash(member);
             let pause = if self.rng.below(2) == 0 { Span::millis(2) } else { Span::millis(2000) };
-            let pause = self.span(pause);
-            self.after(pause, Event::Start { member });
+            let pause = self.random_span(pause);
+            self.schedule_after(pause, Event::Start { member });
         }
         Ok(())
     }
 
     /// Runs the body of a turn. Returns true if the member just became leader or granted a vote, which is a critical
     /// moment for a crash.
-    fn turn_of(
+    fn drive_raft(
         &mut self,
         member: u64,
         raft: &mut Raft,
@@ -470,7 +487,7 @@ impl World {
         input(raft, now);
         raft.tick(now);
         for _ in 0..100 {
-            raft.settle(now);
+            raft.flush(now);
             let disks: BTreeMap<u64, DiskLog<'_>> = self
                 .nodes
                 .iter()
@@ -481,11 +498,11 @@ impl World {
                 match note {
                     Note::BecameLeader { .. } => {
                         self.stats.elections += 1;
-                        let life = self.nodes[&member].life;
-                        self.invariants.became_leader(raft, life)?;
+                        let boot_count = self.nodes[&member].boot_count;
+                        self.invariants.check_new_leader(raft, boot_count)?;
                         is_critical = true;
                     }
-                    Note::QuorumLost { .. } if self.is_calm => {
+                    Note::QuorumLost { .. } if self.expects_stable_leader => {
                         return Err("liveness: a leader steps down though all members hear it".to_string());
                     }
                     Note::LogTailLost { .. } => return Err("a healthy disk lost its tail".to_string()),
@@ -498,7 +515,7 @@ impl World {
                 let mut before = message.log_term;
                 for entry in &message.entries {
                     if message.r#type == MessageType::MsgApp as i32 {
-                        self.invariants.entry_seen(entry, before)?;
+                        self.invariants.check_log_matching(entry, before)?;
                         before = entry.term;
                     }
                 }
@@ -508,34 +525,34 @@ impl World {
                     self.send(member, to, *message);
                 }
             }
-            if let Some(snapshot) = raft.take_offer() {
+            if let Some(snapshot) = raft.take_received_snapshot() {
                 self.store_snapshot(member, snapshot);
             }
             if let Some(write) = raft.take_write() {
-                if write.restored.is_some() && !write.entries.is_empty() {
+                if write.snapshot.is_some() && !write.entries.is_empty() {
                     return Err("entries beside a snapshot: torn, they would have a gap before them".into());
                 }
                 if let Some(first) = write.entries.first() {
                     let mut before =
                         raft.entry_term(first.index - 1).ok_or("a write with a gap before it")?;
                     for entry in &write.entries {
-                        self.invariants.entry_seen(entry, before)?;
+                        self.invariants.check_log_matching(entry, before)?;
                         before = entry.term;
                     }
                 }
-                let life = self.nodes[&member].life;
-                let number = write.number;
-                self.node(member).machine.writing = Some(write);
-                let time = self.tail(self.rates.sync_max);
-                self.after(time, Event::Synced { member, life, number });
+                let boot_count = self.nodes[&member].boot_count;
+                let number = write.sequence;
+                self.node(member).machine.write_in_flight = Some(write);
+                let time = self.random_latency_with_outliers(self.rates.fsync_latency_max);
+                self.schedule_after(time, Event::WriteDurable { member, boot_count, number });
             }
-            if self.rng.below(1000) < self.rates.pause_permille {
-                self.node(member).paused_until = now + self.span(Span::millis(1000));
+            if self.rng.below(1000) < self.rates.apply_pause_permille {
+                self.node(member).apply_paused_until = now + self.random_span(Span::millis(1000));
             }
-            if let Some(index) = raft.take_restored() {
+            if let Some(index) = raft.take_restored_index() {
                 self.replace_state(member, index)?;
             }
-            while self.nodes[&member].paused_until <= now {
+            while self.nodes[&member].apply_paused_until <= now {
                 let batch = raft.take_committed(200);
                 if batch.is_empty() {
                     break;
@@ -549,15 +566,15 @@ impl World {
                         raft.apply_conf_change(now, &change.map_err(|error| error.to_string())?);
                         self.stats.conf_changes += 1;
                     }
-                    self.invariants.membership(member, entry.index, raft.conf_state())?;
+                    self.invariants.check_membership(member, entry.index, raft.conf_state())?;
                 }
-                self.checkpoint(member, raft);
+                self.maybe_start_checkpoint(member, raft);
             }
-            if raft.lacks_snapshot() {
-                self.checkpoint(member, raft);
+            if raft.peer_needs_snapshot() {
+                self.maybe_start_checkpoint(member, raft);
             }
-            for (ctx, index) in raft.take_reads() {
-                self.invariants.read_answered(member, ctx, index)?;
+            for (ctx, index) in raft.take_read_states() {
+                self.invariants.check_read_index(member, ctx, index)?;
             }
             if raft.deadline() > now {
                 return Ok(is_critical);

@@ -2,76 +2,76 @@
 //!
 //! A member that has applied every committed entry must have every revision that another member reported earlier.
 //! Otherwise it has lost data.
-use super::{may_be_bare, measure};
-use crate::{Net, Node, PeerAnswer, PeerCall, Runtime};
+use super::{compare_hashes, may_be_empty_at};
+use crate::{Net, Node, PeerCall, PeerResponse, Runtime};
 use detcd_core::{
     MemberId, StateUpdate,
-    corruption::{PeerState, holds_nothing},
+    corruption::{PeerState, lacks_restored_data},
 };
 use detcd_proto::etcdserverpb::HashKvResponse;
 
 /// Classifies a peer that lacks the newest revision of `update`. `is_caught_up`: the peer has applied every committed
 /// entry.
-pub async fn behind<R: Runtime>(
+pub async fn classify_lagging_peer<R: Runtime>(
     node: &Node<R>,
     update: &StateUpdate,
     peer: MemberId,
-    is_settled: bool,
+    is_caught_up: bool,
 ) -> PeerState {
-    let Some((revision, theirs)) = newest(node, peer).await else { return PeerState::Silence };
+    let Some((revision, theirs)) = fetch_newest_hash(node, peer).await else { return PeerState::Unknown };
     let keyspace = &update.view.keyspace;
-    if holds_nothing(revision, is_settled, keyspace.revision(), update.raft_status.applied) {
-        return PeerState::Nothing;
+    if lacks_restored_data(revision, is_caught_up, keyspace.revision(), update.raft_status.applied) {
+        return PeerState::LacksRestoredData;
     }
-    if is_settled {
-        return PeerState::Fewer(theirs.hash);
+    if is_caught_up {
+        return PeerState::MissingChanges(theirs.hash);
     }
-    match node.hash_of(update, revision).await {
-        Ok(ours) => measure(node, &ours, &theirs, may_be_bare(node, update, revision).await),
+    match node.hash_at_revision(update, revision).await {
+        Ok(ours) => compare_hashes(node, &ours, &theirs, may_be_empty_at(node, update, revision).await),
         // This member has compacted the peer's revision, so it has no hash to compare.
-        Err(_) => PeerState::Silence,
+        Err(_) => PeerState::Unknown,
     }
 }
 
 /// Classifies a peer that has already compacted the revision that this member wants to compare.
-pub async fn ahead<R: Runtime>(node: &Node<R>, peer: MemberId) -> PeerState {
-    let Some((revision, theirs)) = newest(node, peer).await else { return PeerState::Silence };
-    if node.read_point().await.is_err() {
-        return PeerState::Silence;
+pub async fn classify_compacted_peer<R: Runtime>(node: &Node<R>, peer: MemberId) -> PeerState {
+    let Some((revision, theirs)) = fetch_newest_hash(node, peer).await else { return PeerState::Unknown };
+    if node.wait_for_read_index().await.is_err() {
+        return PeerState::Unknown;
     }
     let update = node.latest();
     if update.view.keyspace.revision() >= revision {
         // This member was only lagging. The next check will compare the hashes.
-        PeerState::Silence
+        PeerState::Unknown
     } else {
-        with_more(&update, revision, &theirs)
+        classify_peer_ahead(&update, revision, &theirs)
     }
 }
 
 /// Classifies a peer with revisions that this member lacks even after applying every committed entry.
-fn with_more(update: &StateUpdate, revision: i64, theirs: &HashKvResponse) -> PeerState {
-    match holds_nothing(update.view.keyspace.revision(), true, revision, update.raft_status.applied) {
-        true => PeerState::All,
-        false => PeerState::Other(theirs.hash),
+fn classify_peer_ahead(update: &StateUpdate, revision: i64, theirs: &HashKvResponse) -> PeerState {
+    match lacks_restored_data(update.view.keyspace.revision(), true, revision, update.raft_status.applied) {
+        true => PeerState::HasRestoredData,
+        false => PeerState::DifferentHash(theirs.hash),
     }
 }
 
 /// Classifies a peer with a revision or compaction that this member still lacks after a ReadIndex round. `None` if the
 /// peer is not ahead.
-pub async fn exceeding<R: Runtime>(node: &Node<R>, theirs: &HashKvResponse) -> Option<PeerState> {
+pub async fn check_peer_ahead<R: Runtime>(node: &Node<R>, theirs: &HashKvResponse) -> Option<PeerState> {
     let revision = theirs.header.map_or(0, |header| header.revision);
-    let is_less = || {
+    let is_behind_peer = || {
         let keyspace = &node.latest().view.keyspace;
         keyspace.revision() < revision || keyspace.compact_revision() < theirs.compact_revision
     };
-    let exceeds = is_less() && node.read_point().await.is_ok() && is_less();
-    exceeds.then(|| with_more(&node.latest(), revision, theirs))
+    let exceeds = is_behind_peer() && node.wait_for_read_index().await.is_ok() && is_behind_peer();
+    exceeds.then(|| classify_peer_ahead(&node.latest(), revision, theirs))
 }
 
 /// Fetches the peer's newest revision and its keyspace hash at that revision.
-async fn newest<R: Runtime>(node: &Node<R>, peer: MemberId) -> Option<(i64, HashKvResponse)> {
-    let answer = node.inner.rt.net().call(peer, PeerCall::HashKv { revision: 0 }).await;
-    let Ok(PeerAnswer::HashKv(theirs)) = answer else { return None };
+async fn fetch_newest_hash<R: Runtime>(node: &Node<R>, peer: MemberId) -> Option<(i64, HashKvResponse)> {
+    let response = node.inner.rt.net().call(peer, PeerCall::HashKv { revision: 0 }).await;
+    let Ok(PeerResponse::HashKv(theirs)) = response else { return None };
     let revision = theirs.header.map_or(0, |header| header.revision);
     (revision >= 1).then_some((revision, theirs))
 }

@@ -6,9 +6,9 @@
 mod feed;
 mod uploader;
 
-pub(crate) use feed::{Feed, Feeder};
+pub(crate) use feed::{ArchiveFeed, FeedWriter};
 
-use crate::{ArchiveSettings, Archiving, Node, Runtime, observe::meters::Count, sync::latch::Latch};
+use crate::{ArchiveSettings, ArchiveTarget, Node, Runtime, observe::meters::Count, sync::latch::Latch};
 use detcd_core::Span;
 
 #[derive(Debug, Default)]
@@ -30,14 +30,14 @@ pub struct ArchiveStatus {
     /// Age of the oldest applied entry that is not archived yet. Zero unless this member is the uploader.
     pub lag: Span,
     /// The index of the last entry that this member knows to be archived.
-    pub archived: u64,
+    pub archived_index: u64,
     pub buffer_bytes: u64,
 }
 
 /// The archiving state shared by a member and its uploader.
 pub(crate) struct Archiver {
-    pub archiving: Archiving,
-    pub feed: Feed,
+    pub archiving: ArchiveTarget,
+    pub feed: ArchiveFeed,
     pub meters: ArchiveMeters,
     /// `closing` opens when the member begins to stop, `closed` when the uploader has exited.
     closing: Latch,
@@ -45,7 +45,7 @@ pub(crate) struct Archiver {
 }
 
 impl Archiver {
-    pub fn new(archiving: Archiving, feed: Feed) -> Archiver {
+    pub fn new(archiving: ArchiveTarget, feed: ArchiveFeed) -> Archiver {
         let (closing, closed) = Default::default();
         Archiver { archiving, feed, meters: ArchiveMeters::default(), closing, closed }
     }
@@ -55,8 +55,8 @@ impl Archiver {
         self.closing.open();
     }
 
-    pub async fn wait_for_end(&self, rt: &impl Runtime) {
-        self.closed.or_open(rt.sleep_until(rt.now() + self.archiving.settings.stop_timeout)).await;
+    pub async fn wait_for_exit(&self, rt: &impl Runtime) {
+        self.closed.run_until_open(rt.sleep_until(rt.now() + self.archiving.settings.stop_timeout)).await;
     }
 }
 
@@ -65,14 +65,14 @@ pub(crate) fn start<R: Runtime>(node: &Node<R>) {
     let Some(archiver) = node.inner.archiver.clone() else { return };
     let (node, seed) = (node.clone(), node.inner.rt.entropy());
     node.inner.rt.clone().spawn_pinned("archiver", async move {
-        node.inner.stopping.or_open(uploader::run(&node, &archiver, seed)).await;
+        node.inner.stopping.run_until_open(uploader::run(&node, &archiver, seed)).await;
         archiver.closed.open();
     });
 }
 
 impl<R: Runtime> Node<R> {
     /// The archiver's status and metrics. `None` if archiving is disabled.
-    pub fn archive(&self) -> Option<(ArchiveStatus, &ArchiveMeters)> {
+    pub fn archive_status(&self) -> Option<(ArchiveStatus, &ArchiveMeters)> {
         let archiver = self.inner.archiver.as_ref()?;
         Some((archiver.feed.status(self.inner.rt.now()), &archiver.meters))
     }

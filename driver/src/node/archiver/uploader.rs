@@ -5,7 +5,7 @@
 //! duplicates.
 use super::{
     ArchiveSettings, Archiver,
-    feed::{Waiting, wall_ms},
+    feed::{UploadBacklog, wall_ms},
 };
 use crate::{Level, Node, Runtime};
 use bytes::Bytes;
@@ -18,9 +18,9 @@ use detcd_proto::{Message as _, etcdserverpb::AlarmType};
 use std::{collections::VecDeque, fmt::Display, sync::Arc};
 
 /// A full copy is abandoned after this many consecutive failed requests, because its view pins old revisions in memory.
-const COPY_ATTEMPTS: u32 = 6;
+const FULL_COPY_ATTEMPTS_MAX: u32 = 6;
 /// The backoff before an abandoned full copy is retried, in upload intervals.
-const COPY_PAUSE_INTERVALS: u64 = 12;
+const FULL_COPY_BACKOFF_INTERVALS: u64 = 12;
 /// A warning is logged if the archive's last timestamp is ahead of the wall clock by more than this.
 const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
@@ -31,33 +31,33 @@ struct Uploader<'a, R: Runtime> {
     settings: ArchiveSettings,
     rng: Rng,
     /// The number of failed requests since the last successful upload.
-    failures: u32,
+    consecutive_failures: u32,
     /// Whether this member has started a new chain since startup.
-    has_begun: bool,
+    has_started_chain: bool,
     /// No full copy is added to a chain before this moment.
-    copy_allowed: Moment,
+    copy_not_before: Moment,
 }
 
 /// The upload state of the chain that this member is writing.
-struct Session {
+struct UploadSession {
     chain: ChainName,
     /// The index of the last entry that the object store has acknowledged. `link` is the history digest at that entry.
-    confirmed: u64,
+    uploaded_index: u64,
     link: Link,
     /// The lower bound for the timestamps of later entries, which keeps them monotonic.
-    floor: u64,
+    timestamp_min: u64,
     has_copy: bool,
     /// Whether the cluster has an earlier chain that this chain does not continue.
     follows_gap: bool,
     bytes_since_copy: u64,
     /// When the last full copy becomes old enough that the next is due.
-    copy_due: Moment,
-    copy: Option<Packing>,
-    expired: VecDeque<String>,
+    copy_due_at: Moment,
+    copy_in_progress: Option<Packing>,
+    expired_objects: VecDeque<String>,
 }
 
 /// The upload session cannot continue, and the uploader must reconnect.
-struct Ended;
+struct SessionEnded;
 
 pub async fn run<R: Runtime>(node: &Node<R>, archiver: &Archiver, seed: u64) {
     let (store, settings) = (&*archiver.archiving.store, archiver.archiving.settings);
@@ -68,18 +68,18 @@ pub async fn run<R: Runtime>(node: &Node<R>, archiver: &Archiver, seed: u64) {
         store,
         settings,
         rng,
-        failures: 0,
-        has_begun: false,
-        copy_allowed: Moment(0),
+        consecutive_failures: 0,
+        has_started_chain: false,
+        copy_not_before: Moment(0),
     };
     while !archiver.closing.is_open() {
         if !archiver.feed.is_uploader() {
             uploader.wait(None).await;
         } else if let Ok(mut session) = uploader.connect().await {
             while uploader.step(&mut session).await.is_ok() {}
-            archiver.feed.release();
+            archiver.feed.leave_chain();
         } else {
-            uploader.pause().await;
+            uploader.back_off().await;
         }
     }
 }
@@ -90,50 +90,50 @@ impl<R: Runtime> Uploader<'_, R> {
     }
 
     async fn wait(&self, deadline: Option<Moment>) {
-        self.archiver.closing.or_open(self.archiver.feed.wait(self.rt(), deadline)).await;
+        self.archiver.closing.run_until_open(self.archiver.feed.wait(self.rt(), deadline)).await;
     }
 
     /// Exponential backoff, capped at the upload interval.
-    async fn pause(&self) {
-        let span = Span(self.settings.interval.0 >> 6_u32.saturating_sub(self.failures));
-        self.archiver.closing.or_open(self.rt().sleep_until(self.rt().now() + span)).await;
+    async fn back_off(&self) {
+        let span = Span(self.settings.interval.0 >> 6_u32.saturating_sub(self.consecutive_failures));
+        self.archiver.closing.run_until_open(self.rt().sleep_until(self.rt().now() + span)).await;
     }
 
-    fn is_leaving(&self) -> bool {
+    fn should_stop(&self) -> bool {
         self.archiver.closing.is_open() || !self.archiver.feed.is_uploader()
     }
 
-    fn failed(&mut self, message: &'static str, error: impl Display) -> Ended {
-        self.failures = self.failures.saturating_add(1);
+    fn record_failure(&mut self, message: &'static str, error: impl Display) -> SessionEnded {
+        self.consecutive_failures = self.consecutive_failures.saturating_add(1);
         self.archiver.meters.failures.add(1);
-        if self.failures.is_power_of_two() {
-            let line = Line::new(message).with("failures", u64::from(self.failures));
-            self.rt().log(Level::Warn, line.text("error", error));
+        if self.consecutive_failures.is_power_of_two() {
+            let line = Line::new(message).with("failures", u64::from(self.consecutive_failures));
+            self.rt().log(Level::Warn, line.with_text("error", error));
         }
-        Ended
+        SessionEnded
     }
 
     /// A linearizable state: it has every entry committed before the call. Fails on a partitioned member.
-    async fn current_state(&self) -> Result<Arc<StateUpdate>, Ended> {
-        match self.node.inner.pending.ask(|ticket| Input::ReadPoint { ticket }).await {
+    async fn linearizable_state(&self) -> Result<Arc<StateUpdate>, SessionEnded> {
+        match self.node.inner.pending_requests.request(|ticket| Input::ReadPoint { ticket }).await {
             Ok(_) => Ok(self.node.latest()),
             Err(_) => {
-                self.rest().await;
-                Err(Ended)
+                self.wait_one_interval().await;
+                Err(SessionEnded)
             }
         }
     }
 
     /// Waits for one upload interval, or until this member gains or loses the uploader role.
-    async fn rest(&self) {
+    async fn wait_one_interval(&self) {
         self.wait(Some(self.rt().now() + self.settings.interval)).await;
     }
 
     /// Continues an existing chain if it provably matches this member's history. Otherwise starts a new chain.
-    async fn connect(&mut self) -> Result<Session, Ended> {
+    async fn connect(&mut self) -> Result<UploadSession, SessionEnded> {
         let (config, feed) = (self.node.config(), &self.archiver.feed);
         let survey = takeover::survey(self.store, config.cluster_id).await;
-        let survey = survey.map_err(|error| self.failed("cannot read the archive", error))?;
+        let survey = survey.map_err(|error| self.record_failure("cannot read the archive", error))?;
         if let Some(ahead) = survey.time.and_then(|time| time.checked_sub(wall_ms(self.rt())))
             && ahead > CLOCK_TOLERANCE_MS
         {
@@ -143,41 +143,45 @@ impl<R: Runtime> Uploader<'_, R> {
         }
         // Read the state after the listing, so that a chain that is ahead of the state must belong to a different
         // history.
-        let state = self.current_state().await?;
+        let state = self.linearizable_state().await?;
         // After `--force-new-cluster`, the dropped members may still be writing to the old chain.
-        let may_continue = !config.force_new_cluster || self.has_begun;
+        let may_continue = !config.force_new_cluster || self.has_started_chain;
         let is_ours = |tail: &&takeover::Tail| {
             let is_trusted = config.bugs.has(SeededBug::ArchiveTrustsIndex);
             may_continue
-                && feed.waiting(tail.last.index) != Waiting::Lost
+                && feed.backlog_after(tail.last.index) != UploadBacklog::Evicted
                 && (is_trusted || tail.link.proves(feed.link_at(tail.last.index)))
         };
         let Some(tail) = survey.tails.iter().find(is_ours) else {
             return self.begin_chain(&survey, &state).await;
         };
-        let line = Line::new("continuing the archive").text("chain", tail.chain.id);
+        let line = Line::new("continuing the archive").with_text("chain", tail.chain.id);
         self.rt().log(Level::Info, line.with("archived-index", tail.last.index));
         self.archiver.meters.last_copy_ms.set(tail.copy.time);
-        feed.confirm(tail.last.index, true);
+        feed.mark_uploaded(tail.last.index, true);
         let age = Span::millis(wall_ms(self.rt()).saturating_sub(tail.copy.time));
-        Ok(Session {
+        Ok(UploadSession {
             chain: tail.chain,
-            confirmed: tail.last.index,
+            uploaded_index: tail.last.index,
             link: tail.link,
-            floor: survey.floor(Some(tail)),
+            timestamp_min: survey.floor(Some(tail)),
             has_copy: true,
             follows_gap: false,
             bytes_since_copy: tail.bytes_since_copy,
-            copy_due: self.rt().now() + Span(self.copy_interval().0.saturating_sub(age.0)),
-            copy: None,
-            expired: VecDeque::new(),
+            copy_due_at: self.rt().now() + Span(self.copy_interval().0.saturating_sub(age.0)),
+            copy_in_progress: None,
+            expired_objects: VecDeque::new(),
         })
     }
 
-    async fn begin_chain(&mut self, survey: &Survey, state: &StateUpdate) -> Result<Session, Ended> {
+    async fn begin_chain(
+        &mut self,
+        survey: &Survey,
+        state: &StateUpdate,
+    ) -> Result<UploadSession, SessionEnded> {
         if is_corrupt(state) || !self.archiver.feed.is_uploader() {
-            self.rest().await;
-            return Err(Ended);
+            self.wait_one_interval().await;
+            return Err(SessionEnded);
         }
         let (index, time) = (state.log_position.index, wall_ms(self.rt()).max(survey.floor(None)));
         let id = ChainId { time, salt: self.rng.u64() as u32 };
@@ -187,24 +191,24 @@ impl<R: Runtime> Uploader<'_, R> {
             None => Line::new("beginning the archive"),
         };
         let level = if survey.tails.is_empty() { Level::Info } else { Level::Warn };
-        self.rt().log(level, line.text("chain", id).with("index", index));
-        let mut session = Session {
+        self.rt().log(level, line.with_text("chain", id).with("index", index));
+        let mut session = UploadSession {
             chain: ChainName { cluster: self.node.config().cluster_id, id },
-            confirmed: index,
+            uploaded_index: index,
             link: self.archiver.feed.link_at(index),
-            floor: time,
+            timestamp_min: time,
             has_copy: false,
             follows_gap: survey.time.is_some(),
             bytes_since_copy: 0,
-            copy_due: Moment(0),
-            copy: None,
-            expired: VecDeque::new(),
+            copy_due_at: Moment(0),
+            copy_in_progress: None,
+            expired_objects: VecDeque::new(),
         };
         self.begin_copy(&mut session, state, time);
         // Retention discovers a chain by the parts of its full copies, so upload a part before the first entry file.
         self.upload_part(&mut session).await?;
-        self.has_begun = true;
-        self.archiver.feed.confirm(index, false);
+        self.has_started_chain = true;
+        self.archiver.feed.mark_uploaded(index, false);
         Ok(session)
     }
 
@@ -217,60 +221,62 @@ impl<R: Runtime> Uploader<'_, R> {
 
     /// Performs the next upload or deletion, or waits for work. Entry files alternate with other work, so that neither
     /// starves.
-    async fn step(&mut self, session: &mut Session) -> Result<(), Ended> {
-        if self.is_leaving() {
+    async fn step(&mut self, session: &mut UploadSession) -> Result<(), SessionEnded> {
+        if self.should_stop() {
             self.finish(session).await?;
-            return Err(Ended);
+            return Err(SessionEnded);
         }
-        let (now, waiting) = (self.rt().now(), self.archiver.feed.waiting(session.confirmed));
+        let (now, backlog) = (self.rt().now(), self.archiver.feed.backlog_after(session.uploaded_index));
         // Upload the entries up to a full copy's index before the copy, or the chain could have a gap.
-        let lags_copy = session.copy.as_ref().is_some_and(|copy| copy.point().index > session.confirmed);
-        let is_due = matches!(waiting, Waiting::Due(at) if at <= now || lags_copy);
+        let lags_copy =
+            session.copy_in_progress.as_ref().is_some_and(|copy| copy.point().index > session.uploaded_index);
+        let is_due = matches!(backlog, UploadBacklog::DueAt(at) if at <= now || lags_copy);
         if is_due {
             self.upload_file(session).await?;
         }
-        let copy_at = self.next_copy(session);
-        if session.copy.is_some() && !lags_copy {
+        let copy_at = self.next_copy_at(session);
+        if session.copy_in_progress.is_some() && !lags_copy {
             self.upload_part(session).await?;
-        } else if waiting == Waiting::Lost || (lags_copy && !is_due) {
-            return Err(Ended);
+        } else if backlog == UploadBacklog::Evicted || (lags_copy && !is_due) {
+            return Err(SessionEnded);
         } else if lags_copy {
             // The next step uploads more of the entries that precede the full copy.
         } else if copy_at <= now {
-            self.try_copy(session).await;
-        } else if let Some(name) = session.expired.pop_front() {
+            self.try_begin_copy(session).await;
+        } else if let Some(name) = session.expired_objects.pop_front() {
             if let Err(error) = self.store.delete(&name).await {
-                session.expired.clear();
-                self.failed("cannot remove expired objects from the archive", error);
+                session.expired_objects.clear();
+                self.record_failure("cannot remove expired objects from the archive", error);
             }
         } else if !is_due {
-            self.wait(Some(if let Waiting::Due(at) = waiting { at.min(copy_at) } else { copy_at })).await;
+            self.wait(Some(if let UploadBacklog::DueAt(at) = backlog { at.min(copy_at) } else { copy_at }))
+                .await;
         }
         Ok(())
     }
 
     /// Uploads the entries applied so far. At shutdown there may be no next uploader, so it also completes the chain's
     /// first full copy.
-    async fn finish(&mut self, session: &mut Session) -> Result<(), Ended> {
+    async fn finish(&mut self, session: &mut UploadSession) -> Result<(), SessionEnded> {
         let end = self.node.latest().log_position.index;
         while !session.has_copy {
             if !self.archiver.closing.is_open() {
-                return Err(Ended);
+                return Err(SessionEnded);
             }
             self.upload_part(session).await?;
         }
-        while session.confirmed < end {
+        while session.uploaded_index < end {
             self.upload_file(session).await?;
         }
         Ok(())
     }
 
-    async fn upload_file(&mut self, session: &mut Session) -> Result<(), Ended> {
+    async fn upload_file(&mut self, session: &mut UploadSession) -> Result<(), SessionEnded> {
         let (config, feed) = (self.node.config(), &self.archiver.feed);
-        let (mut entries, revision) = feed.take(session.confirmed).ok_or(Ended)?;
+        let (mut entries, revision) = feed.next_file_entries(session.uploaded_index).ok_or(SessionEnded)?;
         for timed in &mut entries {
-            session.floor = session.floor.max(timed.time);
-            timed.time = session.floor;
+            session.timestamp_min = session.timestamp_min.max(timed.time);
+            timed.time = session.timestamp_min;
             session.bytes_since_copy += timed.entry.encoded_len() as u64;
         }
         let file = EntryFile {
@@ -279,70 +285,73 @@ impl<R: Runtime> Uploader<'_, R> {
             entries,
             revision,
             lease_ttl_min: config.lease_ttl_secs_min(),
-            learner_limits: feed.learner_limits(session.confirmed + 1),
+            learner_limits: feed.learner_limits(session.uploaded_index + 1),
             bytes_since_copy: session.bytes_since_copy,
         };
         let name = file.name();
         let link = file.link_at(name.last.index);
-        let uploaded = self.put(session, &session.chain.file(name), file.encode(session.chain)).await;
+        let uploaded =
+            self.put_with_retries(session, &session.chain.file(name), file.encode(session.chain)).await;
         if !config.bugs.has(SeededBug::ArchiveSkipsUnconfirmed) {
             uploaded?;
         }
-        (session.confirmed, session.link) = (name.last.index, link);
-        feed.confirm(session.confirmed, session.has_copy);
+        (session.uploaded_index, session.link) = (name.last.index, link);
+        feed.mark_uploaded(session.uploaded_index, session.has_copy);
         Ok(())
     }
 
     /// When the next full copy begins.
-    fn next_copy(&self, session: &Session) -> Moment {
+    fn next_copy_at(&self, session: &UploadSession) -> Moment {
         let state_bytes = self.node.latest().view.keyspace.bytes_total();
         let is_outgrown = session.bytes_since_copy >= self.settings.copy_bytes.max(state_bytes);
-        self.copy_allowed.max(if is_outgrown { Moment(0) } else { session.copy_due })
+        self.copy_not_before.max(if is_outgrown { Moment(0) } else { session.copy_due_at })
     }
 
-    async fn try_copy(&mut self, session: &mut Session) {
+    async fn try_begin_copy(&mut self, session: &mut UploadSession) {
         // Use a linearizable state: a stale copy with a current timestamp would be mistaken for the newest.
-        match self.current_state().await {
+        match self.linearizable_state().await {
             Ok(state) if !is_corrupt(&state) => {
-                let time = wall_ms(self.rt()).max(session.floor);
+                let time = wall_ms(self.rt()).max(session.timestamp_min);
                 self.begin_copy(session, &state, time);
             }
-            _ => self.copy_allowed = self.rt().now() + self.settings.interval,
+            _ => self.copy_not_before = self.rt().now() + self.settings.interval,
         }
     }
 
-    fn begin_copy(&self, session: &mut Session, state: &StateUpdate, time: u64) {
+    fn begin_copy(&self, session: &mut UploadSession, state: &StateUpdate, time: u64) {
         let config = self.node.config();
-        let (link, by) = (
+        let (link, author) = (
             self.archiver.feed.link_at(state.log_position.index),
             (config.me.id, config.lease_ttl_secs_min()),
         );
         let state = (state.view.clone(), &state.log_position);
-        session.copy = Some(Packing::new(session.chain, state, time, link, by, self.settings.part_bytes));
-        session.copy_due = self.rt().now() + self.copy_interval();
+        session.copy_in_progress =
+            Some(Packing::new(session.chain, state, time, link, author, self.settings.part_bytes));
+        session.copy_due_at = self.rt().now() + self.copy_interval();
     }
 
-    async fn upload_part(&mut self, session: &mut Session) -> Result<(), Ended> {
-        let (name, bytes) = session.copy.as_mut().and_then(Iterator::next).ok_or(Ended)?;
-        self.put(session, &name, bytes).await?;
-        let Some(copy) = session.copy.take_if(|copy| copy.is_done()).map(|copy| copy.point()) else {
+    async fn upload_part(&mut self, session: &mut UploadSession) -> Result<(), SessionEnded> {
+        let (name, bytes) = session.copy_in_progress.as_mut().and_then(Iterator::next).ok_or(SessionEnded)?;
+        self.put_with_retries(session, &name, bytes).await?;
+        let Some(copy) = session.copy_in_progress.take_if(|copy| copy.is_done()).map(|copy| copy.point())
+        else {
             return Ok(());
         };
         let line =
-            Line::new("archived a full copy").text("chain", session.chain.id).with("index", copy.index);
+            Line::new("archived a full copy").with_text("chain", session.chain.id).with("index", copy.index);
         self.rt().log(Level::Info, line.with("revision", copy.revision));
         let meters = &self.archiver.meters;
         meters.last_copy_ms.set(copy.time);
         meters.gaps.add(u64::from(std::mem::take(&mut session.follows_gap)));
         (session.has_copy, session.bytes_since_copy) = (true, 0);
-        self.archiver.feed.confirm(session.confirmed, true);
-        if let Some(keep) = self.settings.keep.filter(|_| !self.is_leaving()) {
+        self.archiver.feed.mark_uploaded(session.uploaded_index, true);
+        if let Some(keep) = self.settings.keep.filter(|_| !self.should_stop()) {
             let (keep, copy_interval) = (keep.as_millis(), self.copy_interval().as_millis());
             let policy = retention::Policy { keep, copy_interval, bugs: self.node.config().bugs };
             match retention::expired(self.store, session.chain.cluster, wall_ms(self.rt()), policy).await {
-                Ok(names) => session.expired = names.into(),
+                Ok(names) => session.expired_objects = names.into(),
                 Err(error) => {
-                    self.failed("cannot remove expired objects from the archive", error);
+                    self.record_failure("cannot remove expired objects from the archive", error);
                 }
             }
         }
@@ -350,26 +359,32 @@ impl<R: Runtime> Uploader<'_, R> {
     }
 
     /// Retries an upload with the same name and bytes until the object store acknowledges it.
-    async fn put(&mut self, session: &Session, name: &str, bytes: Bytes) -> Result<(), Ended> {
+    async fn put_with_retries(
+        &mut self,
+        session: &UploadSession,
+        name: &str,
+        bytes: Bytes,
+    ) -> Result<(), SessionEnded> {
         let mut attempts = 0;
         while let Err(error) = self.store.put(name, bytes.clone()).await {
-            let ended = self.failed("cannot upload to the archive", error);
+            let ended = self.record_failure("cannot upload to the archive", error);
             attempts += 1;
-            if session.copy.is_some() && attempts >= COPY_ATTEMPTS {
-                self.copy_allowed = self.rt().now() + self.settings.interval.times(COPY_PAUSE_INTERVALS);
+            if session.copy_in_progress.is_some() && attempts >= FULL_COPY_ATTEMPTS_MAX {
+                self.copy_not_before =
+                    self.rt().now() + self.settings.interval.times(FULL_COPY_BACKOFF_INTERVALS);
                 return Err(ended);
             }
-            if (self.is_leaving() && attempts > 1)
+            if (self.should_stop() && attempts > 1)
                 || self.node.config().bugs.has(SeededBug::ArchiveSkipsUnconfirmed)
             {
                 return Err(ended);
             }
-            self.pause().await;
+            self.back_off().await;
         }
-        if self.failures > 0 {
+        if self.consecutive_failures > 0 {
             let line = Line::new("the archive takes uploads again");
-            self.rt().log(Level::Info, line.with("failures", u64::from(self.failures)));
-            self.failures = 0;
+            self.rt().log(Level::Info, line.with("failures", u64::from(self.consecutive_failures)));
+            self.consecutive_failures = 0;
         }
         self.archiver.meters.uploads.add(1);
         self.archiver.meters.uploaded_bytes.add(bytes.len() as u64);

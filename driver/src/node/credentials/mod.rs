@@ -8,42 +8,42 @@ use simple::SimpleTokens;
 use std::{fmt, sync::Arc};
 
 #[derive(Clone, Debug)]
-pub struct Authentication {
-    pub tokens: Tokens,
+pub struct AuthSettings {
+    pub tokens: TokenProvider,
     /// The cost of a bcrypt hash, as a power of two: 4 to 31.
     pub bcrypt_cost: u32,
 }
 
 #[derive(Clone)]
-pub enum Tokens {
+pub enum TokenProvider {
     /// No tokens: no user can log in.
     None,
     /// Random tokens, which all members learn from the log. They expire after `ttl` without use.
     Simple { ttl: Span },
     /// Signed tokens, which members verify without shared state.
-    Signed(Arc<dyn Signer>),
+    Signed(Arc<dyn TokenSigner>),
 }
 
 /// Signs and verifies tokens. `now_secs` is the wall clock, in seconds since 1970.
-pub trait Signer: Send + Sync + 'static {
-    fn sign(&self, who: &Principal, now_secs: u64) -> Result<String, ClientError>;
+pub trait TokenSigner: Send + Sync + 'static {
+    fn sign(&self, principal: &Principal, now_secs: u64) -> Result<String, ClientError>;
     /// None if the signature is wrong or the token has expired.
     fn verify(&self, token: &str, now_secs: u64) -> Option<Principal>;
 }
 
-impl Default for Authentication {
+impl Default for AuthSettings {
     /// etcd's defaults.
-    fn default() -> Authentication {
-        Authentication { tokens: Tokens::Simple { ttl: Span::secs(300) }, bcrypt_cost: 10 }
+    fn default() -> AuthSettings {
+        AuthSettings { tokens: TokenProvider::Simple { ttl: Span::secs(300) }, bcrypt_cost: 10 }
     }
 }
 
-impl fmt::Debug for Tokens {
+impl fmt::Debug for TokenProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Tokens::None => f.write_str("None"),
-            Tokens::Simple { ttl } => f.debug_struct("Simple").field("ttl", ttl).finish(),
-            Tokens::Signed(_) => f.write_str("Signed"),
+            TokenProvider::None => f.write_str("None"),
+            TokenProvider::Simple { ttl } => f.debug_struct("Simple").field("ttl", ttl).finish(),
+            TokenProvider::Signed(_) => f.write_str("Signed"),
         }
     }
 }
@@ -53,13 +53,13 @@ impl fmt::Debug for Tokens {
 pub struct Caller {
     token: Option<Arc<str>>,
     /// The common name of a verified certificate.
-    name: Option<Arc<str>>,
+    common_name: Option<Arc<str>>,
 }
 
 impl Caller {
     /// A caller with an auth token. A leading `Bearer ` is stripped.
     pub fn with_token(token: &str) -> Caller {
-        Caller { token: Some(token.strip_prefix("Bearer ").unwrap_or(token).into()), name: None }
+        Caller { token: Some(token.strip_prefix("Bearer ").unwrap_or(token).into()), common_name: None }
     }
 
     pub(crate) fn token(&self) -> Option<&str> {
@@ -67,8 +67,8 @@ impl Caller {
     }
 
     /// Adds the common name of a verified certificate. A token takes precedence.
-    pub fn with_name(mut self, common_name: &str) -> Caller {
-        self.name = Some(common_name.into());
+    pub fn with_common_name(mut self, common_name: &str) -> Caller {
+        self.common_name = Some(common_name.into());
         self
     }
 }
@@ -81,15 +81,15 @@ pub(crate) struct Credentials {
 enum TokenStore {
     None,
     Simple(SimpleTokens),
-    Signed(Arc<dyn Signer>),
+    Signed(Arc<dyn TokenSigner>),
 }
 
 impl Credentials {
-    pub fn new(authentication: Authentication) -> Credentials {
+    pub fn new(authentication: AuthSettings) -> Credentials {
         let tokens = match authentication.tokens {
-            Tokens::None => TokenStore::None,
-            Tokens::Simple { ttl } => TokenStore::Simple(SimpleTokens::new(ttl)),
-            Tokens::Signed(signer) => TokenStore::Signed(signer),
+            TokenProvider::None => TokenStore::None,
+            TokenProvider::Simple { ttl } => TokenStore::Simple(SimpleTokens::new(ttl)),
+            TokenProvider::Signed(signer) => TokenStore::Signed(signer),
         };
         Credentials { tokens, bcrypt_cost: authentication.bcrypt_cost }
     }
@@ -104,17 +104,22 @@ impl Credentials {
     /// The random part of a new simple token; empty for other kinds.
     pub fn token_prefix(&self, secret: impl FnOnce() -> [u8; 32]) -> String {
         match &self.tokens {
-            TokenStore::Simple(_) => simple::letters(secret()),
+            TokenStore::Simple(_) => simple::random_letters(secret()),
             TokenStore::None | TokenStore::Signed(_) => String::new(),
         }
     }
 
     /// The token for a user who has logged in. `assigned` is the simple token from the log.
-    pub fn finish(&self, assigned: String, who: &Principal, now_secs: u64) -> Result<String, ClientError> {
+    pub fn issue_token(
+        &self,
+        assigned: String,
+        principal: &Principal,
+        now_secs: u64,
+    ) -> Result<String, ClientError> {
         match &self.tokens {
             TokenStore::None => Err(ClientError::AuthFailed),
             TokenStore::Simple(_) => Ok(assigned),
-            TokenStore::Signed(signer) => signer.sign(who, now_secs),
+            TokenStore::Signed(signer) => signer.sign(principal, now_secs),
         }
     }
 }
@@ -123,7 +128,7 @@ const NANOS_PER_SEC: u64 = 1_000_000_000;
 
 impl<R: Runtime> Node<R> {
     /// A handle to this member that makes requests with `caller`'s credentials.
-    pub fn asked_by(&self, caller: Caller) -> Node<R> {
+    pub fn with_caller(&self, caller: Caller) -> Node<R> {
         Node { inner: self.inner.clone(), caller }
     }
 
@@ -143,20 +148,20 @@ impl<R: Runtime> Node<R> {
         mut update: Arc<StateUpdate>,
     ) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
         let Some(token) = self.caller.token.as_deref() else {
-            let named =
+            let principal_for =
                 |name: &Arc<str>| Principal { name: name.to_string(), revision: update.view.auth.revision() };
-            return Ok((self.caller.name.as_ref().map(named).unwrap_or_default(), update));
+            return Ok((self.caller.common_name.as_ref().map(principal_for).unwrap_or_default(), update));
         };
         let principal = match &self.inner.credentials.tokens {
             TokenStore::None => None,
             TokenStore::Signed(signer) => signer.verify(token, self.wall_secs()),
             TokenStore::Simple(tokens) => {
-                let index = simple::index(token).ok_or(ClientError::InvalidAuthToken)?;
+                let index = simple::log_index(token).ok_or(ClientError::InvalidAuthToken)?;
                 if update.raft_status.applied <= index {
                     // A simple token that contains `index` was assigned by the entry at `index + 1`.
-                    let made_at = tokens.made_at(token).unwrap_or(index.saturating_add(1));
-                    if update.raft_status.applied < made_at {
-                        self.applied(made_at).await?;
+                    let assigned_index = tokens.assigned_index(token).unwrap_or(index.saturating_add(1));
+                    if update.raft_status.applied < assigned_index {
+                        self.wait_for_token_entry(assigned_index).await?;
                         update = self.latest();
                     }
                 }
@@ -168,13 +173,15 @@ impl<R: Runtime> Node<R> {
     }
 
     /// The caller's name, for logs. `None` without credentials, and for a token that this member does not know.
-    pub fn user(&self) -> Option<String> {
+    pub fn user_name(&self) -> Option<String> {
         let Some(token) = self.caller.token.as_deref() else {
-            return self.caller.name.as_ref().map(ToString::to_string);
+            return self.caller.common_name.as_ref().map(ToString::to_string);
         };
         match &self.inner.credentials.tokens {
             TokenStore::None => None,
-            TokenStore::Signed(signer) => signer.verify(token, self.wall_secs()).map(|who| who.name),
+            TokenStore::Signed(signer) => {
+                signer.verify(token, self.wall_secs()).map(|principal| principal.name)
+            }
             TokenStore::Simple(tokens) => tokens.user(token, self.inner.rt.now()),
         }
     }
@@ -185,14 +192,14 @@ impl<R: Runtime> Node<R> {
 
     /// Waits until this member has applied the entry that assigned a token. The token may come from a member that is
     /// ahead, or may be forged.
-    async fn applied(&self, index: u64) -> Result<(), ClientError> {
+    async fn wait_for_token_entry(&self, index: u64) -> Result<(), ClientError> {
         let rt = &self.inner.rt;
         let deadline = rt.now() + self.config().request_timeout();
         let reached = self
             .inner
             .latest_state
             .wait_for_or_timeout(|update| update.raft_status.applied >= index, rt.sleep_until(deadline));
-        match self.inner.stopping.or_open(reached).await {
+        match self.inner.stopping.run_until_open(reached).await {
             Some(true) => Ok(()),
             Some(false) => Err(ClientError::InvalidAuthToken),
             None => Err(ClientError::Stopped),
@@ -200,14 +207,14 @@ impl<R: Runtime> Node<R> {
     }
 
     /// Requires a logged-in user, if auth is enabled.
-    pub(crate) async fn require_known(&self) -> Result<(), ClientError> {
-        let (who, update) = self.principal().await?;
-        update.view.auth.permit_known(&who)
+    pub(crate) async fn require_authenticated(&self) -> Result<(), ClientError> {
+        let (principal, update) = self.principal().await?;
+        update.view.auth.require_authenticated(&principal)
     }
 
     /// Requires the role `root`, if auth is enabled.
     pub(crate) async fn require_admin(&self) -> Result<(), ClientError> {
-        let (who, update) = self.principal().await?;
-        update.view.auth.permit_admin(&who)
+        let (principal, update) = self.principal().await?;
+        update.view.auth.permit_admin(&principal)
     }
 }

@@ -6,96 +6,96 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
-const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
+const TOKEN_ALPHABET: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
 /// The random letters of a token. Uses two bytes per letter, to make the bias negligible.
-pub fn letters(secret: [u8; 32]) -> String {
+pub fn random_letters(secret: [u8; 32]) -> String {
     let letter = |pair: &[u8]| {
         let number = pair.iter().fold(0_usize, |number, byte| number << 8 | usize::from(*byte));
-        char::from(LETTERS[(number * LETTERS.len()) >> 16])
+        char::from(TOKEN_ALPHABET[(number * TOKEN_ALPHABET.len()) >> 16])
     };
     secret.chunks(2).map(letter).collect()
 }
 
 /// The log index in a simple token; `None` if the token has another format.
-pub fn index(token: &str) -> Option<u64> {
-    let (_, index) = token.split_once('.')?;
-    index.bytes().all(|byte| byte.is_ascii_digit()).then(|| index.parse().ok())?
+pub fn log_index(token: &str) -> Option<u64> {
+    let (_, log_index) = token.split_once('.')?;
+    log_index.bytes().all(|byte| byte.is_ascii_digit()).then(|| log_index.parse().ok())?
 }
 
 pub struct SimpleTokens {
     ttl: Span,
-    held: Mutex<LiveTokens>,
+    live_tokens: Mutex<LiveTokens>,
 }
 
 #[derive(Default)]
 struct LiveTokens {
-    by_token: BTreeMap<String, Holder>,
+    by_token: BTreeMap<String, TokenOwner>,
     /// When expired tokens are next removed.
-    sweep: Moment,
+    next_sweep_at: Moment,
 }
 
-struct Holder {
+struct TokenOwner {
     user: String,
     /// When the token expires. Every use extends it.
-    end: Moment,
+    expires_at: Moment,
 }
 
 impl LiveTokens {
     /// The key under which this member stores `token`. Also tries the previous index, because etcd before 3.5.3 puts
     /// the index of the assigning entry itself into the token.
-    fn name_of(&self, token: &str) -> Option<String> {
+    fn stored_token(&self, token: &str) -> Option<String> {
         if self.by_token.contains_key(token) {
             return Some(token.to_string());
         }
-        let (letters, _) = token.split_once('.')?;
-        let earlier = format!("{letters}.{}", index(token)?.checked_sub(1)?);
+        let (random_letters, _) = token.split_once('.')?;
+        let earlier = format!("{random_letters}.{}", log_index(token)?.checked_sub(1)?);
         self.by_token.contains_key(&earlier).then_some(earlier)
     }
 }
 
 impl SimpleTokens {
     pub fn new(ttl: Span) -> SimpleTokens {
-        SimpleTokens { ttl, held: Mutex::default() }
+        SimpleTokens { ttl, live_tokens: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, LiveTokens> {
-        self.held.lock().expect("nothing panics while it holds this lock")
+        self.live_tokens.lock().expect("nothing panics while it holds this lock")
     }
 
     pub fn apply(&self, change: TokenChange, now: Moment) {
-        let mut held = self.lock();
+        let mut live_tokens = self.lock();
         match change {
             TokenChange::Assigned { token, user } => {
                 // Expired tokens stay for at most one more `ttl`.
-                if held.sweep <= now {
-                    held.by_token.retain(|_, holder| holder.end > now);
-                    held.sweep = now + self.ttl;
+                if live_tokens.next_sweep_at <= now {
+                    live_tokens.by_token.retain(|_, owner| owner.expires_at > now);
+                    live_tokens.next_sweep_at = now + self.ttl;
                 }
-                held.by_token.insert(token, Holder { user, end: now + self.ttl });
+                live_tokens.by_token.insert(token, TokenOwner { user, expires_at: now + self.ttl });
             }
-            TokenChange::Dropped { user } => held.by_token.retain(|_, holder| holder.user != user),
-            TokenChange::AllDropped => held.by_token.clear(),
+            TokenChange::Dropped { user } => live_tokens.by_token.retain(|_, owner| owner.user != user),
+            TokenChange::AllDropped => live_tokens.by_token.clear(),
         }
     }
 
     /// The index of the entry that assigned the token, if it is known.
-    pub fn made_at(&self, token: &str) -> Option<u64> {
-        let known = self.lock().name_of(token)?;
-        index(&known).map(|before| before.saturating_add(1))
+    pub fn assigned_index(&self, token: &str) -> Option<u64> {
+        let known = self.lock().stored_token(token)?;
+        log_index(&known).map(|before| before.saturating_add(1))
     }
 
     /// Returns the user of an unexpired token, and resets the token's TTL.
     pub fn user(&self, token: &str, now: Moment) -> Option<String> {
-        let mut held = self.lock();
-        let token = &held.name_of(token)?;
-        let holder = held.by_token.get_mut(token)?;
-        if holder.end <= now {
-            held.by_token.remove(token);
+        let mut live_tokens = self.lock();
+        let token = &live_tokens.stored_token(token)?;
+        let owner = live_tokens.by_token.get_mut(token)?;
+        if owner.expires_at <= now {
+            live_tokens.by_token.remove(token);
             return None;
         }
-        holder.end = now + self.ttl;
-        Some(holder.user.clone())
+        owner.expires_at = now + self.ttl;
+        Some(owner.user.clone())
     }
 }
 
@@ -109,15 +109,15 @@ mod tests {
         Moment(0) + Span::secs(secs)
     }
 
-    fn given(tokens: &SimpleTokens, token: &str, user: &str, secs: u64) {
+    fn assign_token(tokens: &SimpleTokens, token: &str, user: &str, secs: u64) {
         tokens.apply(TokenChange::Assigned { token: token.to_string(), user: user.to_string() }, at(secs));
     }
 
     #[test]
     fn a_token_lives_as_long_as_it_is_used() {
         let tokens = SimpleTokens::new(TTL);
-        given(&tokens, "t.1", "ann", 0);
-        given(&tokens, "u.2", "ann", 0);
+        assign_token(&tokens, "t.1", "ann", 0);
+        assign_token(&tokens, "u.2", "ann", 0);
         for secs in [9, 18, 27] {
             assert_eq!(tokens.user("t.1", at(secs)).as_deref(), Some("ann"));
         }
@@ -131,7 +131,7 @@ mod tests {
     fn unused_tokens_are_removed() {
         let tokens = SimpleTokens::new(TTL);
         for secs in 0..100 {
-            given(&tokens, &format!("t.{secs}"), "ann", secs);
+            assign_token(&tokens, &format!("t.{secs}"), "ann", secs);
             assert!(tokens.lock().by_token.len() <= 20);
         }
     }
@@ -140,7 +140,7 @@ mod tests {
     fn tokens_are_removed_with_their_user_and_when_auth_is_disabled() {
         let tokens = SimpleTokens::new(TTL);
         for (token, user) in [("a.1", "ann"), ("b.2", "bob"), ("c.3", "ann")] {
-            given(&tokens, token, user, 0);
+            assign_token(&tokens, token, user, 0);
         }
         tokens.apply(TokenChange::Dropped { user: "ann".to_string() }, at(1));
         let users = |tokens: &SimpleTokens| ["a.1", "b.2", "c.3"].map(|token| tokens.user(token, at(1)));
@@ -150,24 +150,27 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_an_older_member_is_known_too() {
+    fn a_token_issued_by_an_older_etcd_is_accepted() {
         let tokens = SimpleTokens::new(TTL);
-        given(&tokens, "t.7", "ann", 0);
+        assign_token(&tokens, "t.7", "ann", 0);
         for token in ["t.7", "t.8"] {
-            assert_eq!((tokens.made_at(token), tokens.user(token, at(1)).as_deref()), (Some(8), Some("ann")));
+            assert_eq!(
+                (tokens.assigned_index(token), tokens.user(token, at(1)).as_deref()),
+                (Some(8), Some("ann"))
+            );
         }
         for other in ["t.6", "t.9", "u.7", "t"] {
-            assert_eq!((tokens.made_at(other), tokens.user(other, at(1))), (None, None), "{other}");
+            assert_eq!((tokens.assigned_index(other), tokens.user(other, at(1))), (None, None), "{other}");
         }
     }
 
     #[test]
     fn tokens_are_sixteen_letters_and_an_index() {
-        assert_eq!(letters([0; 32]), "a".repeat(16));
-        assert_eq!(letters([0xff; 32]), "Z".repeat(16));
-        assert_eq!(index("abc.17"), Some(17));
+        assert_eq!(random_letters([0; 32]), "a".repeat(16));
+        assert_eq!(random_letters([0xff; 32]), "Z".repeat(16));
+        assert_eq!(log_index("abc.17"), Some(17));
         for wrong in ["", "abc", "abc.", "abc.1.2", "abc.-1", "abc.+1", "abc.18446744073709551616", "a.b"] {
-            assert_eq!(index(wrong), None, "{wrong}");
+            assert_eq!(log_index(wrong), None, "{wrong}");
         }
     }
 }

@@ -5,47 +5,57 @@ use bytes::{Buf as _, BufMut as _};
 use detcd_core::{Line, MemberId, crc32c, wal};
 use std::{collections::BTreeMap, io};
 
-const FOLDER: &str = "member";
-const NAME: &str = "incarnations";
+const DIR: &str = "member";
+const FILE_NAME: &str = "incarnations";
 const MAGIC: &[u8] = b"detcdinc\x01\0\0\0";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Known {
-    pub own: Incarnation,
+pub struct KnownIncarnations {
+    pub own_incarnation: Incarnation,
     /// The first incarnation seen of each peer, keyed by the low 32 bits of its member ID.
     pub peers: BTreeMap<u32, Incarnation>,
 }
 
-impl Known {
+impl KnownIncarnations {
     /// Loads or creates the incarnations at startup. `replayed_wal` is `None` if the member has no WAL yet. A new
     /// incarnation is durable before the WAL exists, so that no crash can turn it into [`Incarnation::INHERITED`].
-    pub async fn open(rt: &impl Runtime, me: MemberId, log: Option<&wal::Replayed>) -> Result<Known, Fault> {
-        let fault = |error| Fault(format!("{FOLDER}/{NAME}: {error}"));
-        if let Some(log) = log {
-            match read(rt.disk()).await.map_err(fault)?.map(|bytes| Known::decode(me, &bytes)) {
+    pub async fn open(
+        rt: &impl Runtime,
+        me: MemberId,
+        replayed_wal: Option<&wal::ReplayedWal>,
+    ) -> Result<KnownIncarnations, Fault> {
+        let fault = |error| Fault(format!("{DIR}/{FILE_NAME}: {error}"));
+        if let Some(replayed_wal) = replayed_wal {
+            match read(rt.disk()).await.map_err(fault)?.map(|bytes| KnownIncarnations::decode(me, &bytes)) {
                 Some(Some(known)) => return Ok(known),
                 Some(None) => {
-                    let line = Line::new("ignoring a damaged file").with("path", format!("{FOLDER}/{NAME}"));
+                    let line =
+                        Line::new("ignoring a damaged file").with("path", format!("{DIR}/{FILE_NAME}"));
                     rt.log(Level::Warn, line);
                 }
                 None => {}
             }
             // A freshly restored directory starts a new history, so it gets a new incarnation. Any other existing WAL
             // is inherited.
-            if log.restored.is_none() || log.hard_state.term > wal::FOUNDING_TERM {
-                return Ok(Known { own: Incarnation::INHERITED, peers: BTreeMap::new() });
+            if replayed_wal.restored_snapshot.is_none() || replayed_wal.hard_state.term > wal::BOOTSTRAP_TERM
+            {
+                return Ok(KnownIncarnations {
+                    own_incarnation: Incarnation::INHERITED,
+                    peers: BTreeMap::new(),
+                });
             }
         }
-        let known = Known { own: Incarnation::random(rt.entropy()), peers: BTreeMap::new() };
+        let known =
+            KnownIncarnations { own_incarnation: Incarnation::random(rt.entropy()), peers: BTreeMap::new() };
         let mut is_logged = false;
         loop {
             match known.save(rt.disk(), me).await {
-                Err(error) if wal_writer::is_full(&error) => {
+                Err(error) if wal_writer::is_disk_full(&error) => {
                     if !std::mem::replace(&mut is_logged, true) {
                         let line = "the start waits for space; free some, and the member goes on by itself";
-                        rt.log(Level::Error, Line::new(line).text("error", error));
+                        rt.log(Level::Error, Line::new(line).with_text("error", error));
                     }
-                    rt.sleep_until(rt.now() + wal_writer::RETRY).await;
+                    rt.sleep_until(rt.now() + wal_writer::DISK_FULL_RETRY_DELAY).await;
                 }
                 saved => return saved.map(|()| known).map_err(fault),
             }
@@ -53,44 +63,48 @@ impl Known {
     }
 
     pub async fn save(&self, disk: &impl Disk, me: MemberId) -> io::Result<()> {
-        let (name, draft) = (format!("{FOLDER}/{NAME}"), format!("{FOLDER}/{NAME}.tmp"));
-        let mut file = disk.open(&draft).await?;
+        let (name, temp_path) = (format!("{DIR}/{FILE_NAME}"), format!("{DIR}/{FILE_NAME}.tmp"));
+        let mut file = disk.open(&temp_path).await?;
         file.truncate(0).await?;
         file.append(self.encode(me).into()).await?;
         file.sync().await?;
         drop(file);
-        disk.rename(&draft, &name).await?;
-        disk.sync_dir(FOLDER).await
+        disk.rename(&temp_path, &name).await?;
+        disk.sync_dir(DIR).await
     }
 
     fn encode(&self, me: MemberId) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         bytes.put_u64_le(me.0);
-        bytes.put_u32_le(self.own.0);
+        bytes.put_u32_le(self.own_incarnation.0);
         for (peer, incarnation) in &self.peers {
             bytes.put_u32_le(*peer);
             bytes.put_u32_le(incarnation.0);
         }
-        bytes.put_u32_le(crc32c::of(&bytes));
+        bytes.put_u32_le(crc32c::checksum(&bytes));
         bytes
     }
 
     /// `None` if the file is damaged or belongs to another member.
-    fn decode(me: MemberId, bytes: &[u8]) -> Option<Known> {
-        let (body, sum) = bytes.split_last_chunk()?;
-        let mut rest = body.strip_prefix(MAGIC).filter(|_| crc32c::of(body) == u32::from_le_bytes(*sum))?;
+    fn decode(me: MemberId, bytes: &[u8]) -> Option<KnownIncarnations> {
+        let (body, checksum) = bytes.split_last_chunk()?;
+        let mut rest =
+            body.strip_prefix(MAGIC).filter(|_| crc32c::checksum(body) == u32::from_le_bytes(*checksum))?;
         rest.try_get_u64_le().ok().filter(|id| *id == me.0)?;
         let mut next = || rest.try_get_u32_le().ok();
-        let own = Incarnation(next()?);
-        Some(Known { own, peers: std::iter::from_fn(|| Some((next()?, Incarnation(next()?)))).collect() })
+        let own_incarnation = Incarnation(next()?);
+        Some(KnownIncarnations {
+            own_incarnation,
+            peers: std::iter::from_fn(|| Some((next()?, Incarnation(next()?)))).collect(),
+        })
     }
 }
 
 async fn read(disk: &impl Disk) -> io::Result<Option<bytes::Bytes>> {
-    if !disk.list(FOLDER).await?.iter().any(|name| name == NAME) {
+    if !disk.list(DIR).await?.iter().any(|name| name == FILE_NAME) {
         return Ok(None);
     }
-    disk.open(&format!("{FOLDER}/{NAME}")).await?.read_at(0, usize::MAX).await.map(Some)
+    disk.open(&format!("{DIR}/{FILE_NAME}")).await?.read_at(0, usize::MAX).await.map(Some)
 }
 
 #[cfg(test)]
@@ -100,16 +114,19 @@ mod tests {
     #[test]
     fn the_format_is_fixed_and_any_damage_is_noticed() {
         let (me, peers) = (MemberId(0x0102), [(7, Incarnation(0x30))].into());
-        let known = Known { own: Incarnation(0x20), peers };
+        let known = KnownIncarnations { own_incarnation: Incarnation(0x20), peers };
         let bytes = known.encode(me);
         let body = b"detcdinc\x01\0\0\0\x02\x01\0\0\0\0\0\0\x20\0\0\0\x07\0\0\0\x30\0\0\0";
-        assert_eq!(bytes, [&body[..], &crc32c::of(body).to_le_bytes()].concat());
-        assert_eq!(Known::decode(me, &bytes), Some(known));
-        assert_eq!(Known::decode(MemberId(3), &bytes), None);
+        assert_eq!(bytes, [&body[..], &crc32c::checksum(body).to_le_bytes()].concat());
+        assert_eq!(KnownIncarnations::decode(me, &bytes), Some(known));
+        assert_eq!(KnownIncarnations::decode(MemberId(3), &bytes), None);
         for at in 0..bytes.len() {
             let mut flipped = bytes.clone();
             flipped[at] ^= 4;
-            assert_eq!((Known::decode(me, &flipped), Known::decode(me, &bytes[..at])), (None, None));
+            assert_eq!(
+                (KnownIncarnations::decode(me, &flipped), KnownIncarnations::decode(me, &bytes[..at])),
+                (None, None)
+            );
         }
     }
 }

@@ -8,27 +8,27 @@ mod install;
 mod receive;
 mod send;
 
-pub use install::{Decision, Installer};
+pub use install::{SnapshotDecision, SnapshotInstaller};
 pub use receive::{InboundStreams, Receiver};
-pub use send::{Outgoing, Sender};
+pub use send::{Sender, SenderCommand};
 
 use crate::{runtime::pipe::Ack, storage::checkpoint_files as files};
-use detcd_core::{Span, checkpoint::Sums};
+use detcd_core::{Span, checkpoint::Checksums};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
 };
 
 /// Timeout for sending or receiving one chunk of a snapshot.
-const PIECE_TIMEOUT: Span = Span::secs(30);
+const CHUNK_TIMEOUT: Span = Span::secs(30);
 
 /// Lower bound of the size limit for received snapshots, whatever the member's quota.
-const IMAGE_BYTES_MIN: u64 = 16 << 30;
+const IMAGE_SIZE_LIMIT_MIN: u64 = 16 << 30;
 
 /// A fully received snapshot image in a temporary file.
 struct ReceivedSnapshot {
     bytes: u64,
-    sums: Sums,
+    checksums: Checksums,
     ack: Ack,
 }
 
@@ -49,10 +49,10 @@ impl ReceivedSnapshots {
 /// The maximum size of a received image: several times this member's quota, because peers may have a larger quota.
 /// `quota` is the configured value: 0 is etcd's default, and a negative number means unlimited.
 pub fn bytes_max(quota: i64) -> u64 {
-    u64::try_from(quota).map_or(u64::MAX, |quota| quota.saturating_mul(4).max(IMAGE_BYTES_MIN))
+    u64::try_from(quota).map_or(u64::MAX, |quota| quota.saturating_mul(4).max(IMAGE_SIZE_LIMIT_MIN))
 }
 
 /// The path of the file that receives stream `number`. The next start removes such files.
 fn temporary_path(number: u64) -> String {
-    files::draft(&format!("received.{number}"))
+    files::temp_path(&format!("received.{number}"))
 }

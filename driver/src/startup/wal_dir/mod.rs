@@ -5,57 +5,60 @@
 mod links;
 mod owner;
 
-pub(super) use links::{point, relink};
+pub(super) use links::{ensure_symlink, replace_symlink};
 
 use super::{
     Files, self_restore,
-    text::{describe, shell_word},
+    text::{format_path_error, shell_quote},
 };
 use crate::Level;
 use detcd_core::{
     Line,
-    checkpoint::{Located, snap},
+    checkpoint::{BackendPosition, snap},
     wal::SegmentName,
 };
-use links::{LOG, Location, ResolvedFolder, canonical, follow, place};
-use owner::{Other, is_same};
+use links::{Location, ResolvedDir, WAL_DIR, location, resolve_member_dir, try_canonicalize};
+use owner::{ForeignOwner, is_same_inode};
 use std::path::{Path, PathBuf};
 
 /// The subdirectory that receives the imported WAL if `member/wal` is a symlink.
-pub(super) const IMPORTED: &str = "imported";
+pub(super) const IMPORTED_DIR: &str = "imported";
 /// The subdirectory of `--wal-dir` that keeps etcd's original WAL after an import.
-const ASIDE: &str = "before-import";
+const BACKUP_DIR: &str = "before-import";
 /// Temporary names of the old and the new WAL's directories while they are swapped.
-const OLD: &str = "import.old";
-const NEW: &str = "import.new";
+const OLD_WAL_TEMP_DIR: &str = "import.old";
+const NEW_WAL_TEMP_DIR: &str = "import.new";
 
 /// The action that sets up `member/wal` at startup.
-enum Choice {
+enum WalDirAction {
     /// Do nothing: `member/wal` is an ordinary directory, or missing.
-    Stay,
+    NoSymlink,
     /// `member/wal` already resolves to this directory.
-    Keep(PathBuf),
+    KeepSymlink(PathBuf),
     /// Swap the imported WAL, which is in a subdirectory of `--wal-dir`, with etcd's WAL, or resume an interrupted
     /// swap.
-    Exchange { dedicated: PathBuf, imported: Option<PathBuf> },
+    SwapImportedWal { dedicated_dir: PathBuf, imported: Option<PathBuf> },
     /// Make `member/wal` a symlink to this directory.
-    Link(PathBuf),
+    CreateSymlink(PathBuf),
 }
 
 /// Fails if a start on this data directory would use another data directory's WAL, or miss its WAL. Changes nothing.
 ///
 /// Returns whether `member/wal` links to another data directory's WAL, which `wal_dir_flag` replaces. Call this before
 /// locking the directory, which can destroy the evidence.
-pub(super) fn check(fs: Files, data_dir: &Path, given: Option<&Path>) -> Result<bool, String> {
-    choose(fs, data_dir, given, false)?;
-    Ok(matches!(follow(fs, data_dir, LOG)?, Some(ResolvedFolder { place: Location::Other(_), .. })))
+pub(super) fn check(fs: Files, data_dir: &Path, wal_dir_flag: Option<&Path>) -> Result<bool, String> {
+    choose_action(fs, data_dir, wal_dir_flag, false)?;
+    Ok(matches!(
+        resolve_member_dir(fs, data_dir, WAL_DIR)?,
+        Some(ResolvedDir { location: Location::Foreign(_), .. })
+    ))
 }
 
 /// Fails if `member/snap` leads to the checkpoints of another data directory.
-pub fn check_snaps(fs: Files, data_dir: &Path) -> Result<(), String> {
-    match follow(fs, data_dir, snap::FOLDER)? {
-        Some(ResolvedFolder { folder, place: Location::Other(other) }) => {
-            Err(of_copy(fs, data_dir, snap::FOLDER, &folder, &other))
+pub fn check_snap_dir(fs: Files, data_dir: &Path) -> Result<(), String> {
+    match resolve_member_dir(fs, data_dir, snap::SNAP_DIR)? {
+        Some(ResolvedDir { dir, location: Location::Foreign(other) }) => {
+            Err(copied_dir_error(fs, data_dir, snap::SNAP_DIR, &dir, &other))
         }
         _ => Ok(()),
     }
@@ -65,49 +68,54 @@ pub fn check_snaps(fs: Files, data_dir: &Path) -> Result<(), String> {
 ///
 /// Fails if this member's WAL is elsewhere or missing, or if the directory holds another member's WAL. `is_copy` is the
 /// result of [`check`].
-pub(super) fn dedicate(
+pub(super) fn link_wal_dir(
     fs: Files,
     data_dir: &Path,
-    given: Option<&Path>,
+    wal_dir_flag: Option<&Path>,
     is_copy: bool,
 ) -> Result<(), String> {
-    let link = data_dir.join(LOG);
-    let dedicated = match choose(fs, data_dir, given, is_copy)? {
-        Choice::Stay => return Ok(()),
-        Choice::Exchange { dedicated, imported } => return exchange_logs(fs, data_dir, &dedicated, imported),
-        Choice::Keep(folder) => folder,
-        Choice::Link(given) => {
-            fs.make_folder(&given)?;
-            fs.make_folder(&data_dir.join("member"))?;
-            let dedicated = fs.canonicalize(&given).map_err(|error| describe("open", &given, &error))?;
+    let link = data_dir.join(WAL_DIR);
+    let dedicated_dir = match choose_action(fs, data_dir, wal_dir_flag, is_copy)? {
+        WalDirAction::NoSymlink => return Ok(()),
+        WalDirAction::SwapImportedWal { dedicated_dir, imported } => {
+            return swap_wals(fs, data_dir, &dedicated_dir, imported);
+        }
+        WalDirAction::KeepSymlink(dir) => dir,
+        WalDirAction::CreateSymlink(wal_dir_flag) => {
+            fs.create_dir_all(&wal_dir_flag)?;
+            fs.create_dir_all(&data_dir.join("member"))?;
+            let dedicated_dir = fs
+                .canonicalize(&wal_dir_flag)
+                .map_err(|error| format_path_error("open", &wal_dir_flag, &error))?;
             if !fs.is_symlink(&link) {
-                if canonical(fs, &link)?.as_ref() == Some(&dedicated) {
+                if try_canonicalize(fs, &link)?.as_ref() == Some(&dedicated_dir) {
                     return Ok(());
                 }
-                fs.remove_folder(&link)?;
+                fs.remove_dir(&link)?;
             }
-            dedicated
+            dedicated_dir
         }
     };
-    if point(fs, data_dir, &link, &dedicated)? {
-        let line = Line::new("linked the dedicated WAL directory").text("path", link.display());
-        fs.log(Level::Info, line.text("wal-dir", dedicated.display()));
+    if ensure_symlink(fs, data_dir, &link, &dedicated_dir)? {
+        let line = Line::new("linked the dedicated WAL directory").with_text("path", link.display());
+        fs.log(Level::Info, line.with_text("wal-dir", dedicated_dir.display()));
     }
     Ok(())
 }
 
 /// Records this data directory as the owner of its external WAL and snap directories, so that a copy of it cannot use
 /// them.
-pub(super) fn claim(fs: Files, data_dir: &Path) -> Result<(), String> {
-    for name in [LOG, snap::FOLDER] {
-        let Some(ResolvedFolder { folder, place: Location::Outside }) = follow(fs, data_dir, name)? else {
+pub(super) fn claim_external_dirs(fs: Files, data_dir: &Path) -> Result<(), String> {
+    for name in [WAL_DIR, snap::SNAP_DIR] {
+        let Some(ResolvedDir { dir, location: Location::Outside }) = resolve_member_dir(fs, data_dir, name)?
+        else {
             continue;
         };
-        if let Err(error) = owner::claim(fs, data_dir, &folder) {
+        if let Err(error) = owner::claim(fs, data_dir, &dir) {
             // Only warn, so that a member with a full disk can still start.
             fs.log(
                 Level::Warn,
-                Line::new("a copy of this data directory would use the same log").text("error", error),
+                Line::new("a copy of this data directory would use the same log").with_text("error", error),
             );
         }
     }
@@ -115,174 +123,186 @@ pub(super) fn claim(fs: Files, data_dir: &Path) -> Result<(), String> {
 }
 
 /// The directory that `member/wal` or `member/snap` resolves to, unless another data directory owns it.
-pub(super) fn own_folder(fs: Files, data_dir: &Path, name: &str) -> Result<Option<PathBuf>, String> {
-    let found = follow(fs, data_dir, name)?.filter(|found| !matches!(found.place, Location::Other(_)));
-    Ok(found.map(|found| found.folder))
+pub(super) fn owned_dir(fs: Files, data_dir: &Path, name: &str) -> Result<Option<PathBuf>, String> {
+    let found = resolve_member_dir(fs, data_dir, name)?
+        .filter(|found| !matches!(found.location, Location::Foreign(_)));
+    Ok(found.map(|found| found.dir))
 }
 
 /// Links `member/wal` to a WAL that a restore wrote elsewhere. The WAL stays unowned until the first start, because the
 /// restored data directory may still be copied into place.
-pub(super) fn link_restored(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
-    let link = data_dir.join(LOG);
+pub(super) fn link_restored(fs: Files, data_dir: &Path, wal: &Path) -> Result<(), String> {
+    let link = data_dir.join(WAL_DIR);
     if fs.exists(&link) {
         return Ok(());
     }
-    let log = fs.canonicalize(log).map_err(|error| describe("open", log, &error))?;
-    point(fs, data_dir, &link, &log)?;
-    if let Location::Inside = place(fs, data_dir, LOG, &log) { Ok(()) } else { owner::offer(fs, &log) }
-}
-
-/// The WAL directory of a stopped member, for read-only tools.
-pub fn log_of(fs: Files, data_dir: &Path, warn: impl FnOnce(String)) -> PathBuf {
-    match follow(fs, data_dir, LOG) {
-        Ok(Some(found)) => {
-            if let Location::Other(other) = found.place {
-                warn(format!("{} is the log of {}", found.folder.display(), name_of(&other)));
-            }
-            found.folder
-        }
-        _ => data_dir.join(LOG),
+    let wal = fs.canonicalize(wal).map_err(|error| format_path_error("open", wal, &error))?;
+    ensure_symlink(fs, data_dir, &link, &wal)?;
+    if let Location::Inside = location(fs, data_dir, WAL_DIR, &wal) {
+        Ok(())
+    } else {
+        owner::mark_unowned(fs, &wal)
     }
 }
 
-fn choose(fs: Files, data_dir: &Path, given: Option<&Path>, is_copy: bool) -> Result<Choice, String> {
-    check_snaps(fs, data_dir)?;
-    let link = data_dir.join(LOG);
-    let (own, others) = match follow(fs, data_dir, LOG)? {
-        Some(ResolvedFolder { folder, place: Location::Other(other) }) => (None, Some((folder, other))),
-        Some(ResolvedFolder { place: Location::Outside, .. }) if is_copy => (None, None),
-        found => (found.map(|found| found.folder), None),
+/// The WAL directory of a stopped member, for read-only tools.
+pub fn resolve_for_reading(fs: Files, data_dir: &Path, warn: impl FnOnce(String)) -> PathBuf {
+    match resolve_member_dir(fs, data_dir, WAL_DIR) {
+        Ok(Some(found)) => {
+            if let Location::Foreign(other) = found.location {
+                warn(format!("{} is the log of {}", found.dir.display(), describe_owner(&other)));
+            }
+            found.dir
+        }
+        _ => data_dir.join(WAL_DIR),
+    }
+}
+
+fn choose_action(
+    fs: Files,
+    data_dir: &Path,
+    wal_dir_flag: Option<&Path>,
+    is_copy: bool,
+) -> Result<WalDirAction, String> {
+    check_snap_dir(fs, data_dir)?;
+    let link = data_dir.join(WAL_DIR);
+    let (own, foreign) = match resolve_member_dir(fs, data_dir, WAL_DIR)? {
+        Some(ResolvedDir { dir, location: Location::Foreign(other) }) => (None, Some((dir, other))),
+        Some(ResolvedDir { location: Location::Outside, .. }) if is_copy => (None, None),
+        found => (found.map(|found| found.dir), None),
     };
-    let refuse = |others: Option<(PathBuf, Other)>| match others {
-        Some((folder, other)) => Err(of_copy(fs, data_dir, LOG, &folder, &other)),
+    let refuse = |foreign: Option<(PathBuf, ForeignOwner)>| match foreign {
+        Some((dir, other)) => Err(copied_dir_error(fs, data_dir, WAL_DIR, &dir, &other)),
         None => Ok(()),
     };
     let keep = |own: Option<PathBuf>| {
         if !fs.is_symlink(&link) {
-            return Ok(Choice::Stay);
+            return Ok(WalDirAction::NoSymlink);
         }
-        check_log(fs, data_dir, own.as_ref().unwrap_or(&link))?;
-        Ok(own.map_or(Choice::Stay, Choice::Keep))
+        require_wal(fs, data_dir, own.as_ref().unwrap_or(&link))?;
+        Ok(own.map_or(WalDirAction::NoSymlink, WalDirAction::KeepSymlink))
     };
-    let Some(given) = given else {
-        refuse(others)?;
+    let Some(wal_dir_flag) = wal_dir_flag else {
+        refuse(foreign)?;
         return keep(own);
     };
-    let is_used = own.as_deref().map_or(Ok(false), |own| fs.has_log(own))?;
-    if let Some(dedicated) = canonical(fs, given)? {
+    let is_used = own.as_deref().map_or(Ok(false), |own| fs.has_wal(own))?;
+    if let Some(dedicated_dir) = try_canonicalize(fs, wal_dir_flag)? {
         let is_import = |own: &PathBuf| {
-            let name = own.strip_prefix(&dedicated).unwrap_or(Path::new("")).to_string_lossy();
-            name.starts_with(IMPORTED) && !name.contains('/')
+            let name = own.strip_prefix(&dedicated_dir).unwrap_or(Path::new("")).to_string_lossy();
+            name.starts_with(IMPORTED_DIR) && !name.contains('/')
         };
         if is_used && own.as_ref().is_some_and(is_import) {
-            return Ok(Choice::Exchange { dedicated, imported: own });
+            return Ok(WalDirAction::SwapImportedWal { dedicated_dir, imported: own });
         }
-        if own.as_ref().is_some_and(|own| is_same(fs, own, &dedicated)) && !fs.exists(dedicated.join(NEW)) {
+        if own.as_ref().is_some_and(|own| is_same_inode(fs, own, &dedicated_dir))
+            && !fs.exists(dedicated_dir.join(NEW_WAL_TEMP_DIR))
+        {
             return keep(own);
         }
-        let is_log = fs.has_log(&dedicated)? || fs.exists(dedicated.join(NEW));
-        if is_log && let Location::Other(other) = place(fs, data_dir, LOG, &dedicated) {
+        let has_wal = fs.has_wal(&dedicated_dir)? || fs.exists(dedicated_dir.join(NEW_WAL_TEMP_DIR));
+        if has_wal && let Location::Foreign(other) = location(fs, data_dir, WAL_DIR, &dedicated_dir) {
             return Err(match own.filter(|_| is_used) {
                 Some(own) => format!(
                     "--wal-dir {} is the log of {}, and that of {} is in {own}: start with `--wal-dir {own}`",
-                    given.display(),
-                    name_of(&other),
+                    wal_dir_flag.display(),
+                    describe_owner(&other),
                     data_dir.display(),
-                    own = word(&own)
+                    own = quote_path(&own)
                 ),
-                None if !fs.exists(data_dir.join(snap::FOLDER).join(snap::BACKEND)) => format!(
+                None if !fs.exists(data_dir.join(snap::SNAP_DIR).join(snap::BACKEND_FILE)) => format!(
                     "--wal-dir {} is the log of {}: a new member needs an empty directory. If the other one no longer exists, \
                      `truncate -s 0 {}` lets this one continue the log",
-                    given.display(),
-                    name_of(&other),
-                    word(&dedicated.join(owner::FILE))
+                    wal_dir_flag.display(),
+                    describe_owner(&other),
+                    quote_path(&dedicated_dir.join(owner::OWNER_FILE))
                 ),
                 None => {
-                    check_origin(fs, data_dir, &dedicated)?;
-                    of_copy(fs, data_dir, LOG, &dedicated, &other)
+                    check_wal_matches_restore(fs, data_dir, &dedicated_dir)?;
+                    copied_dir_error(fs, data_dir, WAL_DIR, &dedicated_dir, &other)
                 }
             });
         }
-        if fs.exists(dedicated.join(NEW)) {
-            return Ok(Choice::Exchange { dedicated, imported: own });
+        if fs.exists(dedicated_dir.join(NEW_WAL_TEMP_DIR)) {
+            return Ok(WalDirAction::SwapImportedWal { dedicated_dir, imported: own });
         }
     }
     let place = own.as_deref().unwrap_or(&link);
-    match (is_used, fs.has_log(given)?) {
+    match (is_used, fs.has_wal(wal_dir_flag)?) {
         (true, false) => {
             return Err(format!(
                 "the log of this member is in {from}, and --wal-dir names {to}: start without the flag, or move the files \
                  there with `mkdir -p {to} && mv {from}/*.wal {to}`",
-                from = word(place),
-                to = word(given)
+                from = quote_path(place),
+                to = quote_path(wal_dir_flag)
             ));
         }
         (true, true) => {
             return Err(format!(
                 "there are two logs, in {0} and in --wal-dir {1}{2}: move away the one that this member does not use, with \
                  `mv {0} {0}.old` or `mv {1} {1}.old`",
-                word(place),
-                word(given),
-                if are_equal(fs, place, given)? { ", with the same content" } else { "" }
+                quote_path(place),
+                quote_path(wal_dir_flag),
+                if are_wals_equal(fs, place, wal_dir_flag)? { ", with the same content" } else { "" }
             ));
         }
-        (false, true) => check_origin(fs, data_dir, given)?,
+        (false, true) => check_wal_matches_restore(fs, data_dir, wal_dir_flag)?,
         (false, false) => {
-            refuse(others)?;
-            check_log(fs, data_dir, given)?;
+            refuse(foreign)?;
+            require_wal(fs, data_dir, wal_dir_flag)?;
         }
     }
-    Ok(Choice::Link(given.to_path_buf()))
+    Ok(WalDirAction::CreateSymlink(wal_dir_flag.to_path_buf()))
 }
 
 /// The error message for a copied data directory that links to a directory of its original.
-fn of_copy(fs: Files, data_dir: &Path, name: &str, folder: &Path, other: &Other) -> String {
+fn copied_dir_error(fs: Files, data_dir: &Path, name: &str, dir: &Path, other: &ForeignOwner) -> String {
     let copy = data_dir.join(name);
-    let is_replaced = other.data_dir.as_deref().is_some_and(|path| is_same(fs, path, data_dir));
+    let is_replaced = other.data_dir.as_deref().is_some_and(|path| is_same_inode(fs, path, data_dir));
     format!(
-        "{folder} belongs to {}{}. {} is a copy of that, or was moved from another disk. Stop the original and give the copy \
-         files of its own: `rm -f {copy} && cp -a {folder} {copy}`, then start it{}. If the original no longer exists, \
+        "{dir} belongs to {}{}. {} is a copy of that, or was moved from another disk. Stop the original and give the copy \
+         files of its own: `rm -f {copy} && cp -a {dir} {copy}`, then start it{}. If the original no longer exists, \
          `truncate -s 0 {owner}` lets the next start have the files",
-        name_of(other),
+        describe_owner(other),
         if is_replaced { " that was there before" } else { "" },
         data_dir.display(),
-        if name == LOG { " without --wal-dir" } else { "" },
-        folder = word(folder),
-        copy = word(&copy),
-        owner = word(&folder.join(owner::FILE)),
+        if name == WAL_DIR { " without --wal-dir" } else { "" },
+        dir = quote_path(dir),
+        copy = quote_path(&copy),
+        owner = quote_path(&dir.join(owner::OWNER_FILE)),
     )
 }
 
-fn name_of(other: &Other) -> String {
+fn describe_owner(other: &ForeignOwner) -> String {
     match &other.data_dir {
         Some(path) => format!("the data directory {}", path.display()),
         None => "another data directory".to_owned(),
     }
 }
 
-fn word(path: &Path) -> String {
-    shell_word(&path.display().to_string())
+fn quote_path(path: &Path) -> String {
+    shell_quote(&path.display().to_string())
 }
 
 /// Whether two WAL directories have identical segments.
-fn are_equal(fs: Files, one: &Path, other: &Path) -> Result<bool, String> {
+fn are_wals_equal(fs: Files, one: &Path, other: &Path) -> Result<bool, String> {
     let names = fs.segments(one)?;
-    let content = |folder: &Path, name: &SegmentName| fs.read(folder.join(name.file_name())).ok();
+    let content = |dir: &Path, name: &SegmentName| fs.read(dir.join(name.file_name())).ok();
     Ok(names == fs.segments(other)? && names.iter().all(|name| content(one, name) == content(other, name)))
 }
 
 /// Fails if a member has run on this data directory and its WAL is gone: the WAL's disk may not be mounted.
-fn check_log(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
-    let has_run = fs.exists(data_dir.join(snap::FOLDER).join(snap::BACKEND))
+fn require_wal(fs: Files, data_dir: &Path, wal: &Path) -> Result<(), String> {
+    let has_run = fs.exists(data_dir.join(snap::SNAP_DIR).join(snap::BACKEND_FILE))
         && !self_restore::is_unfinished(fs, data_dir);
-    if !has_run || fs.has_log(log)? {
+    if !has_run || fs.has_wal(wal)? {
         return Ok(());
     }
-    let place = fs.read_link(log).unwrap_or_else(|_| log.to_path_buf());
-    let moved = moved_log(fs, data_dir, &place)?.map_or_else(String::new, |log| {
+    let place = fs.read_link(wal).unwrap_or_else(|_| wal.to_path_buf());
+    let moved = find_moved_wal(fs, data_dir, &place)?.map_or_else(String::new, |wal| {
         format!(
             " If the data directory was moved, its log is now in {0}: start with `--wal-dir {0}`.",
-            word(&log)
+            quote_path(&wal)
         )
     });
     Err(format!(
@@ -295,27 +315,27 @@ fn check_log(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
 
 /// Fails if the data directory was restored from a snapshot for which this WAL has no snapshot record. The WAL then
 /// belongs to another member or predates the restore, and the snapshot would be ignored.
-fn check_origin(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
-    let snaps = data_dir.join(snap::FOLDER);
-    let backend = snaps.join(snap::BACKEND);
-    if !fs.has_own_backend(&snaps) {
+fn check_wal_matches_restore(fs: Files, data_dir: &Path, wal: &Path) -> Result<(), String> {
+    let snap_dir = data_dir.join(snap::SNAP_DIR);
+    let backend = snap_dir.join(snap::BACKEND_FILE);
+    if !fs.has_independent_backend(&snap_dir) {
         return Ok(());
     }
     // Recovery reports corrupt files later.
-    let Ok(Located { index, term, .. }) = fs.locate(&backend) else { return Ok(()) };
-    let Ok(replayed) = fs.replay(log, index) else { return Ok(()) };
-    let is_restored = fs.exists(snaps.join(snap::file_name(term, index)));
+    let Ok(BackendPosition { index, term, .. }) = fs.read_log_position(&backend) else { return Ok(()) };
+    let Ok(replayed) = fs.replay_wal(wal, index) else { return Ok(()) };
+    let is_restored = fs.exists(snap_dir.join(snap::file_name(term, index)));
     let is_known = replayed.snapshots.iter().any(|mark| (mark.term, mark.index) == (term, index));
     // After newer checkpoints, the segment with the snapshot record may have been purged.
-    let is_forgotten = replayed.snapshots.iter().all(|mark| mark.index > index)
+    let is_purged = replayed.snapshots.iter().all(|mark| mark.index > index)
         && replayed.entries.first().is_none_or(|first| first.index > index.saturating_add(1));
-    if !is_restored || is_known || is_forgotten {
+    if !is_restored || is_known || is_purged {
         return Ok(());
     }
     Err(format!(
         "the log in --wal-dir {} is older than the snapshot that {} was restored from: name the --wal-dir of the restore, or \
          restore again with an empty one",
-        log.display(),
+        wal.display(),
         data_dir.display()
     ))
 }
@@ -323,63 +343,64 @@ fn check_origin(fs: Files, data_dir: &Path, log: &Path) -> Result<(), String> {
 /// After an import, the new WAL is in a subdirectory of `--wal-dir`, and etcd's WAL in `--wal-dir` itself. Swaps them,
 /// so that etcd finds the newest WAL if it is restarted with the same flag. After a crash, the next start resumes the
 /// swap.
-fn exchange_logs(
+fn swap_wals(
     fs: Files,
     data_dir: &Path,
-    dedicated: &Path,
+    dedicated_dir: &Path,
     imported: Option<PathBuf>,
 ) -> Result<(), String> {
-    let (old, new) = (dedicated.join(OLD), dedicated.join(NEW));
-    owner::release(fs, dedicated)?;
+    let (old, new) = (dedicated_dir.join(OLD_WAL_TEMP_DIR), dedicated_dir.join(NEW_WAL_TEMP_DIR));
+    owner::release(fs, dedicated_dir)?;
     // The steps below rely on renames that a killed process may not have fsynced.
-    fs.sync_folder(dedicated)?;
+    fs.fsync_dir(dedicated_dir)?;
     if !fs.exists(&new) {
-        if fs.exists(&old) || fs.has_log(dedicated)? {
-            fs.make_folder(&old)?;
-            move_log(fs, dedicated, &old)?;
-            let aside = fs.free_name(dedicated, ASIDE);
-            let members = fs.names(data_dir)?.into_iter().map(|name| data_dir.join(name).join("member"));
+        if fs.exists(&old) || fs.has_wal(dedicated_dir)? {
+            fs.create_dir_all(&old)?;
+            move_wal(fs, dedicated_dir, &old)?;
+            let backup_dir = fs.unused_path(dedicated_dir, BACKUP_DIR);
+            let members =
+                fs.list_sorted(data_dir)?.into_iter().map(|name| data_dir.join(name).join("member"));
             for member in members.filter(|member| fs.is_symlink(member.join("wal"))) {
                 let link = member.join("wal");
-                if fs.canonicalize(&link).is_ok_and(|target| target == *dedicated) {
-                    point(fs, data_dir, &link, &aside)?;
+                if fs.canonicalize(&link).is_ok_and(|target| target == *dedicated_dir) {
+                    ensure_symlink(fs, data_dir, &link, &backup_dir)?;
                 }
-                fs.sync_folder(&member)?;
+                fs.fsync_dir(&member)?;
             }
-            fs.move_to(&old, &aside)?;
-            fs.log(Level::Info, Line::new("kept the original log").text("path", aside.display()));
+            fs.rename_durably(&old, &backup_dir)?;
+            fs.log(Level::Info, Line::new("kept the original log").with_text("path", backup_dir.display()));
         }
-        fs.move_to(&imported.ok_or("the imported log is missing")?, &new)?;
+        fs.rename_durably(&imported.ok_or("the imported log is missing")?, &new)?;
     }
-    move_log(fs, &new, dedicated)?;
-    point(fs, data_dir, &data_dir.join(LOG), dedicated)?;
-    fs.sync_folder(&data_dir.join("member"))?;
+    move_wal(fs, &new, dedicated_dir)?;
+    ensure_symlink(fs, data_dir, &data_dir.join(WAL_DIR), dedicated_dir)?;
+    fs.fsync_dir(&data_dir.join("member"))?;
     owner::release(fs, &new)?;
     // Move stray files too, such as a write-access probe left by a power loss. They would make the `rmdir` fail at
     // every start.
-    for name in fs.names(&new)? {
-        fs.move_to(&new.join(&name), &dedicated.join(&name))?;
+    for name in fs.list_sorted(&new)? {
+        fs.rename_durably(&new.join(&name), &dedicated_dir.join(&name))?;
     }
-    fs.remove_folder(&new)
+    fs.remove_dir(&new)
 }
 
 /// Looks for the WAL of a moved data directory, by trying each suffix of `stale_path` under `data_dir`.
-fn moved_log(fs: Files, data_dir: &Path, gone: &Path) -> Result<Option<PathBuf>, String> {
-    let mut end = gone.components();
-    while end.next().is_some() {
-        let inner = data_dir.join(end.as_path());
-        if end.as_path().is_relative() && end.as_path() != Path::new("") && fs.has_log(&inner)? {
+fn find_moved_wal(fs: Files, data_dir: &Path, stale_path: &Path) -> Result<Option<PathBuf>, String> {
+    let mut suffix = stale_path.components();
+    while suffix.next().is_some() {
+        let inner = data_dir.join(suffix.as_path());
+        if suffix.as_path().is_relative() && suffix.as_path() != Path::new("") && fs.has_wal(&inner)? {
             return Ok(Some(inner));
         }
     }
     Ok(None)
 }
 
-fn move_log(fs: Files, from: &Path, to: &Path) -> Result<(), String> {
+fn move_wal(fs: Files, from: &Path, to: &Path) -> Result<(), String> {
     for name in fs.segments(from)?.iter().map(SegmentName::file_name) {
         let path = from.join(&name);
-        fs.rename(&path, &to.join(&name)).map_err(|error| describe("rename", &path, &error))?;
+        fs.rename(&path, &to.join(&name)).map_err(|error| format_path_error("rename", &path, &error))?;
     }
-    fs.sync_folder(to)?;
-    fs.sync_folder(from)
+    fs.fsync_dir(to)?;
+    fs.fsync_dir(from)
 }

@@ -3,7 +3,7 @@
 use crate::{
     api::grpc::Services,
     observe::GatewayClient,
-    protocol::{descriptors, frames::HEAD},
+    protocol::{descriptors, frames::FRAME_HEADER_BYTES},
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::{HeaderMap, HeaderValue, Request, Version, header};
@@ -21,7 +21,7 @@ use tonic::{Code, Status, body::Body};
 
 /// Prepends the gRPC frame header to an uncompressed message.
 pub fn frame(message: &[u8]) -> Bytes {
-    let mut frame = BytesMut::with_capacity(HEAD + message.len());
+    let mut frame = BytesMut::with_capacity(FRAME_HEADER_BYTES + message.len());
     frame.put_u8(0);
     // The gateway limits requests far below 4 GiB.
     frame.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
@@ -32,12 +32,12 @@ pub fn frame(message: &[u8]) -> Bytes {
 /// Starts an in-process gRPC call. `body` holds the framed requests.
 pub async fn call<B>(
     services: &Services,
-    caller: Option<IpAddr>,
+    client_ip: Option<IpAddr>,
     method: &MethodDescriptor,
     metadata: HeaderMap,
     body: B,
     deadline: Option<Instant>,
-) -> Result<Replies, Status>
+) -> Result<ResponseReader, Status>
 where
     B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
@@ -50,16 +50,22 @@ where
     *request.headers_mut() = metadata;
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
-    if let Some(caller) = caller {
-        request.extensions_mut().insert(GatewayClient(caller));
+    if let Some(client_ip) = client_ip {
+        request.extensions_mut().insert(GatewayClient(client_ip));
     }
-    let (head, body) = services.call_until(deadline, None, request).await.into_parts();
-    refused(&head.headers)?;
-    Ok(Replies { body, data: Bytes::new(), head: Vec::new(), missing: 0, ended: false })
+    let (head, body) = services.call_with_deadline(deadline, None, request).await.into_parts();
+    check_status(&head.headers)?;
+    Ok(ResponseReader {
+        body,
+        data: Bytes::new(),
+        frame_header: Vec::new(),
+        bytes_remaining: 0,
+        has_ended: false,
+    })
 }
 
 /// Returns the error status in headers or trailers, if any.
-fn refused(headers: &HeaderMap) -> Result<(), Status> {
+fn check_status(headers: &HeaderMap) -> Result<(), Status> {
     match Status::from_header_map(headers) {
         Some(status) if status.code() != Code::Ok => Err(status),
         _ => Ok(()),
@@ -67,41 +73,41 @@ fn refused(headers: &HeaderMap) -> Result<(), Status> {
 }
 
 /// A fragment of a protobuf-encoded response message.
-pub struct Part {
+pub struct MessagePart {
     pub bytes: Bytes,
     /// The number of message bytes that follow this part.
-    pub missing: usize,
+    pub bytes_remaining: usize,
 }
 
-const PART_BYTES: usize = 64 << 10;
+const PART_BYTES_MAX: usize = 64 << 10;
 
 /// A call's stream of protobuf-encoded responses.
-pub struct Replies {
+pub struct ResponseReader {
     body: Body,
     /// The unconsumed bytes of the current body chunk.
     data: Bytes,
     /// The frame header bytes received so far. `bytes_remaining` is valid only once the header is complete.
-    head: Vec<u8>,
-    missing: usize,
-    ended: bool,
+    frame_header: Vec<u8>,
+    bytes_remaining: usize,
+    has_ended: bool,
 }
 
-impl Replies {
+impl ResponseReader {
     /// Returns the next message part, or `None` once the call has succeeded. An error ends the stream.
-    pub async fn next(&mut self) -> Option<Result<Part, Status>> {
+    pub async fn next(&mut self) -> Option<Result<MessagePart, Status>> {
         poll_fn(|context| self.poll_next(context)).await
     }
 
-    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Part, Status>>> {
-        if self.ended {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<MessagePart, Status>>> {
+        if self.has_ended {
             return Poll::Ready(None);
         }
-        let next = self.poll_more(context);
-        self.ended = matches!(next, Poll::Ready(None | Some(Err(_))));
+        let next = self.poll_part(context);
+        self.has_ended = matches!(next, Poll::Ready(None | Some(Err(_))));
         next
     }
 
-    fn poll_more(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Part, Status>>> {
+    fn poll_part(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<MessagePart, Status>>> {
         loop {
             if let Some(part) = self.take_part() {
                 return Poll::Ready(Some(Ok(part)));
@@ -112,7 +118,7 @@ impl Replies {
                 Some(Ok(frame)) => frame,
             };
             if let Some(trailers) = frame.trailers_ref() {
-                return Poll::Ready(refused(trailers).err().map(Err));
+                return Poll::Ready(check_status(trailers).err().map(Err));
             }
             if let Ok(data) = frame.into_data() {
                 self.data = data;
@@ -121,16 +127,19 @@ impl Replies {
     }
 
     /// Takes the next message part from `data`. Ignores the compression flag: in-process calls are never compressed.
-    fn take_part(&mut self) -> Option<Part> {
-        if self.head.len() < HEAD {
-            self.head.extend(self.data.split_to(self.data.len().min(HEAD - self.head.len())));
-            self.missing = self.head.get(1..HEAD)?.get_u32() as usize;
+    fn take_part(&mut self) -> Option<MessagePart> {
+        if self.frame_header.len() < FRAME_HEADER_BYTES {
+            self.frame_header.extend(
+                self.data.split_to(self.data.len().min(FRAME_HEADER_BYTES - self.frame_header.len())),
+            );
+            self.bytes_remaining = self.frame_header.get(1..FRAME_HEADER_BYTES)?.get_u32() as usize;
         }
-        let bytes = self.data.split_to(self.data.len().min(self.missing).min(PART_BYTES));
-        self.missing -= bytes.len();
-        if self.missing == 0 {
-            self.head.clear();
+        let bytes = self.data.split_to(self.data.len().min(self.bytes_remaining).min(PART_BYTES_MAX));
+        self.bytes_remaining -= bytes.len();
+        if self.bytes_remaining == 0 {
+            self.frame_header.clear();
         }
-        (self.missing == 0 || !bytes.is_empty()).then_some(Part { bytes, missing: self.missing })
+        (self.bytes_remaining == 0 || !bytes.is_empty())
+            .then_some(MessagePart { bytes, bytes_remaining: self.bytes_remaining })
     }
 }

@@ -20,9 +20,9 @@ impl ErrorJson<'_> {
     }
 }
 
-pub fn error(status: &Status) -> Response<Body> {
+pub fn error_response(status: &Status) -> Response<Body> {
     let json = response::to_json(&ErrorJson::new(status));
-    let mut response = typed(http_status(status.code()), Body::new(Full::from(json)));
+    let mut response = json_response(http_status(status.code()), Body::new(Full::from(json)));
     if status.code() == Code::Unauthenticated
         && let Ok(message) = HeaderValue::try_from(status.message())
     {
@@ -36,7 +36,7 @@ pub fn error_line(status: &Status) -> Bytes {
     [&br#"{"error":"#[..], &json::escape_markup(json), b"}\n"].concat().into()
 }
 
-pub fn typed(status: StatusCode, body: Body) -> Response<Body> {
+pub fn json_response(status: StatusCode, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));

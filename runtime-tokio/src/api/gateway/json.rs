@@ -7,7 +7,7 @@ use serde_json::{Deserializer, Serializer};
 use std::mem;
 
 /// Converts the first JSON value of a request to protobuf, ignoring trailing data. The error string goes to the client.
-pub fn to_wire(message: &MessageDescriptor, json: &[u8]) -> Result<Bytes, String> {
+pub fn to_protobuf(message: &MessageDescriptor, json: &[u8]) -> Result<Bytes, String> {
     let mut json = Deserializer::from_slice(json);
     // Unknown fields are ignored, so that newer clients work with older servers.
     let options = DeserializeOptions::new().deny_unknown_fields(false);
@@ -18,7 +18,7 @@ pub fn to_wire(message: &MessageDescriptor, json: &[u8]) -> Result<Bytes, String
 }
 
 /// Converts a message to JSON: field names as in the .proto files, 64-bit integers as strings, default values omitted.
-pub fn from_wire(message: &MessageDescriptor, wire: Bytes) -> Result<Vec<u8>, String> {
+pub fn from_protobuf(message: &MessageDescriptor, wire: Bytes) -> Result<Vec<u8>, String> {
     let message = DynamicMessage::decode(message.clone(), wire).map_err(|error| error.to_string())?;
     let options = SerializeOptions::new().use_proto_field_name(true);
     let mut json = Vec::new();
@@ -30,8 +30,8 @@ pub fn from_wire(message: &MessageDescriptor, wire: Bytes) -> Result<Vec<u8>, St
 
 /// Escapes characters with a meaning in HTML, as Go's encoder does. In JSON they occur only inside strings.
 pub fn escape_markup(json: Vec<u8>) -> Vec<u8> {
-    let harmless = |byte: &u8| !matches!(byte, b'<' | b'>' | b'&' | 0xe2);
-    if json.iter().all(harmless) {
+    let needs_no_escape = |byte: &u8| !matches!(byte, b'<' | b'>' | b'&' | 0xe2);
+    if json.iter().all(needs_no_escape) {
         return json;
     }
     let mut text = String::from_utf8(json).expect("JSON was written as text");
@@ -52,84 +52,85 @@ pub fn escape_markup(json: Vec<u8>) -> Vec<u8> {
 /// Size limits of a JSON object. The value count is limited too, because a parsed value is many times larger than its
 /// text.
 #[derive(Clone, Copy, Debug)]
-pub struct SizeMax {
-    pub bytes: usize,
-    pub values: usize,
+pub struct JsonLimits {
+    pub bytes_max: usize,
+    pub values_max: usize,
 }
 
 /// Splits a byte stream into its JSON objects.
 #[derive(Debug, Default)]
-pub struct Objects {
-    waiting: Vec<u8>,
+pub struct ObjectSplitter {
+    buffer: Vec<u8>,
     /// The number of JSON values seen so far in the current object.
-    values: usize,
+    value_count: usize,
     /// The number of bytes of `buffer` already scanned.
-    seen: usize,
+    bytes_scanned: usize,
     depth: usize,
     in_string: bool,
-    escaped: bool,
+    is_escaped: bool,
 }
 
 /// Error: the next JSON value in the stream is not an object, or exceeds the size limits.
 #[derive(Debug, PartialEq, Eq)]
-pub struct NoObject;
+pub struct InvalidObject;
 
-impl Objects {
+impl ObjectSplitter {
     pub fn push(&mut self, bytes: &[u8]) {
-        self.waiting.extend_from_slice(bytes);
+        self.buffer.extend_from_slice(bytes);
     }
 
     /// Whether the buffered bytes exceed the limits for one object.
-    pub fn is_over(&self, max: SizeMax) -> bool {
-        self.waiting.len() > max.bytes || self.values > max.values
+    pub fn exceeds_limits(&self, max: JsonLimits) -> bool {
+        self.buffer.len() > max.bytes_max || self.value_count > max.values_max
     }
 
     /// The buffered bytes, valid JSON or not.
-    pub fn into_rest(self) -> Vec<u8> {
-        self.waiting
+    pub fn into_buffer(self) -> Vec<u8> {
+        self.buffer
     }
 
     /// Returns the next complete object within the limits `max`. Tracks only braces and strings; does not validate the
     /// JSON.
-    pub fn next(&mut self, max: SizeMax) -> Result<Option<Vec<u8>>, NoObject> {
+    pub fn next(&mut self, max: JsonLimits) -> Result<Option<Vec<u8>>, InvalidObject> {
         if self.depth == 0 {
-            let blanks = self.waiting.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
-            self.waiting.drain(..blanks);
-            match self.waiting.first() {
+            let whitespace_len = self.buffer.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
+            self.buffer.drain(..whitespace_len);
+            match self.buffer.first() {
                 None => return Ok(None),
                 Some(b'{') => {}
-                Some(_) => return Err(NoObject),
+                Some(_) => return Err(InvalidObject),
             }
         }
         loop {
-            if self.in_string && !self.escaped {
+            if self.in_string && !self.is_escaped {
                 // Fast path: skip to the next quote or backslash. Large requests consist mostly of long strings.
-                let rest = &self.waiting[self.seen..];
-                self.seen += rest.iter().position(|byte| matches!(byte, b'"' | b'\\')).unwrap_or(rest.len());
+                let rest = &self.buffer[self.bytes_scanned..];
+                self.bytes_scanned +=
+                    rest.iter().position(|byte| matches!(byte, b'"' | b'\\')).unwrap_or(rest.len());
             }
-            let Some(byte) = self.waiting.get(self.seen) else { break };
-            self.seen += 1;
+            let Some(byte) = self.buffer.get(self.bytes_scanned) else { break };
+            self.bytes_scanned += 1;
             match byte {
-                _ if self.escaped => self.escaped = false,
-                b'\\' if self.in_string => self.escaped = true,
+                _ if self.is_escaped => self.is_escaped = false,
+                b'\\' if self.in_string => self.is_escaped = true,
                 b'"' => self.in_string = !self.in_string,
                 b'{' | b'[' if !self.in_string => {
-                    (self.depth, self.values) = (self.depth + 1, self.values + 1)
+                    (self.depth, self.value_count) = (self.depth + 1, self.value_count + 1)
                 }
-                b',' if !self.in_string => self.values += 1,
+                b',' if !self.in_string => self.value_count += 1,
                 b'}' | b']' if !self.in_string => self.depth -= 1,
                 _ => {}
             }
-            if self.values > max.values {
-                return Err(NoObject);
+            if self.value_count > max.values_max {
+                return Err(InvalidObject);
             }
             if self.depth == 0 {
-                let rest = self.waiting.split_off(self.seen);
-                (self.seen, self.values) = (0, 0);
-                return Ok(Some(mem::replace(&mut self.waiting, rest)));
+                let rest = self.buffer.split_off(self.bytes_scanned);
+                (self.bytes_scanned, self.value_count) = (0, 0);
+                return Ok(Some(mem::replace(&mut self.buffer, rest)));
             }
         }
-        if self.seen > max.bytes { Err(NoObject) } else { Ok(None) }
+        if self.bytes_scanned > max.bytes_max { Err(InvalidObject) } else { Ok(None) }
     }
 }
 

@@ -5,14 +5,14 @@ use std::{net::IpAddr, time::Duration};
 use tonic::Status;
 
 /// The metadata key prefix under which grpc-gateway forwards `PERMANENT_HEADERS`.
-const FROM_HTTP: &str = "grpcgateway-";
+const PERMANENT_HEADER_PREFIX: &str = "grpcgateway-";
 /// An HTTP header with this prefix becomes gRPC metadata, with the prefix stripped.
-const FOR_GRPC: &str = "grpc-metadata-";
+const METADATA_HEADER_PREFIX: &str = "grpc-metadata-";
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 /// grpc-gateway's list of permanent HTTP headers.
-const STANDARD: [&str; 24] = [
+const PERMANENT_HEADERS: [&str; 24] = [
     "accept",
     "accept-charset",
     "accept-language",
@@ -40,18 +40,18 @@ const STANDARD: [&str; 24] = [
 ];
 
 /// Converts a request's HTTP headers to gRPC metadata.
-pub fn of(headers: &HeaderMap, caller: Option<IpAddr>) -> HeaderMap {
+pub fn from_headers(headers: &HeaderMap, client_ip: Option<IpAddr>) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
         if name == header::AUTHORIZATION {
             metadata.append(header::AUTHORIZATION, value.clone());
         }
-        let mapped = match name.as_str().strip_prefix(FOR_GRPC) {
-            Some(rest) if is_grpcs_own(rest) => continue,
+        let mapped = match name.as_str().strip_prefix(METADATA_HEADER_PREFIX) {
+            Some(rest) if is_reserved_header(rest) => continue,
             Some(rest) => HeaderName::try_from(rest),
             // `Host` is skipped because Go's server removes it from the header map.
-            None if name == header::HOST || !STANDARD.contains(&name.as_str()) => continue,
-            None => HeaderName::try_from(format!("{FROM_HTTP}{name}")),
+            None if name == header::HOST || !PERMANENT_HEADERS.contains(&name.as_str()) => continue,
+            None => HeaderName::try_from(format!("{PERMANENT_HEADER_PREFIX}{name}")),
         };
         if let Ok(name) = mapped {
             metadata.append(name, value.clone());
@@ -61,26 +61,27 @@ pub fn of(headers: &HeaderMap, caller: Option<IpAddr>) -> HeaderMap {
     if let Some(host) = host {
         metadata.insert(FORWARDED_HOST, host.clone());
     }
-    if let Some(caller) = caller {
-        let before = headers.get(FORWARDED_FOR).and_then(|value| value.to_str().ok());
-        let way = before.map_or_else(|| caller.to_string(), |before| format!("{before}, {caller}"));
-        if let Ok(way) = HeaderValue::try_from(way) {
-            metadata.insert(FORWARDED_FOR, way);
+    if let Some(client_ip) = client_ip {
+        let previous_hops = headers.get(FORWARDED_FOR).and_then(|value| value.to_str().ok());
+        let forwarded_for = previous_hops
+            .map_or_else(|| client_ip.to_string(), |previous_hops| format!("{previous_hops}, {client_ip}"));
+        if let Ok(forwarded_for) = HeaderValue::try_from(forwarded_for) {
+            metadata.insert(FORWARDED_FOR, forwarded_for);
         }
     }
     metadata
 }
 
 /// Whether gRPC or HTTP reserves this header name, so that clients cannot set it as metadata.
-fn is_grpcs_own(name: &str) -> bool {
+fn is_reserved_header(name: &str) -> bool {
     matches!(name, "content-type" | "te" | "user-agent" | "connection" | "transfer-encoding" | "upgrade")
         || name.starts_with("grpc-")
 }
 
 pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, Status> {
-    let Some(value) = headers.get(deadline::TIMEOUT) else { return Ok(None) };
+    let Some(value) = headers.get(deadline::TIMEOUT_HEADER) else { return Ok(None) };
     let text = String::from_utf8_lossy(value.as_bytes());
-    match deadline::duration(&text) {
+    match deadline::parse_duration(&text) {
         Some(timeout) => Ok(Some(timeout)),
         None => Err(Status::invalid_argument(format!("invalid grpc-timeout: {text}"))),
     }
@@ -105,12 +106,12 @@ mod tests {
         ] {
             headers.insert(name, HeaderValue::from_static(value));
         }
-        let metadata = of(&headers, Some(IpAddr::from([127, 0, 0, 1])));
-        let mut seen: Vec<String> =
+        let metadata = from_headers(&headers, Some(IpAddr::from([127, 0, 0, 1])));
+        let mut actual: Vec<String> =
             metadata.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap())).collect();
-        seen.sort();
+        actual.sort();
         assert_eq!(
-            seen,
+            actual,
             [
                 "authorization: token",
                 "grpcgateway-accept: */*",

@@ -62,7 +62,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     /// Methods that the gateway does not offer.
-    const WITHOUT: [&str; 4] = [
+    const UNROUTED_METHODS: [&str; 4] = [
         "etcdserverpb.KV/RangeStream",
         "grpc.health.v1.Health/Check",
         "grpc.health.v1.Health/List",
@@ -73,12 +73,12 @@ mod tests {
     fn paths_and_methods_match() {
         let paths: BTreeSet<&str> = ROUTES.iter().map(|(path, ..)| *path).collect();
         assert_eq!(paths.len(), ROUTES.len(), "a path twice");
-        let mut named: BTreeSet<String> =
+        let mut listed: BTreeSet<String> =
             ROUTES.iter().map(|(_, service, method)| format!("{service}/{method}")).collect();
-        named.extend(WITHOUT.map(str::to_string));
+        listed.extend(UNROUTED_METHODS.map(str::to_string));
         let declared: BTreeSet<String> = descriptors::methods()
             .map(|method| format!("{}/{}", method.parent_service().full_name(), method.name()))
             .collect();
-        assert_eq!(named, declared);
+        assert_eq!(listed, declared);
     }
 }

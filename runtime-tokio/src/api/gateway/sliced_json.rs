@@ -1,6 +1,6 @@
 //! Converts responses to JSON incrementally, field by field, so that a large response is never fully in memory.
 use super::{
-    call::{Part, Replies},
+    call::{MessagePart, ResponseReader},
     json,
 };
 use crate::process::workers;
@@ -14,63 +14,68 @@ use tonic::Status;
 const SLICE_BYTES: usize = 16 * 1024;
 
 /// A fragment of a response's JSON. It never ends within a scalar value.
-pub struct Slice {
+pub struct JsonSlice {
     pub json: Vec<u8>,
     pub is_last: bool,
 }
 
 /// A stream of JSON fragments. An error ends the stream.
-pub type Slices = BoxStream<'static, Result<Slice, Status>>;
+pub type JsonSlices = BoxStream<'static, Result<JsonSlice, Status>>;
 
-pub fn convert(message: MessageDescriptor, replies: Replies) -> Slices {
-    let next = |(mut replies, mut writer): (Replies, Writer)| async move {
+pub fn convert(message: MessageDescriptor, replies: ResponseReader) -> JsonSlices {
+    let next = |(mut replies, mut writer): (ResponseReader, JsonWriter)| async move {
         let Some(part) = replies.next().await.transpose()? else { return Ok(None) };
-        let (is_last, is_short) = (part.missing == 0, writer.wire.len() + part.bytes.len() < SLICE_BYTES);
+        let (is_last, is_short) =
+            (part.bytes_remaining == 0, writer.unconverted_bytes.len() + part.bytes.len() < SLICE_BYTES);
         let conversion = async move { (writer.write(&part), writer) };
         let (json, writer) = if is_short { conversion.await } else { workers::run(conversion).await };
-        Ok(Some((Slice { json: json.map_err(Status::internal)?, is_last }, (replies, writer))))
+        Ok(Some((JsonSlice { json: json.map_err(Status::internal)?, is_last }, (replies, writer))))
     };
-    stream::try_unfold((replies, Writer::new(message)), next).boxed()
+    stream::try_unfold((replies, JsonWriter::new(message)), next).boxed()
 }
 
-struct Writer {
+struct JsonWriter {
     message: MessageDescriptor,
     /// Protobuf bytes that are not converted yet.
-    wire: BytesMut,
+    unconverted_bytes: BytesMut,
     /// The stack of partly converted large messages, innermost last.
-    open: Vec<Open>,
+    open_messages: Vec<OpenMessage>,
 }
 
-struct Open {
+struct OpenMessage {
     message: MessageDescriptor,
-    missing: usize,
+    bytes_remaining: usize,
     /// The number of the last field written, and whether that field is repeated.
-    last: Option<(u32, bool)>,
+    last_field: Option<(u32, bool)>,
 }
 
-impl Writer {
-    fn new(message: MessageDescriptor) -> Writer {
-        Writer { message, wire: BytesMut::new(), open: Vec::new() }
+impl JsonWriter {
+    fn new(message: MessageDescriptor) -> JsonWriter {
+        JsonWriter { message, unconverted_bytes: BytesMut::new(), open_messages: Vec::new() }
     }
 
-    fn write(&mut self, part: &Part) -> Result<Vec<u8>, String> {
-        self.wire.extend_from_slice(&part.bytes);
+    fn write(&mut self, part: &MessagePart) -> Result<Vec<u8>, String> {
+        self.unconverted_bytes.extend_from_slice(&part.bytes);
         let mut json = Vec::new();
-        if self.open.is_empty() {
-            let missing = self.wire.len() + part.missing;
-            if missing <= SLICE_BYTES {
-                return if part.missing > 0 {
+        if self.open_messages.is_empty() {
+            let bytes_remaining = self.unconverted_bytes.len() + part.bytes_remaining;
+            if bytes_remaining <= SLICE_BYTES {
+                return if part.bytes_remaining > 0 {
                     Ok(json)
                 } else {
-                    json::from_wire(&self.message, self.wire.split().freeze())
+                    json::from_protobuf(&self.message, self.unconverted_bytes.split().freeze())
                 };
             }
-            self.open.push(Open { message: self.message.clone(), missing, last: None });
+            self.open_messages.push(OpenMessage {
+                message: self.message.clone(),
+                bytes_remaining,
+                last_field: None,
+            });
         }
         while self.write_field(&mut json)? {}
-        if part.missing == 0 {
+        if part.bytes_remaining == 0 {
             // Free the buffer, so that an idle watch does not hold it.
-            self.wire = BytesMut::new();
+            self.unconverted_bytes = BytesMut::new();
         }
         Ok(json)
     }
@@ -78,45 +83,48 @@ impl Writer {
     /// Converts one field to JSON; returns false if more input is needed. Assumes that the elements of a repeated field
     /// are contiguous, as this server encodes them.
     fn write_field(&mut self, json: &mut Vec<u8>) -> Result<bool, String> {
-        let Some(open) = self.open.last_mut() else { return Ok(false) };
-        let end_of_list = open.last.is_some_and(|(_, is_list)| is_list).then_some(b']');
-        if open.missing == 0 {
+        let Some(open) = self.open_messages.last_mut() else { return Ok(false) };
+        let end_of_list = open.last_field.is_some_and(|(_, is_list)| is_list).then_some(b']');
+        if open.bytes_remaining == 0 {
             json.extend(end_of_list.into_iter().chain([b'}']));
-            return Ok(self.open.pop().is_some());
+            return Ok(self.open_messages.pop().is_some());
         }
-        let Some((number, head, len)) = first_field(&self.wire) else { return Ok(false) };
+        let Some((number, header_len, len)) = peek_field(&self.unconverted_bytes) else { return Ok(false) };
         let field = open.message.get_field(number).ok_or("the response has an unknown field")?;
         let inner = if let Kind::Message(inner) = field.kind() { Some(inner) } else { None };
         let is_large = inner.is_some() && len > SLICE_BYTES;
-        if !is_large && self.wire.len() < head + len {
+        if !is_large && self.unconverted_bytes.len() < header_len + len {
             return Ok(false);
         }
-        open.missing -= head + len;
+        open.bytes_remaining -= header_len + len;
         let name = format!("\"{}\":{}", field.name(), if field.is_list() { "[" } else { "" });
-        match open.last.replace((number, field.is_list())) {
-            Some((last, _)) if last == number => json.push(b','),
-            last => {
-                json.extend(end_of_list.into_iter().chain([last.map_or(b'{', |_| b',')]).chain(name.bytes()))
-            }
+        match open.last_field.replace((number, field.is_list())) {
+            Some((last_field, _)) if last_field == number => json.push(b','),
+            last_field => json.extend(
+                end_of_list.into_iter().chain([last_field.map_or(b'{', |_| b',')]).chain(name.bytes()),
+            ),
         }
         let Some(message) = inner else {
-            let object = json::from_wire(&open.message, self.wire.split_to(head + len).freeze())?;
+            let object = json::from_protobuf(
+                &open.message,
+                self.unconverted_bytes.split_to(header_len + len).freeze(),
+            )?;
             let value = object.get(1 + name.len()..object.len() - 1 - usize::from(field.is_list()));
             json.extend(value.ok_or("the response has a field with its default")?);
             return Ok(true);
         };
-        self.wire.advance(head);
+        self.unconverted_bytes.advance(header_len);
         if is_large {
-            self.open.push(Open { message, missing: len, last: None });
+            self.open_messages.push(OpenMessage { message, bytes_remaining: len, last_field: None });
         } else {
-            json.extend(json::from_wire(&message, self.wire.split_to(len).freeze())?);
+            json.extend(json::from_protobuf(&message, self.unconverted_bytes.split_to(len).freeze())?);
         }
         Ok(true)
     }
 }
 
 /// Returns the first field's number, header length and payload length. A numeric field counts entirely as header.
-fn first_field(wire: &[u8]) -> Option<(u32, usize, usize)> {
+fn peek_field(wire: &[u8]) -> Option<(u32, usize, usize)> {
     let mut rest = wire;
     let (number, kind) = decode_key(&mut rest).ok()?;
     let len = match kind {
@@ -140,7 +148,7 @@ mod tests {
     };
 
     #[test]
-    fn the_json_equals_that_of_one_piece() {
+    fn incremental_json_equals_one_shot_json() {
         let pair =
             |len| KeyValue { key: "k".into(), value: vec![7; len].into(), lease: -1, ..Default::default() };
         let header = Some(ResponseHeader::default());
@@ -160,13 +168,13 @@ mod tests {
             ("etcdserverpb.Lease", "LeaseTimeToLive", lease.encode_to_vec()),
         ] {
             let output = descriptors::method(service, method).unwrap().output();
-            let expected = json::from_wire(&output, wire.clone().into()).unwrap();
-            let mut writer = Writer::new(output);
+            let expected = json::from_protobuf(&output, wire.clone().into()).unwrap();
+            let mut writer = JsonWriter::new(output);
             for len in [1, 1000, usize::MAX] {
                 let (mut rest, mut json) = (bytes::Bytes::from(wire.clone()), Vec::new());
                 while !rest.is_empty() || json.is_empty() {
                     let bytes = rest.split_to(len.min(rest.len()));
-                    json.extend(writer.write(&Part { bytes, missing: rest.len() }).unwrap());
+                    json.extend(writer.write(&MessagePart { bytes, bytes_remaining: rest.len() }).unwrap());
                 }
                 assert!(json == expected, "{method} in parts of {len}");
             }

@@ -1,9 +1,9 @@
 //! The gateway over a WebSocket, for browsers, which cannot stream requests over HTTP. Each incoming message is one
 //! JSON request object, and each response line becomes an outgoing message.
-use super::{JSON_EXPANSION, answer};
+use super::{JSON_EXPANSION_MAX, respond};
 use crate::{
     api::grpc::Services,
-    protocol::{read_to_end::ReadToEnd, response as page},
+    protocol::{read_to_end::DrainOnDrop, response as page},
 };
 use bytes::{Bytes, BytesMut};
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
@@ -29,53 +29,53 @@ use tokio_tungstenite::{
 use tonic::body::Body;
 
 /// Maximum number of WebSocket messages queued for the call. Kept low because a message can be large.
-const BUFFERED_MAX: usize = 1;
+const BUFFERED_MESSAGES_MAX: usize = 1;
 
 /// The sub-protocol in which a browser can pass a token.
 const BEARER: &str = "Bearer";
 
 pub fn is_upgrade(headers: &HeaderMap) -> bool {
-    let names = |name, token: &str| {
+    let has_token = |name, token: &str| {
         let values = headers.get_all(name).iter().filter_map(|value: &HeaderValue| value.to_str().ok());
         values.flat_map(|value| value.split(',')).any(|word| word.trim().eq_ignore_ascii_case(token))
     };
-    names(header::CONNECTION, "upgrade") && names(header::UPGRADE, "websocket")
+    has_token(header::CONNECTION, "upgrade") && has_token(header::UPGRADE, "websocket")
 }
 
 /// Accepts the upgrade and runs the call on the upgraded connection.
-pub fn open(
+pub fn accept_upgrade(
     services: &Services,
-    caller: Option<IpAddr>,
+    client_ip: Option<IpAddr>,
     path: String,
-    request: Request<ReadToEnd>,
+    request: Request<DrainOnDrop>,
 ) -> Response<Body> {
     let headers = request.headers();
     let version = headers.get(header::SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13");
     let key = headers.get(header::SEC_WEBSOCKET_KEY).filter(|_| version && request.method() == Method::GET);
     let Some(key) = key else {
-        return page::text(StatusCode::BAD_REQUEST, "Bad Request").map(Body::new);
+        return page::text_line(StatusCode::BAD_REQUEST, "Bad Request").map(Body::new);
     };
     let accept =
         HeaderValue::try_from(derive_accept_key(key.as_bytes())).expect("base64 is a valid header value");
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
-    let answered = response.headers_mut();
-    answered.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    answered.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-    answered.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
+    let response_headers = response.headers_mut();
+    response_headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    response_headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    response_headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
     if protocol_token(headers).is_some() {
-        answered.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
+        response_headers.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
     }
     let services = services.clone();
-    let bytes_max = services.request_bytes_max().saturating_mul(JSON_EXPANSION);
-    let asked = inner_headers(headers);
+    let bytes_max = services.request_bytes_max().saturating_mul(JSON_EXPANSION_MAX);
+    let call_headers = forwarded_headers(headers);
     tokio::spawn(async move {
         match hyper::upgrade::on(request).await {
             Ok(connection) => {
                 let limits = WebSocketConfig::default().max_message_size(Some(bytes_max));
                 let connection = TokioIo::new(connection);
                 let socket = WebSocketStream::from_raw_socket(connection, Role::Server, Some(limits)).await;
-                run_call(&services, caller, &path, asked, socket).await;
+                run_call(&services, client_ip, &path, call_headers, socket).await;
             }
             Err(error) => crate::warn_throttled!(error = error.to_string(), "websocket upgrade failed"),
         }
@@ -95,7 +95,7 @@ fn cookie_token(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Selects the headers of the upgrade request that are forwarded to the gateway call.
-fn inner_headers(headers: &HeaderMap) -> HeaderMap {
+fn forwarded_headers(headers: &HeaderMap) -> HeaderMap {
     let mut inner = HeaderMap::new();
     for name in [header::HOST, header::ORIGIN, header::REFERER] {
         if let Some(value) = headers.get(&name) {
@@ -112,7 +112,7 @@ fn inner_headers(headers: &HeaderMap) -> HeaderMap {
 
 async fn run_call<S>(
     services: &Services,
-    caller: Option<IpAddr>,
+    client_ip: Option<IpAddr>,
     path: &str,
     headers: HeaderMap,
     socket: WebSocketStream<S>,
@@ -120,25 +120,28 @@ async fn run_call<S>(
     WebSocketStream<S>: Stream<Item = Result<Message, Error>> + Sink<Message, Error = Error>,
 {
     let (mut replies, requests) = socket.split();
-    let (objects, body) = mpsc::channel(BUFFERED_MAX);
-    let mut request = Request::new(Frames(body));
+    let (objects, body) = mpsc::channel(BUFFERED_MESSAGES_MAX);
+    let mut request = Request::new(WebSocketBody(body));
     *request.method_mut() = Method::POST;
     *request.headers_mut() = headers;
     let call = async {
-        let response = answer(services, caller, path, request).await;
+        let response = respond(services, client_ip, path, request).await;
         // Sending fails if the client has disconnected.
-        send(response.into_body(), &mut replies).await.ok();
+        send_lines(response.into_body(), &mut replies).await.ok();
         replies.close().await.ok();
     };
     tokio::select! {
         () = call => {}
         // The client disconnected.
-        () = receive(requests, objects) => {}
+        () = forward_requests(requests, objects) => {}
     }
 }
 
 /// Passes messages to the call until the client disconnects.
-async fn receive(requests: impl Stream<Item = Result<Message, Error>>, objects: mpsc::Sender<Bytes>) {
+async fn forward_requests(
+    requests: impl Stream<Item = Result<Message, Error>>,
+    objects: mpsc::Sender<Bytes>,
+) {
     let mut requests = pin!(requests);
     while let Some(Ok(message)) = requests.next().await {
         if message.is_close() {
@@ -152,20 +155,20 @@ async fn receive(requests: impl Stream<Item = Result<Message, Error>>, objects: 
 }
 
 /// Sends each line of the body as a message.
-async fn send(
+async fn send_lines(
     mut body: Body,
     replies: &mut (impl Sink<Message, Error = Error> + Unpin),
 ) -> Result<(), Error> {
-    let mut waiting = BytesMut::new();
+    let mut line_buffer = BytesMut::new();
     while let Some(Ok(frame)) = body.frame().await {
         let Ok(data) = frame.into_data() else { continue };
-        waiting.extend_from_slice(&data);
+        line_buffer.extend_from_slice(&data);
         // A body frame never spans two lines, so only its last byte needs checking.
         if data.ends_with(b"\n") {
-            line(&std::mem::take(&mut waiting), replies).await?;
+            line(&std::mem::take(&mut line_buffer), replies).await?;
         }
     }
-    line(&waiting, replies).await
+    line(&line_buffer, replies).await
 }
 
 async fn line(line: &[u8], replies: &mut (impl Sink<Message, Error = Error> + Unpin)) -> Result<(), Error> {
@@ -174,9 +177,9 @@ async fn line(line: &[u8], replies: &mut (impl Sink<Message, Error = Error> + Un
 }
 
 /// Presents incoming WebSocket messages as an HTTP request body.
-struct Frames(mpsc::Receiver<Bytes>);
+struct WebSocketBody(mpsc::Receiver<Bytes>);
 
-impl HttpBody for Frames {
+impl HttpBody for WebSocketBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -210,7 +213,7 @@ mod tests {
     #[test]
     fn a_token_is_read_from_the_sub_protocol_or_a_cookie() {
         let token = |pairs| {
-            let inner = inner_headers(&headers(pairs));
+            let inner = forwarded_headers(&headers(pairs));
             inner.get(header::AUTHORIZATION).map(|value| value.to_str().unwrap().to_string())
         };
         assert_eq!(token(&[("sec-websocket-protocol", "Bearer, abc")]).as_deref(), Some("Bearer abc"));

@@ -2,8 +2,8 @@
 use super::{
     call::frame,
     error::error_line,
-    json::{self, Objects, SizeMax},
-    sliced_json::Slice,
+    json::{self, JsonLimits, ObjectSplitter},
+    sliced_json::JsonSlice,
 };
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
@@ -28,29 +28,37 @@ impl<B> RequestBody for B where
 
 /// A request body that converts each JSON object to a gRPC frame as soon as it is complete. As in etcd, an invalid
 /// object is logged and half-closes the stream, without an error to the client.
-pub struct Requests<B> {
+pub struct JsonRequestStream<B> {
     body: B,
     message: MessageDescriptor,
-    json_max: SizeMax,
-    objects: Objects,
-    ended: bool,
+    json_limits: JsonLimits,
+    splitter: ObjectSplitter,
+    has_ended: bool,
 }
 
-impl<B: RequestBody> Requests<B> {
-    pub fn new(body: B, message: MessageDescriptor, json_max: SizeMax) -> Requests<B> {
-        Requests { body, message, json_max, objects: Objects::default(), ended: false }
+impl<B: RequestBody> JsonRequestStream<B> {
+    pub fn new(body: B, message: MessageDescriptor, json_limits: JsonLimits) -> JsonRequestStream<B> {
+        JsonRequestStream {
+            body,
+            message,
+            json_limits,
+            splitter: ObjectSplitter::default(),
+            has_ended: false,
+        }
     }
 
     fn next(&mut self) -> Result<Option<Bytes>, String> {
-        match self.objects.next(self.json_max) {
+        match self.splitter.next(self.json_limits) {
             Ok(None) => Ok(None),
-            Ok(Some(object)) => json::to_wire(&self.message, &object).map(|message| Some(frame(&message))),
-            Err(json::NoObject) => Err("neither an object nor the end".to_string()),
+            Ok(Some(object)) => {
+                json::to_protobuf(&self.message, &object).map(|message| Some(frame(&message)))
+            }
+            Err(json::InvalidObject) => Err("neither an object nor the end".to_string()),
         }
     }
 }
 
-impl<B: RequestBody> Body for Requests<B> {
+impl<B: RequestBody> Body for JsonRequestStream<B> {
     type Data = Bytes;
     type Error = B::Error;
 
@@ -58,25 +66,25 @@ impl<B: RequestBody> Body for Requests<B> {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        while !self.ended {
+        while !self.has_ended {
             match self.next() {
                 Ok(Some(frame)) => return Poll::Ready(Some(Ok(Frame::data(frame)))),
                 Ok(None) => {}
-                Err(why) => {
-                    crate::warn_throttled!(error = why, "Failed to decode request");
-                    self.ended = true;
+                Err(reason) => {
+                    crate::warn_throttled!(error = reason, "Failed to decode request");
+                    self.has_ended = true;
                     break;
                 }
             }
             match ready!(Pin::new(&mut self.body).poll_frame(context)) {
-                None => self.ended = true,
+                None => self.has_ended = true,
                 Some(Err(error)) => {
-                    self.ended = true;
+                    self.has_ended = true;
                     return Poll::Ready(Some(Err(error)));
                 }
                 Some(Ok(frame)) => {
                     if let Some(data) = frame.data_ref() {
-                        self.objects.push(data);
+                        self.splitter.push(data);
                     }
                 }
             }
@@ -87,18 +95,19 @@ impl<B: RequestBody> Body for Requests<B> {
 
 /// Formats responses as newline-delimited JSON. An error between responses becomes the last line; an error within a
 /// response aborts the connection.
-pub fn lines(
-    slices: impl Stream<Item = Result<Slice, Status>>,
+pub fn json_lines(
+    slices: impl Stream<Item = Result<JsonSlice, Status>>,
 ) -> impl Stream<Item = Result<Frame<Bytes>, Status>> {
-    let mut is_first = true;
+    let mut is_line_start = true;
     slices.map(move |slice| match slice {
-        Ok(Slice { json, is_last }) => {
-            let begin: &[u8] = if std::mem::replace(&mut is_first, is_last) { br#"{"result":"# } else { b"" };
+        Ok(JsonSlice { json, is_last }) => {
+            let prefix: &[u8] =
+                if std::mem::replace(&mut is_line_start, is_last) { br#"{"result":"# } else { b"" };
             Ok(Frame::data(
-                [begin, &json::escape_markup(json), if is_last { b"}\n" } else { b"" }].concat().into(),
+                [prefix, &json::escape_markup(json), if is_last { b"}\n" } else { b"" }].concat().into(),
             ))
         }
-        Err(status) if is_first => Ok(Frame::data(error_line(&status))),
+        Err(status) if is_line_start => Ok(Frame::data(error_line(&status))),
         Err(status) => Err(status),
     })
 }

@@ -5,17 +5,17 @@ use detcd_driver::{Caller, Node};
 use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION};
 use std::sync::Arc;
 
-const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+const REQUIRE_LEADER_HEADER: HeaderName = HeaderName::from_static("hasleader");
 const CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
-const TOKEN: HeaderName = HeaderName::from_static("token");
-const FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
+const TOKEN_HEADER: HeaderName = HeaderName::from_static("token");
+const GATEWAY_MARKER_HEADER: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
 /// A learner serves only these calls.
 const LEARNER_CALLS: [&str; 3] =
     ["/etcdserverpb.KV/Range", "/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot"];
 
 /// Additional calls that a learner serves with the `LearnerReads` feature gate. Write transactions are still rejected.
-const READER_CALLS: [&str; 9] = [
+const LEARNER_READ_CALLS: [&str; 9] = [
     "/etcdserverpb.KV/RangeStream",
     "/etcdserverpb.KV/Txn",
     "/etcdserverpb.Watch/Watch",
@@ -34,7 +34,7 @@ pub fn check<'a>(
     headers: &'a HeaderMap,
 ) -> Result<Option<&'a str>, ClientError> {
     let is_served =
-        || LEARNER_CALLS.contains(&path) || node.config().learner_reads && READER_CALLS.contains(&path);
+        || LEARNER_CALLS.contains(&path) || node.config().learner_reads && LEARNER_READ_CALLS.contains(&path);
     if node.latest().raft_status.is_learner && !is_served() {
         return Err(ClientError::NotSupportedForLearner);
     }
@@ -43,8 +43,8 @@ pub fn check<'a>(
 }
 
 /// Whether the client asks for an error when this member has no leader (`clientv3.WithRequireLeader`).
-pub fn wants_leader(headers: &HeaderMap) -> bool {
-    headers.get(HAS_LEADER).is_some_and(|value| value == "true")
+pub fn requires_leader(headers: &HeaderMap) -> bool {
+    headers.get(REQUIRE_LEADER_HEADER).is_some_and(|value| value == "true")
 }
 
 /// A request extension: the common name in the client's verified certificate.
@@ -58,14 +58,16 @@ const TOKEN_BYTES_MAX: usize = 64 * 1024;
 /// Extracts a call's credentials. A non-ASCII or oversized token counts as an unknown token. The common name is ignored
 /// for calls via a JSON gateway, because the certificate is the gateway's, not the user's.
 pub fn caller(headers: &HeaderMap, common_name: Option<&CommonName>) -> Caller {
-    let token = headers.get(TOKEN).or_else(|| headers.get(AUTHORIZATION));
+    let token = headers.get(TOKEN_HEADER).or_else(|| headers.get(AUTHORIZATION));
     let text = |token: &HeaderValue| {
         let text = token.to_str().ok().filter(|text| text.len() <= TOKEN_BYTES_MAX);
         Caller::with_token(text.unwrap_or_default())
     };
     let caller = token.map_or_else(Caller::default, text);
     match common_name {
-        Some(CommonName(name)) if !headers.contains_key(FROM_GATEWAY) => caller.with_name(name),
+        Some(CommonName(name)) if !headers.contains_key(GATEWAY_MARKER_HEADER) => {
+            caller.with_common_name(name)
+        }
         _ => caller,
     }
 }
@@ -77,20 +79,20 @@ mod tests {
     #[test]
     fn a_gateways_certificate_names_no_user() {
         let name = CommonName("root".into());
-        let shown = |header: Option<HeaderName>| {
+        let format_caller = |header: Option<HeaderName>| {
             let header = header.map(|name| (name, HeaderValue::from_static("x")));
             format!("{:?}", caller(&header.into_iter().collect(), Some(&name)))
         };
-        assert!(shown(None).contains("root"));
-        assert!(!shown(Some(FROM_GATEWAY)).contains("root"));
+        assert!(format_caller(None).contains("root"));
+        assert!(!format_caller(Some(GATEWAY_MARKER_HEADER)).contains("root"));
     }
 
     #[test]
-    fn only_tokens_of_usual_length_are_held() {
-        for (length, held) in [(TOKEN_BYTES_MAX, TOKEN_BYTES_MAX), (TOKEN_BYTES_MAX + 1, 0)] {
+    fn oversized_tokens_are_not_retained() {
+        for (length, retained_len) in [(TOKEN_BYTES_MAX, TOKEN_BYTES_MAX), (TOKEN_BYTES_MAX + 1, 0)] {
             let token = HeaderValue::from_str(&"z".repeat(length)).unwrap();
-            let caller = caller(&HeaderMap::from_iter([(TOKEN, token)]), None);
-            assert_eq!(format!("{caller:?}").matches('z').count(), held);
+            let caller = caller(&HeaderMap::from_iter([(TOKEN_HEADER, token)]), None);
+            assert_eq!(format!("{caller:?}").matches('z').count(), retained_len);
         }
     }
 }

@@ -6,7 +6,7 @@ use super::{
     Api,
     front::{self, BoundedRequest},
     large,
-    unread::Holds,
+    unread::RetainedMemory,
 };
 use crate::protocol::{codec::Codec, frames};
 use bytes::Bytes;
@@ -28,49 +28,49 @@ macro_rules! node {
 }
 pub(super) use node;
 
-pub struct Admitted<'a> {
+pub struct AdmittedCall<'a> {
     pub api: &'a Api,
     /// The request's URI, headers and extensions. Boxed, or they would enlarge every future that the call passes
     /// through.
-    pub head: Box<Parts>,
+    pub request_parts: Box<Parts>,
     pub body: RequestBody,
 }
 
 pub enum RequestBody {
     /// The body of a unary KV call, fully read and decompressed.
-    Collected(Bytes),
+    Buffered(Bytes),
     Unread(Body),
 }
 
 impl RequestBody {
     fn into_body(self) -> Body {
         match self {
-            RequestBody::Collected(frame) => Body::new(Full::new(frame)),
+            RequestBody::Buffered(frame) => Body::new(Full::new(frame)),
             RequestBody::Unread(body) => body,
         }
     }
 }
 
-pub enum Answer {
+pub enum CallResponse {
     /// The single response message of a successful call, including its frame header.
     Message(Bytes),
     Response(http::Response<Body>),
 }
 
 /// The future of a call that tonic serves. Boxed, so that it does not enlarge the future of hot-path calls.
-pub type Boxed<'a> = BoxFuture<'a, Result<Answer, Status>>;
+pub type BoxedCallFuture<'a> = BoxFuture<'a, Result<CallResponse, Status>>;
 
-fn boxed<'a>(response: impl Future<Output = http::Response<Body>> + Send + 'a) -> Boxed<'a> {
-    Box::pin(response.map(|response| Ok(Answer::Response(response))))
+fn box_response<'a>(response: impl Future<Output = http::Response<Body>> + Send + 'a) -> BoxedCallFuture<'a> {
+    Box::pin(response.map(|response| Ok(CallResponse::Response(response))))
 }
 
-impl<'a> Admitted<'a> {
+impl<'a> AdmittedCall<'a> {
     pub fn path(&self) -> &str {
-        self.head.uri.path()
+        self.request_parts.uri.path()
     }
 
     /// Serves a call with one request and one response.
-    pub fn unary<Q, A, F>(self, handler: fn(&'a Api, Request<Q>) -> F) -> Boxed<'a>
+    pub fn unary<Q, A, F>(self, handler: fn(&'a Api, Request<Q>) -> F) -> BoxedCallFuture<'a>
     where
         Q: Message + Default + 'static,
         A: Message + 'static,
@@ -84,13 +84,16 @@ impl<'a> Admitted<'a> {
             response.extensions_mut().insert(large::frame(handler(api, request).await?).await?);
             Ok(response)
         };
-        Box::pin(front::unary(self.bounded(), handler).map(|mut response| {
-            Ok(response.extensions_mut().remove().map_or(Answer::Response(response), Answer::Message))
+        Box::pin(front::unary(self.into_bounded_request(), handler).map(|mut response| {
+            Ok(response
+                .extensions_mut()
+                .remove()
+                .map_or(CallResponse::Response(response), CallResponse::Message))
         }))
     }
 
     /// Serves a call with one request and a stream of responses.
-    pub fn server_streaming<Q, A, S, F>(self, handler: fn(&'a Api, Request<Q>) -> F) -> Boxed<'a>
+    pub fn server_streaming<Q, A, S, F>(self, handler: fn(&'a Api, Request<Q>) -> F) -> BoxedCallFuture<'a>
     where
         Q: Message + Default + 'static,
         A: Message + 'static,
@@ -100,7 +103,7 @@ impl<'a> Admitted<'a> {
         let api = self.api;
         // RangeStream and Snapshot pin a view and buffer chunks ahead of the client. Other streams only wait for
         // events.
-        let holds = match self.path().rsplit('/').next() {
+        let retained_bytes = match self.path().rsplit('/').next() {
             Some("RangeStream") => 2 * api.node.config().max_request_bytes,
             Some("Snapshot") => api.node.config().limits.range_slice_bytes,
             _ => 0,
@@ -108,15 +111,18 @@ impl<'a> Admitted<'a> {
         let handler = move |request| {
             handler(api, request).map_ok(move |stream| {
                 let mut response = Response::new(stream);
-                response.extensions_mut().insert(Holds::Bytes(holds));
+                response.extensions_mut().insert(RetainedMemory::Bytes(retained_bytes));
                 response
             })
         };
-        boxed(front::server_streaming(self.bounded(), handler))
+        box_response(front::server_streaming(self.into_bounded_request(), handler))
     }
 
     /// Serves a call with streams in both directions.
-    pub fn streaming<Q, A, S, F>(self, handler: fn(&'a Api, Request<Streaming<Q>>) -> F) -> Boxed<'a>
+    pub fn streaming<Q, A, S, F>(
+        self,
+        handler: fn(&'a Api, Request<Streaming<Q>>) -> F,
+    ) -> BoxedCallFuture<'a>
     where
         Q: Message + Default + 'static,
         A: Message + 'static,
@@ -124,7 +130,9 @@ impl<'a> Admitted<'a> {
         F: Future<Output = Result<S, Status>> + Send + 'a,
     {
         let api = self.api;
-        boxed(front::streaming(self.bounded(), move |request| handler(api, request).map_ok(Response::new)))
+        box_response(front::streaming(self.into_bounded_request(), move |request| {
+            handler(api, request).map_ok(Response::new)
+        }))
     }
 
     /// Like [`Self::unary`], but avoids the boxed future and tonic's buffers if the request can be decoded in place.
@@ -132,7 +140,7 @@ impl<'a> Admitted<'a> {
     pub fn direct<Q, A, F>(
         mut self,
         handler: fn(&'a Api, Request<Q>) -> F,
-    ) -> impl Future<Output = Result<Answer, Status>> + Send
+    ) -> impl Future<Output = Result<CallResponse, Status>> + Send
     where
         Q: Message + Default + 'static,
         A: Message + 'static,
@@ -141,17 +149,17 @@ impl<'a> Admitted<'a> {
         async move {
             let Some(request) = self.take_message() else { return self.unary(handler).await };
             let response = handler(self.into_api(), request).await?;
-            large::frame(response).await.map(Answer::Message)
+            large::frame(response).await.map(CallResponse::Message)
         }
     }
 
     /// Decodes a fully read request without copying its keys and values. Returns `None` unless the body is exactly one
     /// valid, uncompressed message; the call is then left intact for tonic to report the error.
     pub fn take_message<Q: Message + Default>(&mut self) -> Option<Request<Q>> {
-        let RequestBody::Collected(frame) = &self.body else { return None };
+        let RequestBody::Buffered(frame) = &self.body else { return None };
         let message = Q::decode(frames::message(frame)?).ok()?;
-        let metadata = MetadataMap::from_headers(take(&mut self.head.headers));
-        Some(Request::from_parts(metadata, take(&mut self.head.extensions), message))
+        let metadata = MetadataMap::from_headers(take(&mut self.request_parts.headers));
+        Some(Request::from_parts(metadata, take(&mut self.request_parts.extensions), message))
     }
 
     /// Drops the request's buffers, so that they are not held while the handler waits.
@@ -161,17 +169,18 @@ impl<'a> Admitted<'a> {
 
     /// Returns the decoded request stream (uncompressed or gzip), for a handler that encodes its own responses.
     pub fn into_messages<Q: Message + Default + 'static>(self) -> Request<Streaming<Q>> {
-        let BoundedRequest { request, bytes_max } = self.bounded();
+        let BoundedRequest { request, bytes_max } = self.into_bounded_request();
         let decoder = Codec::<(), Q>::default().decoder();
-        let is_gzip = request.headers().get(super::encoded::ENCODING).is_some_and(|name| name == "gzip");
+        let is_gzip =
+            request.headers().get(super::encoded::ENCODING_HEADER).is_some_and(|name| name == "gzip");
         let encoding = is_gzip.then_some(tonic::codec::CompressionEncoding::Gzip);
         Request::from_http(
             request.map(|body| Streaming::new_request(decoder, body, encoding, Some(bytes_max))),
         )
     }
 
-    fn bounded(self) -> BoundedRequest {
-        let request = http::Request::from_parts(*self.head, self.body.into_body());
+    fn into_bounded_request(self) -> BoundedRequest {
+        let request = http::Request::from_parts(*self.request_parts, self.body.into_body());
         BoundedRequest { request, bytes_max: self.api.request_bytes_max }
     }
 }

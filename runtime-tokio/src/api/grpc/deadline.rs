@@ -13,30 +13,30 @@ use std::{
 use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
 use tonic::{Status, body::Body};
 
-pub const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+pub const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("grpc-timeout");
 /// Maximum length of a `grpc-timeout` value: eight digits and a unit.
-const TEXT_MAX: usize = 9;
+const TIMEOUT_LEN_MAX: usize = 9;
 
 /// Parses `grpc-timeout` into a deadline. Error messages match grpc-go.
 pub fn parse(headers: &HeaderMap) -> Result<Option<Instant>, Status> {
-    let Some(value) = headers.get(TIMEOUT) else { return Ok(None) };
+    let Some(value) = headers.get(TIMEOUT_HEADER) else { return Ok(None) };
     let text = String::from_utf8_lossy(value.as_bytes());
     let timeout = match text.len() {
         0 | 1 => Err("string is too short"),
-        2..=TEXT_MAX => duration(&text).ok_or("unit is not recognized"),
+        2..=TIMEOUT_LEN_MAX => parse_duration(&text).ok_or("unit is not recognized"),
         _ => Err("string is too long"),
     };
     match timeout {
         Ok(timeout) => Ok(Instant::now().checked_add(timeout)),
-        Err(what) => {
-            let text = format!("malformed grpc-timeout: transport: timeout {what}: {text:?}");
+        Err(reason) => {
+            let text = format!("malformed grpc-timeout: transport: timeout {reason}: {text:?}");
             Err(Status::internal(text))
         }
     }
 }
 
 /// Parses digits and a unit, as in `500m`. Saturates at Go's longest duration, which an `Instant` can always add.
-pub fn duration(text: &str) -> Option<Duration> {
+pub fn parse_duration(text: &str) -> Option<Duration> {
     let (amount, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let amount = u64::try_from(amount.parse::<i64>().ok()?).ok()?;
     let timeout = match unit {
@@ -52,32 +52,32 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 /// Drops the call at its deadline and returns DeadlineExceeded. A proposal that the call already made may still commit.
-pub async fn limit<T>(
+pub async fn enforce<T>(
     deadline: Option<Instant>,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
     let Some(deadline) = deadline else { return call.await };
     if deadline <= Instant::now() {
-        return Err(too_late());
+        return Err(deadline_exceeded());
     }
-    timeout_at(deadline, call).await.unwrap_or_else(|_| Err(too_late()))
+    timeout_at(deadline, call).await.unwrap_or_else(|_| Err(deadline_exceeded()))
 }
 
 /// Terminates a response stream at the deadline: with DeadlineExceeded, or with a stream reset if the client is not
 /// reading.
-pub fn limit_stream(deadline: Option<Instant>, response: Response<Body>) -> Response<Body> {
+pub fn enforce_on_stream(deadline: Option<Instant>, response: Response<Body>) -> Response<Body> {
     let Some(deadline) = deadline else { return response };
     response.map(|body| {
         Body::new(DeadlineBody {
             body,
             deadline: Box::pin(sleep_until(deadline)),
-            is_over: false,
+            is_expired: false,
             _expiry: expire_at(deadline),
         })
     })
 }
 
-fn too_late() -> Status {
+fn deadline_exceeded() -> Status {
     Status::deadline_exceeded("context deadline exceeded")
 }
 
@@ -85,7 +85,7 @@ fn too_late() -> Status {
 struct DeadlineBody {
     body: Body,
     deadline: Pin<Box<Sleep>>,
-    is_over: bool,
+    is_expired: bool,
     _expiry: Arc<()>,
 }
 
@@ -98,21 +98,21 @@ impl hyper::body::Body for DeadlineBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
-        if this.is_over {
+        if this.is_expired {
             return Poll::Ready(None);
         }
         if this.deadline.as_mut().poll(context).is_pending() {
             return Pin::new(&mut this.body).poll_frame(context);
         }
-        this.is_over = true;
+        this.is_expired = true;
         // Drop the stream now, so that its producer stops.
         this.body = Body::empty();
         let mut trailers = HeaderMap::new();
-        Poll::Ready(Some(too_late().add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
+        Poll::Ready(Some(deadline_exceeded().add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.is_over || self.body.is_end_stream()
+        self.is_expired || self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -137,17 +137,17 @@ mod tests {
             ("-5S", None),
             ("5é", None),
         ];
-        for (text, wished) in cases {
-            assert_eq!(duration(text), wished, "{text}");
+        for (text, expected) in cases {
+            assert_eq!(parse_duration(text), expected, "{text}");
         }
     }
 
     #[test]
     fn a_malformed_timeout_is_an_error() {
-        for (text, what) in [("", "too short"), ("10", "unit is not"), ("1000000000S", "too long")] {
-            let headers = HeaderMap::from_iter([(TIMEOUT, HeaderValue::from_static(text))]);
+        for (text, reason) in [("", "too short"), ("10", "unit is not"), ("1000000000S", "too long")] {
+            let headers = HeaderMap::from_iter([(TIMEOUT_HEADER, HeaderValue::from_static(text))]);
             let rejection = parse(&headers).expect_err(text);
-            assert!(rejection.message().contains(what), "{text}: {rejection}");
+            assert!(rejection.message().contains(reason), "{text}: {rejection}");
         }
         assert!(parse(&HeaderMap::new()).expect("none is no error").is_none());
     }

@@ -1,10 +1,10 @@
 //! The Election service's blocking calls: Campaign and Observe.
 use super::{
     Api, status,
-    stream::{BUFFERED_MAX, ReplySender, ReplyStream, stream_from},
+    stream::{BUFFERED_RESPONSES_MAX, ReplySender, ReplyStream, spawn_stream},
 };
 use crate::Tokio;
-use detcd_driver::Observation;
+use detcd_driver::LeaderStream;
 use detcd_proto::v3electionpb::{CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse};
 use tonic::{Request, Status};
 
@@ -12,7 +12,7 @@ pub async fn campaign(api: &Api, request: Request<CampaignRequest>) -> Result<Ca
     let (node, interrupted) = (api.node_for(&request), api.interrupted_write(&request));
     tokio::select! {
         elected = node.campaign(request.into_inner()) => elected.map_err(status),
-        why = interrupted => Err(why),
+        reason = interrupted => Err(reason),
     }
 }
 
@@ -22,12 +22,12 @@ pub async fn observe(
 ) -> Result<ReplyStream<LeaderResponse>, Status> {
     let interrupted = api.interrupted(&request);
     let observation = api.node_for(&request).observe(request.into_inner()).map_err(status)?;
-    Ok(stream_from(BUFFERED_MAX, |sender| send_leaders(observation, sender), interrupted))
+    Ok(spawn_stream(BUFFERED_RESPONSES_MAX, |sender| send_leaders(observation, sender), interrupted))
 }
 
 /// Sends every new leader until the client disconnects; returns the error that ends the stream.
 async fn send_leaders(
-    mut observation: Observation<Tokio>,
+    mut observation: LeaderStream<Tokio>,
     sender: ReplySender<LeaderResponse>,
 ) -> Option<Status> {
     loop {

@@ -4,7 +4,7 @@
 use super::{
     deadline, head,
     limit::{self, LimitedBody},
-    measure::Calls,
+    measure::CallMetrics,
 };
 use crate::protocol::{codec::Codec, frames::FrameScanner};
 use bytes::Bytes;
@@ -26,47 +26,47 @@ use tonic::{
     server::Grpc,
 };
 
-pub struct Front {
-    calls: Arc<Calls>,
+pub struct GrpcFrontend {
+    call_metrics: Arc<CallMetrics>,
     /// Maximum size of a request, in bytes.
     request_bytes_max: usize,
 }
 
-impl Front {
-    pub fn new(request_bytes_max: usize) -> Front {
-        Front { calls: Arc::new(Calls::new(false)), request_bytes_max }
+impl GrpcFrontend {
+    pub fn new(request_bytes_max: usize) -> GrpcFrontend {
+        GrpcFrontend { call_metrics: Arc::new(CallMetrics::new(false)), request_bytes_max }
     }
 
-    pub fn calls(&self) -> &Calls {
-        &self.calls
+    pub fn call_metrics(&self) -> &CallMetrics {
+        &self.call_metrics
     }
 
     /// Serves a call from the network, within the client's deadline.
     pub async fn serve<F>(
         &self,
         request: http::Request<Body>,
-        answer: impl FnOnce(http::Request<Body>) -> F,
+        respond: impl FnOnce(http::Request<Body>) -> F,
     ) -> Response<Body>
     where
         F: Future<Output = Response<Body>>,
     {
         let deadline = match head::check(request.method(), request.headers()) {
             Ok(deadline) => deadline,
-            Err(why) => return head::rejected(why),
+            Err(error) => return head::rejection_response(error),
         };
-        let call = self.calls.begin(request.uri().path(), None);
-        let is_stream = call.as_ref().is_none_or(super::measure::Call::is_stream);
+        let call = self.call_metrics.begin(request.uri().path(), None);
+        let is_stream = call.as_ref().is_none_or(super::measure::CallTracker::is_stream);
         let max = self.request_bytes_max;
         let mut request = request.map(|body| Body::new(LimitedBody::new(body, max, call.clone())));
-        request.extensions_mut().insert(BytesMax(max));
-        let answer = async { Ok(answer(request).await) };
-        let response = match deadline::limit(deadline, answer).await {
-            Ok(response) if is_stream => deadline::limit_stream(deadline, response),
+        request.extensions_mut().insert(RequestBytesMax(max));
+        let respond = async { Ok(respond(request).await) };
+        let response = match deadline::enforce(deadline, respond).await {
+            Ok(response) if is_stream => deadline::enforce_on_stream(deadline, response),
             Ok(response) => response,
             Err(status) => status.into_http(),
         };
         match call {
-            Some(call) => call.watch(response),
+            Some(call) => call.track_response(response),
             None => response,
         }
     }
@@ -74,7 +74,7 @@ impl Front {
 
 /// Maximum size of a request after decompression, in bytes.
 #[derive(Clone, Copy)]
-struct BytesMax(usize);
+struct RequestBytesMax(usize);
 
 /// A request, and the maximum size of its messages after decompression.
 pub struct BoundedRequest {
@@ -85,7 +85,7 @@ pub struct BoundedRequest {
 /// Panics unless the request came through [`GrpcFrontend::serve`], which attaches the size limit.
 impl From<http::Request<Body>> for BoundedRequest {
     fn from(request: http::Request<Body>) -> BoundedRequest {
-        let BytesMax(bytes_max) = *request.extensions().get().expect("`Front::serve` adds it");
+        let RequestBytesMax(bytes_max) = *request.extensions().get().expect("`Front::serve` adds it");
         BoundedRequest { request, bytes_max }
     }
 }
@@ -173,18 +173,20 @@ where
 
 /// Relays an upstream server's response without decoding it. A transport error, or a message longer than `bytes_max`,
 /// ends the call with an error status.
-pub fn relayed(response: Response<Body>, bytes_max: usize) -> Response<Body> {
-    response.map(|body| Body::new(Relayed { body, bytes_max, scan: FrameScanner::default(), is_over: false }))
+pub fn relay_response(response: Response<Body>, bytes_max: usize) -> Response<Body> {
+    response.map(|body| {
+        Body::new(RelayedBody { body, bytes_max, scanner: FrameScanner::default(), has_ended: false })
+    })
 }
 
-struct Relayed {
+struct RelayedBody {
     body: Body,
     bytes_max: usize,
-    scan: FrameScanner,
-    is_over: bool,
+    scanner: FrameScanner,
+    has_ended: bool,
 }
 
-impl hyper::body::Body for Relayed {
+impl hyper::body::Body for RelayedBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -193,29 +195,30 @@ impl hyper::body::Body for Relayed {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
-        if this.is_over {
+        if this.has_ended {
             return Poll::Ready(None);
         }
-        let why = match ready!(Pin::new(&mut this.body).poll_frame(context)) {
+        let error = match ready!(Pin::new(&mut this.body).poll_frame(context)) {
             None => return Poll::Ready(None),
             // A status with a `source` is a local error, not a status that the upstream server sent.
-            Some(Err(why)) if why.source().is_some() => {
-                Status::unavailable(format!("error reading from server: {}", why.message()))
+            Some(Err(error)) if error.source().is_some() => {
+                Status::unavailable(format!("error reading from server: {}", error.message()))
             }
-            Some(Err(why)) => why,
+            Some(Err(error)) => error,
             Some(Ok(frame)) => {
-                let length = frame.data_ref().and_then(|data| this.scan.longer_than(this.bytes_max, data));
+                let length =
+                    frame.data_ref().and_then(|data| this.scanner.find_oversized(this.bytes_max, data));
                 let Some(length) = length else { return Poll::Ready(Some(Ok(frame))) };
-                limit::too_large(length, this.bytes_max)
+                limit::too_large_error(length, this.bytes_max)
             }
         };
-        this.is_over = true;
+        this.has_ended = true;
         this.body = Body::empty();
         let mut trailers = HeaderMap::new();
-        Poll::Ready(Some(why.add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
+        Poll::Ready(Some(error.add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.is_over || self.body.is_end_stream()
+        self.has_ended || self.body.is_end_stream()
     }
 }

@@ -1,7 +1,7 @@
 //! The standard gRPC health service. Knows only the server as a whole, under the empty service name.
 use super::{
     Api,
-    stream::{BUFFERED_MAX, ReplyStream, reply_stream},
+    stream::{BUFFERED_RESPONSES_MAX, ReplyStream, reply_stream},
 };
 use detcd_proto::healthpb::{
     HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse,
@@ -9,13 +9,13 @@ use detcd_proto::healthpb::{
 };
 use tonic::{Request, Status};
 
-fn answer(status: ServingStatus) -> HealthCheckResponse {
+fn health_response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status.into() }
 }
 
 pub async fn check(_: &Api, request: Request<HealthCheckRequest>) -> Result<HealthCheckResponse, Status> {
     match request.into_inner().service.as_str() {
-        "" => Ok(answer(ServingStatus::Serving)),
+        "" => Ok(health_response(ServingStatus::Serving)),
         _ => Err(Status::not_found("unknown service")),
     }
 }
@@ -25,23 +25,23 @@ pub async fn watch(
     api: &Api,
     request: Request<HealthCheckRequest>,
 ) -> Result<ReplyStream<HealthCheckResponse>, Status> {
-    let (sender, answers) = reply_stream(BUFFERED_MAX);
+    let (sender, responses) = reply_stream(BUFFERED_RESPONSES_MAX);
     let interrupted = api.interrupted(&request);
     let status = match request.into_inner().service.as_str() {
         "" => ServingStatus::Serving,
         _ => ServingStatus::ServiceUnknown,
     };
     tokio::spawn(async move {
-        sender.send(Ok(answer(status))).await.ok();
+        sender.send(Ok(health_response(status))).await.ok();
         tokio::select! {
-            why = interrupted => { sender.send(Err(why)).await.ok(); }
+            reason = interrupted => { sender.send(Err(reason)).await.ok(); }
             () = sender.closed() => {}
         }
     });
-    Ok(answers)
+    Ok(responses)
 }
 
 pub async fn list(_: &Api, _: Request<HealthListRequest>) -> Result<HealthListResponse, Status> {
-    let statuses = [(String::new(), answer(ServingStatus::Serving))];
+    let statuses = [(String::new(), health_response(ServingStatus::Serving))];
     Ok(HealthListResponse { statuses: statuses.into_iter().collect() })
 }

@@ -1,46 +1,46 @@
 //! The KV service's Range and RangeStream calls.
 use super::{
     Api,
-    admitted::{Admitted, Answer, node},
+    admitted::{AdmittedCall, CallResponse, node},
     encoded, status,
-    stream::{ReplySender, ReplyStream, stream_from},
-    unread::Holds,
+    stream::{ReplySender, ReplyStream, spawn_stream},
+    unread::RetainedMemory,
 };
 use crate::{
     Tokio,
     process::workers,
-    protocol::frames::{self, PIECE_BYTES},
+    protocol::frames::{self, COPIED_CHUNK_BYTES},
 };
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
 use tonic::{Request, Status};
 
 /// Chunks of a range that are read ahead of the client.
-const CHUNKS_AHEAD_MAX: usize = 1;
+const READ_AHEAD_CHUNKS_MAX: usize = 1;
 
 /// Serves Range like [`AdmittedCall::direct`], except that the core encodes a multi-key range as it reads it.
 #[expect(clippy::manual_async_fn, reason = "the future of an async function holds its arguments twice")]
-pub fn range(mut call: Admitted<'_>) -> impl Future<Output = Result<Answer, Status>> + Send {
+pub fn range(mut call: AdmittedCall<'_>) -> impl Future<Output = Result<CallResponse, Status>> + Send {
     async move {
         let Some(request) = call.take_message::<RangeRequest>() else {
             return call.unary(node!(range)).await;
         };
-        let (node, request) = split(call.into_api(), request);
+        let (node, request) = into_node_and_message(call.into_api(), request);
         if request.range_end.is_empty() {
-            return frames::frame(&node.range(request).await.map_err(status)?).map(Answer::Message);
+            return frames::frame(&node.range(request).await.map_err(status)?).map(CallResponse::Message);
         }
-        let answer = node.range_encoded(request).await.map_err(status)?;
-        let held = answer.held_len();
-        let mut response = encoded::response(encoded::range(node, answer)?);
-        if held > PIECE_BYTES {
-            response.extensions_mut().insert(Holds::Bytes(held));
+        let encoded_range = node.range_encoded(request).await.map_err(status)?;
+        let retained_bytes = encoded_range.buffered_len();
+        let mut response = encoded::response(encoded::range_body(node, encoded_range)?);
+        if retained_bytes > COPIED_CHUNK_BYTES {
+            response.extensions_mut().insert(RetainedMemory::Bytes(retained_bytes));
         }
-        Ok(Answer::Response(response))
+        Ok(CallResponse::Response(response))
     }
 }
 
 /// Returns the request's `Node` and message. A separate function keeps the metadata out of the caller's future.
-fn split(api: &Api, request: Request<RangeRequest>) -> (Node<Tokio>, RangeRequest) {
+fn into_node_and_message(api: &Api, request: Request<RangeRequest>) -> (Node<Tokio>, RangeRequest) {
     (api.node_for(&request), request.into_inner())
 }
 
@@ -51,7 +51,7 @@ pub async fn range_stream(
     let interrupted = api.interrupted(&request);
     let mut pieces = api.node_for(&request).range_stream(request.into_inner()).await.map_err(status)?;
     // Produce the chunks on a worker, which then also frees the rest of a sorted range if the client disconnects.
-    let feed = |sender: ReplySender<_>| {
+    let producer = |sender: ReplySender<_>| {
         workers::run(async move {
             while let Some(piece) = pieces.next_piece().await.map_err(status).transpose() {
                 let has_failed = piece.is_err();
@@ -60,5 +60,5 @@ pub async fn range_stream(
             None
         })
     };
-    Ok(stream_from(CHUNKS_AHEAD_MAX, feed, interrupted))
+    Ok(spawn_stream(READ_AHEAD_CHUNKS_MAX, producer, interrupted))
 }

@@ -1,7 +1,7 @@
 //! Encodes unary responses. A large response is encoded and freed on a worker.
 use crate::{
     process::workers,
-    protocol::frames::{self, HEAD},
+    protocol::frames::{self, FRAME_HEADER_BYTES},
 };
 use bytes::Bytes;
 use detcd_proto::etcdserverpb::{
@@ -20,19 +20,19 @@ const INLINE_BYTES_MAX: usize = 1 << 20;
 
 /// Encodes a message as a gRPC frame, inline if it is small and on a worker otherwise.
 pub fn frame(message: impl Message + 'static) -> impl Future<Output = Result<Bytes, Status>> + Send {
-    let len = (entries(&message) <= INLINE_ENTRIES_MAX).then(|| message.encoded_len());
+    let len = (count_entries(&message) <= INLINE_ENTRIES_MAX).then(|| message.encoded_len());
     match len.filter(|len| *len <= INLINE_BYTES_MAX) {
         Some(len) => Either::Left(ready(encode(&message, len).map(Bytes::from))),
-        None => Either::Right(Box::pin(workers::work_on(usize::MAX, move || {
-            encode(&message, message.encoded_len()).map(workers::share)
+        None => Either::Right(Box::pin(workers::offload_if_large(usize::MAX, move || {
+            encode(&message, message.encoded_len()).map(workers::into_shared_bytes)
         }))),
     }
 }
 
 fn encode(message: &impl Message, len: usize) -> Result<Vec<u8>, Status> {
-    let mut frame = Vec::with_capacity(HEAD + len);
-    frame.resize(HEAD, 0);
-    frames::set_head(&mut frame, 0, len)?;
+    let mut frame = Vec::with_capacity(FRAME_HEADER_BYTES + len);
+    frame.resize(FRAME_HEADER_BYTES, 0);
+    frames::write_header(&mut frame, 0, len)?;
     message.encode_raw(&mut frame);
     Ok(frame)
 }
@@ -40,24 +40,24 @@ fn encode(message: &impl Message, len: usize) -> Result<Vec<u8>, Status> {
 /// Counts the entries of a response's unbounded lists: keys, key-value pairs and leases. The downcasts are resolved at
 /// compile time.
 #[inline]
-fn entries<M: Any>(message: &M) -> usize {
+fn count_entries<M: Any>(message: &M) -> usize {
     let message: &dyn Any = message;
     None.or(message.downcast_ref().map(|range: &RangeResponse| range.kvs.len()))
         .or(message.downcast_ref().map(|delete: &DeleteRangeResponse| delete.prev_kvs.len()))
-        .or(message.downcast_ref().map(entries_of_txn))
+        .or(message.downcast_ref().map(count_txn_entries))
         .or(message.downcast_ref().map(|list: &LeaseLeasesResponse| list.leases.len()))
         .or(message.downcast_ref().map(|lease: &LeaseTimeToLiveResponse| lease.keys.len()))
         .unwrap_or(0)
 }
 
-fn entries_of_txn(txn: &TxnResponse) -> usize {
-    let of_operation = |response: &Response| match response {
-        Response::ResponseRange(range) => entries(range),
-        Response::ResponseDeleteRange(delete) => entries(delete),
-        Response::ResponseTxn(nested) => entries_of_txn(nested),
+fn count_txn_entries(txn: &TxnResponse) -> usize {
+    let count_op_entries = |response: &Response| match response {
+        Response::ResponseRange(range) => count_entries(range),
+        Response::ResponseDeleteRange(delete) => count_entries(delete),
+        Response::ResponseTxn(nested) => count_txn_entries(nested),
         Response::ResponsePut(_) => 1,
     };
-    txn.responses.iter().filter_map(|op| op.response.as_ref()).map(of_operation).sum()
+    txn.responses.iter().filter_map(|op| op.response.as_ref()).map(count_op_entries).sum()
 }
 
 #[cfg(test)]
@@ -72,7 +72,7 @@ mod tests {
             let kvs = vec![KeyValue { value: vec![7; value].into(), ..KeyValue::default() }; pairs];
             let response = Some(Response::ResponseRange(RangeResponse { kvs, ..RangeResponse::default() }));
             let txn = TxnResponse { responses: vec![ResponseOp { response }], ..TxnResponse::default() };
-            assert_eq!(entries(&txn), pairs);
+            assert_eq!(count_entries(&txn), pairs);
             assert!(pairs > 3 || frame(txn.clone()).now_or_never().is_some(), "it needs no worker");
             assert!(frames::frame(&txn).unwrap() == frame(txn).await.unwrap());
         }

@@ -1,7 +1,7 @@
 //! The Lease service's LeaseKeepAlive and LeaseLeases calls.
 use super::{
     Api, status,
-    stream::{ReplySender, ReplyStream, stream_from},
+    stream::{ReplySender, ReplyStream, spawn_stream},
 };
 use crate::Tokio;
 use detcd_driver::Node;
@@ -13,7 +13,7 @@ use tonic::{Request, Status, Streaming};
 
 /// Capacity of the keep-alive response queue between driver and connection. Queued responses share a DATA frame and a
 /// write.
-const RESPONSES_BUFFERED: usize = 256;
+const BUFFERED_RESPONSES_MAX: usize = 256;
 
 pub async fn leases(api: &Api, request: Request<LeaseLeasesRequest>) -> Result<LeaseLeasesResponse, Status> {
     api.node_for(&request).lease_leases().await.map_err(status)
@@ -24,14 +24,14 @@ pub async fn keep_alive(
     request: Request<Streaming<LeaseKeepAliveRequest>>,
 ) -> Result<ReplyStream<LeaseKeepAliveResponse>, Status> {
     let (node, interrupted) = (api.node_for(&request), api.interrupted(&request));
-    Ok(stream_from(RESPONSES_BUFFERED, |sender| renew(node, request.into_inner(), sender), interrupted))
+    Ok(spawn_stream(BUFFERED_RESPONSES_MAX, |sender| renew(node, request.into_inner(), sender), interrupted))
 }
 
 /// Renews leases until the client closes the stream; returns the error that ends it.
 async fn renew(
     node: Node<Tokio>,
     mut requests: Streaming<LeaseKeepAliveRequest>,
-    answers: ReplySender<LeaseKeepAliveResponse>,
+    responses: ReplySender<LeaseKeepAliveResponse>,
 ) -> Option<Status> {
     let (mut renewals, mut replies) = node.keep_alive_stream();
     let receive = async move {
@@ -45,7 +45,7 @@ async fn renew(
     let mut respond = pin!(async {
         loop {
             match replies.next().await? {
-                Ok(response) => answers.send(Ok(response)).await.ok()?,
+                Ok(response) => responses.send(Ok(response)).await.ok()?,
                 Err(error) => return Some(status(error)),
             }
         }

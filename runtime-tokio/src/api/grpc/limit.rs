@@ -1,5 +1,5 @@
 //! Rejects an oversized request as soon as its length is known, with grpc-go's error message.
-use super::measure::Call;
+use super::measure::CallTracker;
 use crate::protocol::frames::FrameScanner;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
@@ -10,22 +10,22 @@ use std::{
 };
 use tonic::Status;
 
-pub fn too_large(length: usize, max: usize) -> Status {
-    Status::resource_exhausted(format!("grpc: received message larger than max ({length} vs. {max})"))
+pub fn too_large_error(length: usize, bytes_max: usize) -> Status {
+    Status::resource_exhausted(format!("grpc: received message larger than max ({length} vs. {bytes_max})"))
 }
 
 /// A request body that fails at the first message longer than `bytes_max`.
 pub struct LimitedBody<B> {
     body: B,
-    max: usize,
-    scan: FrameScanner,
+    bytes_max: usize,
+    scanner: FrameScanner,
     /// The call whose metrics count the received messages.
-    call: Option<Call>,
+    call: Option<CallTracker>,
 }
 
 impl<B> LimitedBody<B> {
-    pub fn new(body: B, max: usize, call: Option<Call>) -> LimitedBody<B> {
-        LimitedBody { body, max, scan: FrameScanner::default(), call }
+    pub fn new(body: B, bytes_max: usize, call: Option<CallTracker>) -> LimitedBody<B> {
+        LimitedBody { body, bytes_max, scanner: FrameScanner::default(), call }
     }
 }
 
@@ -47,12 +47,12 @@ where
         };
         let frame = frame.map_err(Into::into)?;
         if let Some(data) = frame.data_ref() {
-            if let Some(length) = this.scan.longer_than(this.max, data) {
-                return Poll::Ready(Some(Err(Box::new(too_large(length, this.max)))));
+            if let Some(length) = this.scanner.find_oversized(this.bytes_max, data) {
+                return Poll::Ready(Some(Err(Box::new(too_large_error(length, this.bytes_max)))));
             }
-            let (messages, bytes) = this.scan.counted(data);
+            let (messages, bytes) = this.scanner.take_counts(data);
             if let Some(call) = &this.call {
-                call.received(messages, bytes, data);
+                call.record_received(messages, bytes, data);
             }
         }
         Poll::Ready(Some(Ok(frame)))

@@ -7,6 +7,6 @@ pub async fn lock(api: &Api, request: Request<LockRequest>) -> Result<LockRespon
     let (node, interrupted) = (api.node_for(&request), api.interrupted_write(&request));
     tokio::select! {
         locked = node.lock(request.into_inner()) => locked.map_err(status),
-        why = interrupted => Err(why),
+        reason = interrupted => Err(reason),
     }
 }

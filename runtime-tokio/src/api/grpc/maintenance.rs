@@ -10,7 +10,7 @@ use detcd_proto::etcdserverpb::{
 use tonic::{Request, Status};
 
 /// Chunks of a snapshot that are read ahead of the client.
-const CHUNKS_AHEAD_MAX: usize = 16;
+const READ_AHEAD_CHUNKS_MAX: usize = 16;
 
 pub async fn status(api: &Api, request: Request<StatusRequest>) -> Result<StatusResponse, Status> {
     api.node_for(&request).status().await.map_err(super::status)
@@ -21,11 +21,11 @@ pub async fn defragment(
     request: Request<DefragmentRequest>,
 ) -> Result<DefragmentResponse, Status> {
     tracing::info!("starting defragment");
-    let answer = api.node_for(&request).defragment().await.map_err(super::status)?;
+    let response = api.node_for(&request).defragment().await.map_err(super::status)?;
     // Scripts wait for these log lines of etcd, so emit them although detcd has no backend file to rewrite.
     tracing::info!("finished defragmenting directory");
     tracing::info!("finished defragment");
-    Ok(answer)
+    Ok(response)
 }
 
 pub async fn hash(api: &Api, request: Request<HashRequest>) -> Result<HashResponse, Status> {
@@ -38,5 +38,5 @@ pub async fn snapshot(
 ) -> Result<ReplyStream<SnapshotResponse>, Status> {
     let interrupted = api.interrupted(&request);
     let mut pieces = api.node_for(&request).snapshot().await.map_err(super::status)?;
-    Ok(stream_chunks(CHUNKS_AHEAD_MAX, move || pieces.next_piece(), interrupted))
+    Ok(stream_chunks(READ_AHEAD_CHUNKS_MAX, move || pieces.next_piece(), interrupted))
 }

@@ -4,11 +4,11 @@ use super::{
     slow::{self, LoggedCall},
 };
 use crate::{
-    observe::{CallOutcome, Observed},
-    process::steps::Steps,
+    observe::{CallOutcome, ObservedCall},
+    process::steps::CallSteps,
     protocol::{
         descriptors,
-        frames::{FrameScanner, HEAD, next_chunk},
+        frames::{FRAME_HEADER_BYTES, FrameScanner, next_chunk},
     },
 };
 use bytes::Bytes;
@@ -33,7 +33,7 @@ use std::{
 use tonic::{Code, Status, body::Body};
 
 /// Names of the status codes, by number.
-const CODES: [&str; 17] = [
+const STATUS_CODE_NAMES: [&str; 17] = [
     "OK",
     "Canceled",
     "Unknown",
@@ -55,127 +55,136 @@ const CODES: [&str; 17] = [
 
 /// As in etcd, the counters of these protobuf packages appear with the first call. All other counters are exported from
 /// startup.
-const LAZY_PACKAGES: [&str; 2] = ["v3lockpb", "v3electionpb"];
+const LAZY_COUNTER_PACKAGES: [&str; 2] = ["v3lockpb", "v3electionpb"];
 
 const LOGGED_SERVICE: &str = "etcdserverpb.KV";
 
-const CALL: [&str; 3] = ["grpc_method", "grpc_service", "grpc_type"];
+const CALL_LABELS: [&str; 3] = ["grpc_method", "grpc_service", "grpc_type"];
 
-pub struct Calls {
-    families: Families,
-    methods: BTreeMap<String, Arc<Method>>,
+pub struct CallMetrics {
+    families: MetricFamilies,
+    methods: BTreeMap<String, Arc<MethodMetrics>>,
 }
 
-struct Families {
-    started: IntCounterVec,
-    handled: IntCounterVec,
-    received: IntCounterVec,
-    sent: IntCounterVec,
+struct MetricFamilies {
+    calls_started: IntCounterVec,
+    calls_handled: IntCounterVec,
+    messages_received: IntCounterVec,
+    messages_sent: IntCounterVec,
     /// The latency histogram, only with `--metrics=extensive`.
-    seconds: Option<HistogramVec>,
+    latency_seconds: Option<HistogramVec>,
     received_bytes: IntCounter,
     sent_bytes: IntCounter,
-    requests: IntCounterVec,
+    requests_by_version: IntCounterVec,
 }
 
-struct Method {
+struct MethodMetrics {
     labels: [String; 3],
     is_stream: bool,
-    described: MethodDescriptor,
+    descriptor: MethodDescriptor,
     /// The request's type, if its content may be logged. Set only for unary KV calls: other requests can contain
     /// passwords.
-    logged: Option<MessageDescriptor>,
-    counters: OnceLock<Counters>,
+    loggable_request_type: Option<MessageDescriptor>,
+    counters: OnceLock<MethodCounters>,
 }
 
 /// The counters of one method, looked up once.
-struct Counters {
-    started: IntCounter,
+struct MethodCounters {
+    calls_started: IntCounter,
     /// Finished calls, by the number of their status code.
-    handled: Vec<IntCounter>,
-    received: IntCounter,
-    sent: IntCounter,
-    seconds: Option<Histogram>,
+    calls_handled: Vec<IntCounter>,
+    messages_received: IntCounter,
+    messages_sent: IntCounter,
+    latency_seconds: Option<Histogram>,
     /// Caches the first call's client API version and its request counter. Most clients send the same version.
-    usual: OnceLock<(Box<str>, IntCounter)>,
+    cached_version: OnceLock<(Box<str>, IntCounter)>,
 }
 
-impl Calls {
+impl CallMetrics {
     /// `extensive` adds the latency histogram.
-    pub fn new(extensive: bool) -> Calls {
-        let families = Families::new(extensive);
+    pub fn new(extensive: bool) -> CallMetrics {
+        let families = MetricFamilies::new(extensive);
         let mut methods = BTreeMap::new();
-        for described in descriptors::methods() {
-            let service = described.parent_service();
-            let is_stream = described.is_client_streaming() || described.is_server_streaming();
+        for descriptor in descriptors::methods() {
+            let service = descriptor.parent_service();
+            let is_stream = descriptor.is_client_streaming() || descriptor.is_server_streaming();
             let is_logged = service.full_name() == LOGGED_SERVICE && !is_stream;
-            let method = Method {
-                labels: [described.name().into(), service.full_name().into(), kind(&described).into()],
+            let method = MethodMetrics {
+                labels: [descriptor.name().into(), service.full_name().into(), grpc_type(&descriptor).into()],
                 is_stream,
-                described: described.clone(),
-                logged: is_logged.then(|| described.input()),
+                descriptor: descriptor.clone(),
+                loggable_request_type: is_logged.then(|| descriptor.input()),
                 counters: OnceLock::new(),
             };
-            if !LAZY_PACKAGES.contains(&service.package_name()) {
+            if !LAZY_COUNTER_PACKAGES.contains(&service.package_name()) {
                 method.counters(&families);
             }
-            methods.insert(descriptors::path(&described), Arc::new(method));
+            methods.insert(descriptors::path(&descriptor), Arc::new(method));
         }
-        Calls { families, methods }
+        CallMetrics { families, methods }
     }
 
     pub fn register(&self, registry: &Registry) -> Result<(), prometheus::Error> {
-        let Families { started, handled, received, sent, seconds, received_bytes, sent_bytes, requests } =
-            &self.families;
+        let MetricFamilies {
+            calls_started,
+            calls_handled,
+            messages_received,
+            messages_sent,
+            latency_seconds,
+            received_bytes,
+            sent_bytes,
+            requests_by_version,
+        } = &self.families;
         let counters: [Box<dyn Collector>; 7] = [
-            Box::new(started.clone()),
-            Box::new(handled.clone()),
-            Box::new(received.clone()),
-            Box::new(sent.clone()),
+            Box::new(calls_started.clone()),
+            Box::new(calls_handled.clone()),
+            Box::new(messages_received.clone()),
+            Box::new(messages_sent.clone()),
             Box::new(received_bytes.clone()),
             Box::new(sent_bytes.clone()),
-            Box::new(requests.clone()),
+            Box::new(requests_by_version.clone()),
         ];
         for counter in counters {
             registry.register(counter)?;
         }
-        match seconds {
-            Some(seconds) => registry.register(Box::new(seconds.clone())),
+        match latency_seconds {
+            Some(latency_seconds) => registry.register(Box::new(latency_seconds.clone())),
             None => Ok(()),
         }
     }
 
     /// Whether the API has this service. The name includes the package.
     pub fn has_service(&self, service: &str) -> bool {
-        self.methods.values().any(|method| method.described.parent_service().full_name() == service)
+        self.methods.values().any(|method| method.descriptor.parent_service().full_name() == service)
     }
 
     /// Starts counting a call. `None` for an unknown method.
-    pub fn begin(self: &Arc<Self>, path: &str, observed: Option<Observed>) -> Option<Call> {
+    pub fn begin(self: &Arc<Self>, path: &str, observed_call: Option<ObservedCall>) -> Option<CallTracker> {
         let method = self.methods.get(path)?.clone();
-        method.counters(&self.families).started.inc();
+        method.counters(&self.families).calls_started.inc();
         let state = CallState {
-            calls: self.clone(),
+            call_metrics: self.clone(),
             method,
-            at: Instant::now(),
-            ended: OnceLock::new(),
-            request: OnceLock::new(),
+            started_at: Instant::now(),
+            has_ended: OnceLock::new(),
+            request_prefix: OnceLock::new(),
             whole_request: OnceLock::new(),
             sent_bytes: AtomicU64::new(0),
-            logged: OnceLock::new(),
-            observed: observed.map(Box::new),
+            logged_call: OnceLock::new(),
+            observed_call: observed_call.map(Box::new),
         };
-        Some(Call(Arc::new(state)))
+        Some(CallTracker(Arc::new(state)))
     }
 }
 
 /// Accepts only versions like `3.6`. This bounds label cardinality: each distinct label stays in memory.
 fn is_version(text: &str) -> bool {
-    let number = |text: &str| (1..=2).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
-    text.split_once('.').is_some_and(|(major, minor)| number(major) && number(minor))
+    let is_number =
+        |text: &str| (1..=2).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
+    text.split_once('.').is_some_and(|(major, minor)| is_number(major) && is_number(minor))
 }
 
-fn kind(method: &MethodDescriptor) -> &'static str {
+fn grpc_type(method: &MethodDescriptor) -> &'static str {
     match (method.is_client_streaming(), method.is_server_streaming()) {
         (false, false) => "unary",
         (true, false) => "client_stream",
@@ -184,43 +193,43 @@ fn kind(method: &MethodDescriptor) -> &'static str {
     }
 }
 
-impl Families {
-    fn new(extensive: bool) -> Families {
+impl MetricFamilies {
+    fn new(extensive: bool) -> MetricFamilies {
         let vector = |name, help, labels: &[&str]| {
             IntCounterVec::new(Opts::new(name, help), labels).expect("the name and labels are valid")
         };
         let counter = |name, help| IntCounter::new(name, help).expect("the name is valid");
         let by_code = ["grpc_code", "grpc_method", "grpc_service", "grpc_type"];
-        let seconds = extensive.then(|| {
+        let latency_seconds = extensive.then(|| {
             // The default histogram buckets match the Go Prometheus client's.
             let opts = HistogramOpts::new(
                 "grpc_server_handling_seconds",
                 "Latency of RPCs in seconds, from start to end.",
             );
-            HistogramVec::new(opts, &CALL).expect("the name and labels are valid")
+            HistogramVec::new(opts, &CALL_LABELS).expect("the name and labels are valid")
         });
-        Families {
-            started: vector(
+        MetricFamilies {
+            calls_started: vector(
                 "grpc_server_started_total",
                 "Total number of RPCs started on the server.",
-                &CALL,
+                &CALL_LABELS,
             ),
-            handled: vector(
+            calls_handled: vector(
                 "grpc_server_handled_total",
                 "Total number of RPCs completed on the server, regardless of success or failure.",
                 &by_code,
             ),
-            received: vector(
+            messages_received: vector(
                 "grpc_server_msg_received_total",
                 "Total number of RPC messages received by the server.",
-                &CALL,
+                &CALL_LABELS,
             ),
-            sent: vector(
+            messages_sent: vector(
                 "grpc_server_msg_sent_total",
                 "Total number of RPC messages sent by the server.",
-                &CALL,
+                &CALL_LABELS,
             ),
-            seconds,
+            latency_seconds,
             received_bytes: counter(
                 "etcd_network_client_grpc_received_bytes_total",
                 "The total number of bytes received from grpc clients.",
@@ -229,7 +238,7 @@ impl Families {
                 "etcd_network_client_grpc_sent_bytes_total",
                 "The total number of bytes sent to grpc clients.",
             ),
-            requests: vector(
+            requests_by_version: vector(
                 "etcd_server_client_requests_total",
                 "The total number of client requests per client version.",
                 &["client_api_version", "type"],
@@ -238,21 +247,26 @@ impl Families {
     }
 }
 
-impl Method {
-    fn counters(&self, families: &Families) -> &Counters {
+impl MethodMetrics {
+    fn counters(&self, families: &MetricFamilies) -> &MethodCounters {
         self.counters.get_or_init(|| {
-            let [method, service, kind] = self.labels.each_ref().map(String::as_str);
-            let labels = [method, service, kind];
-            Counters {
-                started: families.started.with_label_values(&labels),
-                handled: CODES
+            let [method, service, grpc_type] = self.labels.each_ref().map(String::as_str);
+            let labels = [method, service, grpc_type];
+            MethodCounters {
+                calls_started: families.calls_started.with_label_values(&labels),
+                calls_handled: STATUS_CODE_NAMES
                     .iter()
-                    .map(|code| families.handled.with_label_values(&[*code, method, service, kind]))
+                    .map(|code| {
+                        families.calls_handled.with_label_values(&[*code, method, service, grpc_type])
+                    })
                     .collect(),
-                received: families.received.with_label_values(&labels),
-                sent: families.sent.with_label_values(&labels),
-                seconds: families.seconds.as_ref().map(|seconds| seconds.with_label_values(&labels)),
-                usual: OnceLock::new(),
+                messages_received: families.messages_received.with_label_values(&labels),
+                messages_sent: families.messages_sent.with_label_values(&labels),
+                latency_seconds: families
+                    .latency_seconds
+                    .as_ref()
+                    .map(|latency_seconds| latency_seconds.with_label_values(&labels)),
+                cached_version: OnceLock::new(),
             }
         })
     }
@@ -260,56 +274,58 @@ impl Method {
 
 /// Tracks one call for metrics, logs and traces. Shared by the call's request and response bodies.
 #[derive(Clone)]
-pub struct Call(Arc<CallState>);
+pub struct CallTracker(Arc<CallState>);
 
 struct CallState {
-    calls: Arc<Calls>,
-    method: Arc<Method>,
-    at: Instant,
-    ended: OnceLock<()>,
+    call_metrics: Arc<CallMetrics>,
+    method: Arc<MethodMetrics>,
+    started_at: Instant,
+    has_ended: OnceLock<()>,
     /// The first bytes of the request, for the slow-request log.
-    request: OnceLock<Bytes>,
+    request_prefix: OnceLock<Bytes>,
     whole_request: OnceLock<Bytes>,
     sent_bytes: AtomicU64,
-    logged: OnceLock<Box<LoggedCall>>,
-    observed: Option<Box<Observed>>,
+    logged_call: OnceLock<Box<LoggedCall>>,
+    observed_call: Option<Box<ObservedCall>>,
 }
 
 impl CallState {
     /// Reports the end of the call to metrics, log and observers. Idempotent. `message` is the error message.
     fn end(&self, code: Code, message: &str) {
-        if self.ended.set(()).is_err() {
+        if self.has_ended.set(()).is_err() {
             return;
         }
         let counters = self.counters();
-        if let Some(handled) = usize::try_from(code as i32).ok().and_then(|code| counters.handled.get(code)) {
+        if let Some(handled) =
+            usize::try_from(code as i32).ok().and_then(|code| counters.calls_handled.get(code))
+        {
             handled.inc();
         }
-        if let Some(seconds) = &counters.seconds {
-            seconds.observe(self.at.elapsed().as_secs_f64());
+        if let Some(latency_seconds) = &counters.latency_seconds {
+            latency_seconds.observe(self.started_at.elapsed().as_secs_f64());
         }
-        if let Some(logged) = self.logged.get() {
-            let request = self.whole_request.get().or(self.request.get()).cloned().unwrap_or_default();
+        if let Some(logged) = self.logged_call.get() {
+            let request = self.whole_request.get().or(self.request_prefix.get()).cloned().unwrap_or_default();
             let sent_bytes = self.sent_bytes.load(Ordering::Relaxed);
-            let path = descriptors::path(&self.method.described);
-            logged.log(&path, &request, self.method.logged.as_ref(), sent_bytes, code);
+            let path = descriptors::path(&self.method.descriptor);
+            logged.log(&path, &request, self.method.loggable_request_type.as_ref(), sent_bytes, code);
         }
-        if let Some(observed) = &self.observed {
-            observed.end(&CallOutcome {
-                method: &self.method.described,
-                begun: self.at,
+        if let Some(observed_call) = &self.observed_call {
+            observed_call.end(&CallOutcome {
+                method: &self.method.descriptor,
+                started_at: self.started_at,
                 sent_bytes: self.sent_bytes.load(Ordering::Relaxed),
                 code: usize::try_from(code as i32)
                     .ok()
-                    .and_then(|code| CODES.get(code))
+                    .and_then(|code| STATUS_CODE_NAMES.get(code))
                     .unwrap_or(&"Unknown"),
                 message,
             });
         }
     }
 
-    fn counters(&self) -> &Counters {
-        self.method.counters(&self.calls.families)
+    fn counters(&self) -> &MethodCounters {
+        self.method.counters(&self.call_metrics.families)
     }
 }
 
@@ -320,48 +336,48 @@ impl Drop for CallState {
     }
 }
 
-impl Call {
+impl CallTracker {
     /// Whether either direction can carry more than one message.
     pub fn is_stream(&self) -> bool {
         self.0.method.is_stream
     }
 
     /// Whether this is a unary call of the KV service.
-    pub fn is_of_kv(&self) -> bool {
-        self.0.method.logged.is_some()
+    pub fn is_unary_kv(&self) -> bool {
+        self.0.method.loggable_request_type.is_some()
     }
 
     /// Counts an admitted call by the client's API version.
-    pub fn admitted(&self, client_api_version: Option<&str>) {
+    pub fn record_admitted(&self, client_api_version: Option<&str>) {
         let version = client_api_version.filter(|version| is_version(version)).unwrap_or("unknown");
         let counter = || {
-            let kind = if self.is_stream() { "stream" } else { "unary" };
-            self.0.calls.families.requests.with_label_values(&[version, kind])
+            let grpc_type = if self.is_stream() { "stream" } else { "unary" };
+            self.0.call_metrics.families.requests_by_version.with_label_values(&[version, grpc_type])
         };
-        match self.0.counters().usual.get_or_init(|| (version.into(), counter())) {
-            (usual, requests) if **usual == *version => requests.inc(),
+        match self.0.counters().cached_version.get_or_init(|| (version.into(), counter())) {
+            (cached_version, requests) if **cached_version == *version => requests.inc(),
             _ => counter().inc(),
         }
     }
 
     /// Counts a received chunk of the request body.
-    pub fn received(&self, messages: u64, bytes: u64, data: &Bytes) {
-        if let Some(observed) = &self.0.observed {
-            observed.received(bytes, data, !self.0.method.described.is_client_streaming());
+    pub fn record_received(&self, messages: u64, bytes: u64, data: &Bytes) {
+        if let Some(observed_call) = &self.0.observed_call {
+            observed_call.record_request_data(bytes, data, !self.0.method.descriptor.is_client_streaming());
         }
-        if self.0.method.logged.is_some() && !data.is_empty() {
-            self.0.request.get_or_init(|| slow::beginning(data));
+        if self.0.method.loggable_request_type.is_some() && !data.is_empty() {
+            self.0.request_prefix.get_or_init(|| slow::truncate_request(data));
         }
-        self.0.calls.families.received_bytes.inc_by(bytes);
-        self.0.counters().received.inc_by(messages);
+        self.0.call_metrics.families.received_bytes.inc_by(bytes);
+        self.0.counters().messages_received.inc_by(messages);
     }
 
     /// Keeps the whole request for the slow-request log, unless the saved prefix already covers it. The decoded request
     /// shares these bytes.
-    pub fn collected(&self, frame: &Bytes) {
+    pub fn keep_request_for_log(&self, frame: &Bytes) {
         let is_kept = self
             .0
-            .request
+            .request_prefix
             .get()
             .is_some_and(|kept| kept.as_ptr() == frame.as_ptr() && kept.len() == frame.len());
         if !is_kept {
@@ -371,57 +387,57 @@ impl Call {
 
     /// Reports one request of a client-streaming call to the observers.
     pub fn log_request(&self, message: &[u8]) {
-        if let Some(observed) = &self.0.observed {
-            observed.log_request(&self.0.method.described, message);
+        if let Some(observed_call) = &self.0.observed_call {
+            observed_call.log_request(&self.0.method.descriptor, message);
         }
     }
 
     /// Records that the handler has finished. A unary call that took longer than `slow_threshold` is marked for
     /// logging.
-    pub fn handled(&self, remote: Option<SocketAddr>, slow_after: Duration, steps: Steps) {
+    pub fn record_handled(&self, remote: Option<SocketAddr>, slow_threshold: Duration, steps: CallSteps) {
         let now = Instant::now();
-        if let Some(observed) = &self.0.observed {
-            observed.served(now, steps);
+        if let Some(observed_call) = &self.0.observed_call {
+            observed_call.handler_finished(now, steps);
         }
         if !self.0.method.is_stream
-            && let Some(logged) = LoggedCall::new(remote, (self.0.at, now), steps, slow_after)
+            && let Some(logged) = LoggedCall::new(remote, (self.0.started_at, now), steps, slow_threshold)
         {
-            self.0.logged.set(Box::new(logged)).ok();
+            self.0.logged_call.set(Box::new(logged)).ok();
         }
     }
 
-    fn sent(&self, messages: u64, bytes: u64) {
+    fn record_sent(&self, messages: u64, bytes: u64) {
         self.0.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.0.calls.families.sent_bytes.inc_by(bytes);
-        self.0.counters().sent.inc_by(messages);
+        self.0.call_metrics.families.sent_bytes.inc_by(bytes);
+        self.0.counters().messages_sent.inc_by(messages);
     }
 
     /// Builds the successful response of a unary call. `frame` is the message with its five-byte header.
-    pub fn reply(self, frame: Bytes) -> Response<Body> {
-        if let Some(observed) = &self.0.observed {
-            observed.replied(&frame);
+    pub fn unary_response(self, frame: Bytes) -> Response<Body> {
+        if let Some(observed_call) = &self.0.observed_call {
+            observed_call.record_response_data(&frame);
         }
-        self.sent(1, (frame.len() - HEAD) as u64);
-        encoded::response(Body::new(Reply { call: self, unsent: frame }))
+        self.record_sent(1, (frame.len() - FRAME_HEADER_BYTES) as u64);
+        encoded::response(Body::new(UnaryBody { call: self, unsent: frame }))
     }
 
     /// Wraps the response to count its messages and bytes, and to record the call's final status.
-    pub fn watch(self, response: Response<Body>) -> Response<Body> {
+    pub fn track_response(self, response: Response<Body>) -> Response<Body> {
         if let Some(status) = Status::from_header_map(response.headers()) {
             self.0.end(status.code(), status.message());
             return response;
         }
-        response.map(|body| Body::new(CountedBody { body, call: self, scan: FrameScanner::default() }))
+        response.map(|body| Body::new(CountedBody { body, call: self, scanner: FrameScanner::default() }))
     }
 }
 
 /// The body of a unary response: one message, then the trailers.
-struct Reply {
-    call: Call,
+struct UnaryBody {
+    call: CallTracker,
     unsent: Bytes,
 }
 
-impl hyper::body::Body for Reply {
+impl hyper::body::Body for UnaryBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -431,9 +447,9 @@ impl hyper::body::Body for Reply {
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let frame = if !self.unsent.is_empty() {
             Frame::data(next_chunk(&mut self.unsent))
-        } else if self.call.0.ended.get().is_none() {
+        } else if self.call.0.has_ended.get().is_none() {
             self.call.0.end(Code::Ok, "");
-            Frame::trailers(encoded::ok())
+            Frame::trailers(encoded::ok_trailers())
         } else {
             return Poll::Ready(None);
         };
@@ -441,14 +457,14 @@ impl hyper::body::Body for Reply {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.unsent.is_empty() && self.call.0.ended.get().is_some()
+        self.unsent.is_empty() && self.call.0.has_ended.get().is_some()
     }
 }
 
 struct CountedBody {
     body: Body,
-    call: Call,
-    scan: FrameScanner,
+    call: CallTracker,
+    scanner: FrameScanner,
 }
 
 impl hyper::body::Body for CountedBody {
@@ -466,11 +482,11 @@ impl hyper::body::Body for CountedBody {
             Some(Err(status)) => this.call.0.end(status.code(), status.message()),
             Some(Ok(frame)) => {
                 if let Some(data) = frame.data_ref() {
-                    if let Some(observed) = &this.call.0.observed {
-                        observed.replied(data);
+                    if let Some(observed_call) = &this.call.0.observed_call {
+                        observed_call.record_response_data(data);
                     }
-                    let (messages, bytes) = this.scan.count(data);
-                    this.call.sent(messages, bytes);
+                    let (messages, bytes) = this.scanner.count(data);
+                    this.call.record_sent(messages, bytes);
                 }
                 if let Some(trailers) = frame.trailers_ref() {
                     match Status::from_header_map(trailers) {

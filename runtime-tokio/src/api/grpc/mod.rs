@@ -28,33 +28,33 @@ mod watch;
 pub use admission::CommonName;
 
 use crate::{
-    Running, Tokio,
+    BoxedFuture, Tokio,
     observe::{Observers, audit::AuditLog},
     process::{
-        steps::{Followed, Steps},
-        stop::Stopping,
+        steps::{CallSteps, TimedCall},
+        stop::StopSignal,
     },
-    protocol::frames::{self, OVERHEAD_BYTES},
+    protocol::frames::{self, REQUEST_OVERHEAD_BYTES},
 };
-use admitted::{Admitted, Answer, RequestBody};
+use admitted::{AdmittedCall, CallResponse, RequestBody};
 use bytes::Bytes;
 use detcd_core::ClientError;
 use detcd_driver::Node;
 use http::{Request, Response, request::Parts};
 use limit::LimitedBody;
-use measure::{Call, Calls};
+use measure::{CallMetrics, CallTracker};
 use std::{future::ready, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
-use unread::Holds;
+use unread::RetainedMemory;
 
 /// etcd's default of `--warning-unary-request-duration`.
-const SLOW_AFTER: Duration = Duration::from_millis(300);
+const DEFAULT_SLOW_THRESHOLD: Duration = Duration::from_millis(300);
 
 /// The state that all handlers share.
 pub struct Api {
     node: Node<Tokio>,
-    stopping: Stopping,
+    stopping: StopSignal,
     /// Maximum size of a request in bytes, on the wire and after decompression.
     request_bytes_max: usize,
 }
@@ -63,39 +63,45 @@ impl Api {
     /// Returns a `Node` handle that acts with the request's credentials.
     fn node_for<T>(&self, request: &tonic::Request<T>) -> Node<Tokio> {
         let common_name = request.extensions().get::<CommonName>();
-        self.node.asked_by(admission::caller(request.metadata().as_ref(), common_name))
+        self.node.with_caller(admission::caller(request.metadata().as_ref(), common_name))
     }
 
-    fn answer<B>(
+    fn dispatch<B>(
         &self,
-        call: &Call,
-        mut head: Box<Parts>,
+        call: &CallTracker,
+        mut request_parts: Box<Parts>,
         body: B,
-    ) -> impl Future<Output = Result<Answer, Status>> + Send
+    ) -> impl Future<Output = Result<CallResponse, Status>> + Send
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let mut body = LimitedBody::new(body, self.request_bytes_max, Some(call.clone()));
-        let is_plain = encoded::is_plain(&head.headers);
-        let gzip = (!is_plain).then(|| gzip::negotiate(&mut head.headers));
-        let is_collected = call.is_of_kv() && (is_plain || gzip.is_some_and(|gzip| gzip.of_request));
+        let is_uncompressed = encoded::is_uncompressed(&request_parts.headers);
+        let gzip = (!is_uncompressed).then(|| gzip::negotiate(&mut request_parts.headers));
+        let is_buffered =
+            call.is_unary_kv() && (is_uncompressed || gzip.is_some_and(|gzip| gzip.is_request_gzip));
         async move {
-            let body = if is_collected {
-                let mut frame =
-                    frames::collect(&mut body, |len| self.node.admit_arrival(len as u64).map_err(status))
-                        .await?;
+            let body = if is_buffered {
+                let mut frame = frames::read_first_frame(&mut body, |len| {
+                    self.node.admit_incoming_request(len as u64).map_err(status)
+                })
+                .await?;
                 drop(body);
-                if !is_plain {
+                if !is_uncompressed {
                     frame = Box::pin(gzip::inflate(frame, self.request_bytes_max)).await;
                 }
-                call.collected(&frame);
-                RequestBody::Collected(frame)
+                call.keep_request_for_log(&frame);
+                RequestBody::Buffered(frame)
             } else {
                 RequestBody::Unread(Body::new(body))
             };
-            let answer = table::serve(Admitted { api: self, head, body }).await?;
-            Ok(if gzip.is_some_and(|gzip| gzip.of_response) { gzip::compress(answer) } else { answer })
+            let call_response = table::serve(AdmittedCall { api: self, request_parts, body }).await?;
+            Ok(if gzip.is_some_and(|gzip| gzip.is_response_gzip) {
+                gzip::compress(call_response)
+            } else {
+                call_response
+            })
         }
     }
 }
@@ -103,31 +109,31 @@ impl Api {
 #[derive(Clone)]
 pub struct Services {
     api: Arc<Api>,
-    calls: Arc<Calls>,
+    call_metrics: Arc<CallMetrics>,
     /// Unary calls that take longer than this are logged.
-    slow_after: Duration,
+    slow_threshold: Duration,
     observers: Option<Arc<Observers>>,
 }
 
 impl Services {
     /// `extensive` adds latency histograms.
-    pub fn new(node: Node<Tokio>, stopping: Stopping, extensive: bool) -> Services {
-        let request_bytes_max = node.config().max_request_bytes.saturating_add(OVERHEAD_BYTES);
+    pub fn new(node: Node<Tokio>, stopping: StopSignal, extensive: bool) -> Services {
+        let request_bytes_max = node.config().max_request_bytes.saturating_add(REQUEST_OVERHEAD_BYTES);
         Services {
             api: Arc::new(Api { node, stopping, request_bytes_max }),
-            calls: Arc::new(Calls::new(extensive)),
-            slow_after: SLOW_AFTER,
+            call_metrics: Arc::new(CallMetrics::new(extensive)),
+            slow_threshold: DEFAULT_SLOW_THRESHOLD,
             observers: None,
         }
     }
 
     /// Sets the duration beyond which a unary call is logged as slow.
-    pub fn warning_after(self, slow_after: Duration) -> Services {
-        Services { slow_after, ..self }
+    pub fn with_slow_threshold(self, slow_threshold: Duration) -> Services {
+        Services { slow_threshold, ..self }
     }
 
     /// Reports every call to these observers.
-    pub fn observed_by(self, observers: Arc<Observers>) -> Services {
+    pub fn with_observers(self, observers: Arc<Observers>) -> Services {
         Services { observers: Some(observers), ..self }
     }
 
@@ -142,8 +148,8 @@ impl Services {
         self.observers.as_ref()?.audit.as_ref()
     }
 
-    pub fn calls(&self) -> &Calls {
-        &self.calls
+    pub fn call_metrics(&self) -> &CallMetrics {
+        &self.call_metrics
     }
 
     pub fn node(&self) -> &Node<Tokio> {
@@ -156,82 +162,89 @@ impl Services {
     }
 
     /// Serves a call from the network, within the client's deadline. `remote`: the client's address.
-    pub fn call<B>(&self, remote: Option<SocketAddr>, request: Request<B>) -> Running<Response<Body>>
+    pub fn call<B>(&self, remote: Option<SocketAddr>, request: Request<B>) -> BoxedFuture<Response<Body>>
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         match head::check(request.method(), request.headers()) {
-            Ok(deadline) => self.call_until(deadline, remote, request),
-            Err(why) => Box::pin(ready(head::rejected(why))),
+            Ok(deadline) => self.call_with_deadline(deadline, remote, request),
+            Err(rejection) => Box::pin(ready(head::rejection_response(rejection))),
         }
     }
 
     /// Serves a call within `deadline`. Admission runs outside the returned future to keep it small: a future stores
     /// its arguments for its whole life, and with many calls in flight, their size decides how many fit in the CPU
     /// cache.
-    pub fn call_until<B>(
+    pub fn call_with_deadline<B>(
         &self,
         deadline: Option<Instant>,
         remote: Option<SocketAddr>,
         mut request: Request<B>,
-    ) -> Running<Response<Body>>
+    ) -> BoxedFuture<Response<Body>>
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let observed = self.observers.as_ref().and_then(|observers| {
             let (headers, extensions) = (request.headers(), request.extensions());
-            let node = self.api.node.asked_by(admission::caller(headers, extensions.get()));
+            let node = self.api.node.with_caller(admission::caller(headers, extensions.get()));
             observers.begin(node, remote, headers, extensions)
         });
         let is_observed = observed.is_some();
-        let Some(call) = self.calls.begin(request.uri().path(), observed) else {
-            return Box::pin(ready(self.unknown(request.uri().path()).into_http()));
+        let Some(call) = self.call_metrics.begin(request.uri().path(), observed) else {
+            return Box::pin(ready(self.unknown_method_error(request.uri().path()).into_http()));
         };
         if is_observed {
             request.extensions_mut().insert(call.clone());
         }
         if let Err(error) = self.admit(&call, &request) {
-            call.handled(remote, self.slow_after, Steps::default());
-            return Box::pin(ready(call.watch(status(error).into_http())));
+            call.record_handled(remote, self.slow_threshold, CallSteps::default());
+            return Box::pin(ready(call.track_response(status(error).into_http())));
         }
         let (head, body) = request.into_parts();
         let head = Box::new(head);
-        let (api, slow_after) = (self.api.clone(), self.slow_after);
+        let (api, slow_threshold) = (self.api.clone(), self.slow_threshold);
         // Allocating first lets the future be built in place. Otherwise its whole, mostly uninitialized, state would be
         // copied.
         let future = Box::write(Box::new_uninit(), async move {
-            let answer = {
+            let call_response = {
                 // Pin here and pass a reference, because the future of an async function stores its arguments twice.
-                let answer = pin!(Some(api.answer(&call, head, body)));
+                let call_response = pin!(Some(api.dispatch(&call, head, body)));
                 // The callback also runs on drop, so a slow call is logged even if its client has disconnected.
-                let answer = pin!(Followed::new(answer, |steps| call.handled(remote, slow_after, steps)));
-                deadline::limit(deadline, answer).await
+                let call_response = pin!(TimedCall::new(call_response, |steps| call.record_handled(
+                    remote,
+                    slow_threshold,
+                    steps
+                )));
+                deadline::enforce(deadline, call_response).await
             };
-            match answer {
-                Ok(Answer::Message(frame)) => {
-                    let holds = Holds::Bytes(frame.len());
-                    unread::guard(&api.node, call.reply(frame), Some(holds))
+            match call_response {
+                Ok(CallResponse::Message(frame)) => {
+                    let retained = RetainedMemory::Bytes(frame.len());
+                    unread::make_cancellable(&api.node, call.unary_response(frame), Some(retained))
                 }
-                Ok(Answer::Response(mut response)) => {
-                    let holds = response.extensions_mut().remove();
-                    let response = unread::guard(&api.node, response, holds);
-                    let response =
-                        if call.is_stream() { deadline::limit_stream(deadline, response) } else { response };
-                    call.watch(response)
+                Ok(CallResponse::Response(mut response)) => {
+                    let retained = response.extensions_mut().remove();
+                    let response = unread::make_cancellable(&api.node, response, retained);
+                    let response = if call.is_stream() {
+                        deadline::enforce_on_stream(deadline, response)
+                    } else {
+                        response
+                    };
+                    call.track_response(response)
                 }
-                Err(status) => call.watch(status.into_http()),
+                Err(status) => call.track_response(status.into_http()),
             }
         });
         Box::into_pin(future)
     }
 
     /// The error for an unknown service or method, with grpc-go's messages.
-    fn unknown(&self, path: &str) -> Status {
+    fn unknown_method_error(&self, path: &str) -> Status {
         Status::unimplemented(match path.strip_prefix('/').unwrap_or(path).rsplit_once('/') {
             None => format!("malformed method name: {path:?}"),
-            Some((service, method)) if self.calls.has_service(service) => {
+            Some((service, method)) if self.call_metrics.has_service(service) => {
                 format!("unknown method {method} for service {service}")
             }
             Some((service, _)) => format!("unknown service {service}"),
@@ -240,11 +253,11 @@ impl Services {
 
     /// Runs the admission checks in etcd's order: a call is counted by client version after the learner and version
     /// checks, but before the leader check.
-    fn admit<B>(&self, call: &Call, request: &Request<B>) -> Result<(), ClientError> {
+    fn admit<B>(&self, call: &CallTracker, request: &Request<B>) -> Result<(), ClientError> {
         let headers = request.headers();
         let version = admission::check(&self.api.node, request.uri().path(), headers)?;
-        call.admitted(version);
-        if admission::wants_leader(headers) {
+        call.record_admitted(version);
+        if admission::requires_leader(headers) {
             self.api.node.require_leader()?;
         }
         Ok(())
@@ -252,7 +265,7 @@ impl Services {
 }
 
 /// Whether `path` is a hot-path call: a unary read or write of keys.
-pub fn is_frequent(path: &str) -> bool {
+pub fn is_hot_path(path: &str) -> bool {
     matches!(path.strip_prefix("/etcdserverpb.KV/"), Some("Range" | "Put" | "Txn" | "DeleteRange"))
 }
 

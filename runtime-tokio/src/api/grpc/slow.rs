@@ -1,7 +1,7 @@
 //! Logs slow unary calls, as etcd does. At log level debug, logs every unary call.
 use crate::{
-    process::{clock, steps::Steps},
-    protocol::frames::{HEAD, first_field},
+    process::{clock, steps::CallSteps},
+    protocol::frames::{FRAME_HEADER_BYTES, first_field},
 };
 use bytes::Bytes;
 use detcd_proto::{
@@ -16,18 +16,18 @@ use std::{
 use tonic::Code;
 
 /// Maximum number of bytes of a request that are kept for the log.
-const KEPT_MAX: usize = 1024;
+const LOGGED_BYTES_MAX: usize = 1024;
 /// Maximum number of entries per list (compare, success, failure) in the summary of a large transaction.
-const SHOWN_MAX: usize = 2;
+const LOGGED_ENTRIES_MAX: usize = 2;
 
 /// A call to be logged once its response is complete.
 #[derive(Debug)]
 pub struct LoggedCall {
     remote: Option<SocketAddr>,
-    begun: Instant,
+    started_at: Instant,
     /// The time at which the handler was done.
-    served: Instant,
-    steps: Steps,
+    handled_at: Instant,
+    steps: CallSteps,
     is_slow: bool,
 }
 
@@ -35,12 +35,12 @@ impl LoggedCall {
     /// Returns `None` unless the call was slow or debug logging is enabled.
     pub fn new(
         remote: Option<SocketAddr>,
-        (begun, served): (Instant, Instant),
-        steps: Steps,
-        slow_after: Duration,
+        (started_at, handled_at): (Instant, Instant),
+        steps: CallSteps,
+        slow_threshold: Duration,
     ) -> Option<LoggedCall> {
-        let is_slow = served.saturating_duration_since(begun) > slow_after;
-        let logged = LoggedCall { remote, begun, served, steps, is_slow };
+        let is_slow = handled_at.saturating_duration_since(started_at) > slow_threshold;
+        let logged = LoggedCall { remote, started_at, handled_at, steps, is_slow };
         (is_slow || tracing::enabled!(tracing::Level::DEBUG)).then_some(logged)
     }
 
@@ -54,28 +54,31 @@ impl LoggedCall {
         sent_bytes: u64,
         code: Code,
     ) {
-        let since_begun = u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let since_begun = u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let start = clock::rfc3339(clock::wall_nanos().saturating_sub(since_begun), 6);
         // Steps are written as in etcd's traces.
         let step = |name: &str, took: Duration| format!("'{name}' (duration: {took:?})");
         let mut steps: Vec<_> =
-            self.steps.timed(self.begun).map(|timed| step(timed.name, timed.took())).collect();
-        steps.push(step("encoded", self.served.elapsed()));
+            self.steps.timed_steps(self.started_at).map(|timed| step(timed.name, timed.duration())).collect();
+        steps.push(step("encoded", self.handled_at.elapsed()));
         let remote = self.remote.map_or_else(|| "No remote client info.".to_string(), |at| at.to_string());
-        let length = request.get(1..HEAD).and_then(|length| length.try_into().ok()).map(u32::from_be_bytes);
+        let length = request
+            .get(1..FRAME_HEADER_BYTES)
+            .and_then(|length| length.try_into().ok())
+            .map(u32::from_be_bytes);
         let content = input.map_or_else(String::new, |input| content(request, input));
         macro_rules! log {
             ($level:ident) => {
                 tracing::$level!(
                     "start time" = start,
-                    "time spent" = ?self.served.saturating_duration_since(self.begun),
+                    "time spent" = ?self.handled_at.saturating_duration_since(self.started_at),
                     remote,
                     "response type" = path,
                     "request size" = length.unwrap_or(0),
                     "response size" = sent_bytes,
                     "request content" = content,
                     ?steps,
-                    "records visited" = self.steps.visited,
+                    "records visited" = self.steps.visited_records,
                     "response code" = ?code,
                     "request stats"
                 )
@@ -86,66 +89,71 @@ impl LoggedCall {
 }
 
 /// Returns the prefix of a request that is kept for logging, without copying it.
-pub fn beginning(data: &Bytes) -> Bytes {
-    data.slice(..data.len().min(KEPT_MAX))
+pub fn truncate_request(data: &Bytes) -> Bytes {
+    data.slice(..data.len().min(LOGGED_BYTES_MAX))
 }
 
 /// The request as text without values, which can be secret or large.
 fn content(request: &Bytes, input: &MessageDescriptor) -> String {
-    let Some((&[0, ..], message)) = request.split_at_checked(HEAD) else { return String::new() };
-    if request.len() > KEPT_MAX && input.name() == "TxnRequest" {
-        return TxnRequest::decode(request.slice(HEAD..)).map_or_else(|_| String::new(), |txn| summary(&txn));
+    let Some((&[0, ..], message)) = request.split_at_checked(FRAME_HEADER_BYTES) else {
+        return String::new();
+    };
+    if request.len() > LOGGED_BYTES_MAX && input.name() == "TxnRequest" {
+        return TxnRequest::decode(request.slice(FRAME_HEADER_BYTES..))
+            .map_or_else(|_| String::new(), |txn| summarize_txn(&txn));
     }
-    match DynamicMessage::decode(input.clone(), message).ok().filter(|_| request.len() <= KEPT_MAX) {
+    match DynamicMessage::decode(input.clone(), message).ok().filter(|_| request.len() <= LOGGED_BYTES_MAX) {
         Some(mut message) => {
             redact(&mut message);
             message.to_text_format()
         }
         // The request is long or truncated, so log only the key, which is its first field.
-        None => first_field(message).map_or_else(String::new, |key| interval(key, &[])),
+        None => first_field(message).map_or_else(String::new, |key| format_key_range(key, &[])),
     }
 }
 
 /// Summarizes each list of a transaction by its length and first entries. Multi-key ranges and deletes come first,
 /// because only they can cost more than their size suggests.
-fn summary(txn: &TxnRequest) -> String {
-    let list = |name: &str, len: usize, shown: &mut dyn Iterator<Item = String>| {
-        format!("{name}({len}):[{}]", shown.take(SHOWN_MAX).collect::<Vec<_>>().join(", "))
+fn summarize_txn(txn: &TxnRequest) -> String {
+    let list = |name: &str, len: usize, logged_text: &mut dyn Iterator<Item = String>| {
+        format!("{name}({len}):[{}]", logged_text.take(LOGGED_ENTRIES_MAX).collect::<Vec<_>>().join(", "))
     };
     let branch = |name, ops: &[RequestOp]| {
-        let (wide, narrow): (Vec<_>, Vec<_>) =
+        let (multi_key_ops, other_ops): (Vec<_>, Vec<_>) =
             ops.iter().filter_map(|op| op.request.as_ref()).partition(|op| match op {
                 Request::RequestRange(range) => !range.range_end.is_empty(),
                 Request::RequestDeleteRange(delete) => !delete.range_end.is_empty(),
                 Request::RequestPut(_) | Request::RequestTxn(_) => false,
             });
-        list(name, ops.len(), &mut wide.into_iter().chain(narrow).map(operation))
+        list(name, ops.len(), &mut multi_key_ops.into_iter().chain(other_ops).map(format_operation))
     };
-    let mut compares = txn.compare.iter().map(|guard| interval(&guard.key, &guard.range_end));
+    let mut compares = txn.compare.iter().map(|guard| format_key_range(&guard.key, &guard.range_end));
     let compares = list("compare", txn.compare.len(), &mut compares);
     format!("{compares} {} {}", branch("success", &txn.success), branch("failure", &txn.failure))
 }
 
-fn operation(op: &Request) -> String {
+fn format_operation(op: &Request) -> String {
     match op {
         Request::RequestRange(range) => format!(
             "range {} limit:{} revision:{} sort_order:{} sort_target:{}",
-            interval(&range.key, &range.range_end),
+            format_key_range(&range.key, &range.range_end),
             range.limit,
             range.revision,
             range.sort_order().as_str_name(),
             range.sort_target().as_str_name()
         ),
-        Request::RequestPut(put) => format!("put {} value_size:{}", interval(&put.key, &[]), put.value.len()),
+        Request::RequestPut(put) => {
+            format!("put {} value_size:{}", format_key_range(&put.key, &[]), put.value.len())
+        }
         Request::RequestDeleteRange(delete) => {
-            format!("delete {} prev_kv:{}", interval(&delete.key, &delete.range_end), delete.prev_kv)
+            format!("delete {} prev_kv:{}", format_key_range(&delete.key, &delete.range_end), delete.prev_kv)
         }
         Request::RequestTxn(txn) => format!("txn of {} operations", txn.success.len() + txn.failure.len()),
     }
 }
 
-fn interval(key: &[u8], range_end: &[u8]) -> String {
-    let text = |bytes: &[u8]| bytes[..bytes.len().min(KEPT_MAX)].escape_ascii().to_string();
+fn format_key_range(key: &[u8], range_end: &[u8]) -> String {
+    let text = |bytes: &[u8]| bytes[..bytes.len().min(LOGGED_BYTES_MAX)].escape_ascii().to_string();
     match range_end {
         [] => format!("key:\"{}\"", text(key)),
         _ => format!("key:\"{}\" range_end:\"{}\"", text(key), text(range_end)),
@@ -180,7 +188,7 @@ mod tests {
         etcdserverpb::{PutRequest, RangeRequest},
     };
 
-    fn shown(method: &str, request: &impl Message) -> String {
+    fn logged_text(method: &str, request: &impl Message) -> String {
         let message = request.encode_to_vec();
         let frame = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
         content(&frame.into(), &descriptors::method("etcdserverpb.KV", method).unwrap().input())
@@ -193,10 +201,10 @@ mod tests {
             value: Bytes::from_static(value),
             ..Default::default()
         };
-        assert_eq!(shown("Put", &put(b"secret")), "key:\"name\\n\"");
-        assert_eq!(shown("Put", &put(&[b'x'; 2000])), "key:\"name\\n\"");
+        assert_eq!(logged_text("Put", &put(b"secret")), "key:\"name\\n\"");
+        assert_eq!(logged_text("Put", &put(&[b'x'; 2000])), "key:\"name\\n\"");
         let success = vec![RequestOp { request: Some(Request::RequestPut(put(b"secret"))) }];
-        let text = shown("Txn", &TxnRequest { success, ..Default::default() });
+        let text = logged_text("Txn", &TxnRequest { success, ..Default::default() });
         assert!(text.contains("name") && !text.contains("secret"), "{text}");
     }
 
@@ -208,7 +216,7 @@ mod tests {
         let ops = [Request::RequestPut(put.clone()), Request::RequestPut(put), Request::RequestRange(range)];
         let success = ops.map(|op| RequestOp { request: Some(op) }).into();
         assert_eq!(
-            shown("Txn", &TxnRequest { success, ..Default::default() }),
+            logged_text("Txn", &TxnRequest { success, ..Default::default() }),
             "compare(0):[] success(3):[range key:\"a\" range_end:\"b\" limit:0 revision:0 sort_order:DESCEND \
              sort_target:KEY, put key:\"p\" value_size:2000] failure(0):[]"
         );

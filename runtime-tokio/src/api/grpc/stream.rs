@@ -12,50 +12,50 @@ use tokio::{sync::mpsc, time::sleep};
 use tonic::{Request, Status, codegen::tokio_stream::Stream};
 
 /// Maximum number of small responses that are buffered per stream.
-pub const BUFFERED_MAX: usize = 16;
+pub const BUFFERED_RESPONSES_MAX: usize = 16;
 /// A stream that requires a leader is closed after this many consecutive checks find none.
-const LEADERLESS_MAX: u32 = 3;
+const LEADERLESS_CHECKS_MAX: u32 = 3;
 
 /// A response stream; ends when its sender is dropped.
 pub struct ReplyStream<T>(mpsc::Receiver<Result<T, Status>>);
 
 pub type ReplySender<T> = mpsc::Sender<Result<T, Status>>;
 
-pub fn reply_stream<T>(ahead_max: usize) -> (ReplySender<T>, ReplyStream<T>) {
-    let (sender, receiver) = mpsc::channel(ahead_max);
+pub fn reply_stream<T>(buffered_max: usize) -> (ReplySender<T>, ReplyStream<T>) {
+    let (sender, receiver) = mpsc::channel(buffered_max);
     (sender, ReplyStream(receiver))
 }
 
 /// Spawns `producer` and streams what it sends, buffering at most `buffered_max` responses. An error from `producer` or
 /// `interrupted` ends the stream.
-pub fn stream_from<T: Send + 'static, F: Future<Output = Option<Status>> + Send + 'static>(
-    ahead_max: usize,
-    feed: impl FnOnce(ReplySender<T>) -> F,
+pub fn spawn_stream<T: Send + 'static, F: Future<Output = Option<Status>> + Send + 'static>(
+    buffered_max: usize,
+    producer: impl FnOnce(ReplySender<T>) -> F,
     interrupted: impl Future<Output = Status> + Send + 'static,
 ) -> ReplyStream<T> {
-    let (sender, answers) = reply_stream(ahead_max);
-    let feed = feed(sender.clone());
+    let (sender, responses) = reply_stream(buffered_max);
+    let producer = producer(sender.clone());
     tokio::spawn(async move {
-        let why = tokio::select! {
-            why = feed => why,
-            why = interrupted => Some(why),
+        let error = tokio::select! {
+            error = producer => error,
+            error = interrupted => Some(error),
             () = sender.closed() => None,
         };
-        if let Some(why) = why {
+        if let Some(error) = error {
             // The send fails if the client has disconnected.
-            sender.send(Err(why)).await.ok();
+            sender.send(Err(error)).await.ok();
         }
     });
-    answers
+    responses
 }
 
 /// Like [`spawn_stream`], but streams the results of `next` until it returns `None`. `next` runs on a worker.
 pub fn stream_chunks<T: Send + 'static>(
-    ahead_max: usize,
+    buffered_max: usize,
     mut next: impl FnMut() -> Option<T> + Send + 'static,
     interrupted: impl Future<Output = Status> + Send + 'static,
 ) -> ReplyStream<T> {
-    let feed = |sender: ReplySender<T>| {
+    let producer = |sender: ReplySender<T>| {
         crate::process::workers::run(async move {
             while let Some(piece) = next() {
                 sender.send(Ok(piece)).await.ok()?;
@@ -64,7 +64,7 @@ pub fn stream_chunks<T: Send + 'static>(
             None
         })
     };
-    stream_from(ahead_max, feed, interrupted)
+    spawn_stream(buffered_max, producer, interrupted)
 }
 
 impl<T> Stream for ReplyStream<T> {
@@ -94,25 +94,25 @@ impl Api {
     fn interrupted_with<T>(
         &self,
         request: &Request<T>,
-        stopped: ClientError,
+        shutdown_error: ClientError,
     ) -> impl Future<Output = Status> + Send + 'static {
-        let leader = admission::wants_leader(request.metadata().as_ref()).then(|| self.node.clone());
+        let leader = admission::requires_leader(request.metadata().as_ref()).then(|| self.node.clone());
         let mut stopping = self.stopping.clone();
         async move {
             tokio::select! {
-                () = stopping.drained() => status(stopped),
-                () = no_leader(leader) => status(ClientError::NoLeader),
+                () = stopping.wait_for_drain() => status(shutdown_error),
+                () = wait_for_leader_loss(leader) => status(ClientError::NoLeader),
             }
         }
     }
 }
 
-async fn no_leader(node: Option<Node<Tokio>>) {
+async fn wait_for_leader_loss(node: Option<Node<Tokio>>) {
     let Some(node) = node else { return std::future::pending().await };
-    let between = Duration::from_nanos(node.config().election_timeout.as_nanos());
-    let mut missed = 0;
-    while missed < LEADERLESS_MAX {
-        sleep(between).await;
-        missed = if node.require_leader().is_ok() { 0 } else { missed + 1 };
+    let check_interval = Duration::from_nanos(node.config().election_timeout.as_nanos());
+    let mut leaderless_checks = 0;
+    while leaderless_checks < LEADERLESS_CHECKS_MAX {
+        sleep(check_interval).await;
+        leaderless_checks = if node.require_leader().is_ok() { 0 } else { leaderless_checks + 1 };
     }
 }

@@ -1,6 +1,6 @@
 //! The dispatch table that maps each gRPC path to its handler.
 use super::{
-    admitted::{Admitted, Answer, node},
+    admitted::{AdmittedCall, CallResponse, node},
     election, health, kv, lease, lock, maintenance, watch,
 };
 use tonic::Status;
@@ -8,7 +8,7 @@ use tonic::Status;
 /// Defines `serve` as a `match` on the path. Function pointers would need a box for the future of every call.
 macro_rules! table {
     (match $call:ident { $($path:literal => $handler:expr,)* }) => {
-        pub async fn serve($call: Admitted<'_>) -> Result<Answer, Status> {
+        pub async fn serve($call: AdmittedCall<'_>) -> Result<CallResponse, Status> {
             match $call.path() {
                 $($path => $handler.await,)*
                 // Unreachable: admission rejects methods that are not in the protobuf descriptors.
@@ -104,21 +104,21 @@ mod tests {
     fn each_handler_has_the_name_and_the_streams_of_its_method() {
         for method in descriptors::methods() {
             let (path, handler) = ROWS.iter().find(|(path, _)| *path == descriptors::path(&method)).unwrap();
-            let letters = handler.replace(['_', ':', ' '], "");
+            let normalized_handler = handler.replace(['_', ':', ' '], "");
             let name = method.name().to_lowercase();
             let service = method.parent_service().name().to_lowercase();
-            let way = match (method.is_client_streaming(), method.is_server_streaming()) {
+            let call_kind = match (method.is_client_streaming(), method.is_server_streaming()) {
                 (false, false) => "unary",
                 (false, true) => "serverstreaming",
                 (true, _) => "streaming",
             };
             let expected = [
-                format!("call.{way}(node!({name}))"),
-                format!("call.{way}({service}{})", name.strip_prefix("lease").unwrap_or(&name)),
+                format!("call.{call_kind}(node!({name}))"),
+                format!("call.{call_kind}({service}{})", name.strip_prefix("lease").unwrap_or(&name)),
                 format!("call.direct(node!({name}))"),
                 format!("{service}{name}(call)"),
             ];
-            assert!(expected.contains(&letters), "{path} => {handler}");
+            assert!(expected.contains(&normalized_handler), "{path} => {handler}");
         }
     }
 }

@@ -1,15 +1,15 @@
 //! The Watch service.
 use super::{
     Api, admission,
-    admitted::{Admitted, Answer},
+    admitted::{AdmittedCall, CallResponse},
     encoded,
-    measure::Call,
+    measure::CallTracker,
     status,
-    unread::Holds,
+    unread::RetainedMemory,
 };
 use crate::{
     Tokio,
-    protocol::frames::{self, HEAD},
+    protocol::frames::{self, FRAME_HEADER_BYTES},
 };
 use bytes::Bytes;
 use detcd_driver::{WatchPart, WatchReplies, WatchRequests};
@@ -30,56 +30,73 @@ use tonic::{Request, Status, Streaming, body::Body, codegen::tokio_stream::empty
 const CHUNK_BYTES: usize = 16 * 1024;
 /// Byte limit of a chunk that batches one event's responses to many watchers. Such a chunk's buffer need not be
 /// regrown.
-const ALIKE_BYTES: usize = 64 * 1024;
+const FAN_OUT_CHUNK_BYTES_MAX: usize = 64 * 1024;
 /// Encoded events of at least this length are sent as a separate chunk, which watchers share instead of copying.
-const SHARED_BYTES: usize = 16 * 1024;
+const SHARED_EVENTS_BYTES_MIN: usize = 16 * 1024;
 /// The initial capacity for the first chunk, in bytes.
-const USUAL_BYTES: usize = 128;
+const INITIAL_CHUNK_CAPACITY: usize = 128;
 
 /// Serves a watch stream. Its events are sent as the core has encoded them.
-pub async fn watch(call: Admitted<'_>) -> Result<Answer, Status> {
-    if call.head.headers.get(encoded::ENCODING).is_some_and(|name| name != "gzip" && name != "identity") {
+pub async fn watch(call: AdmittedCall<'_>) -> Result<CallResponse, Status> {
+    if call
+        .request_parts
+        .headers
+        .get(encoded::ENCODING_HEADER)
+        .is_some_and(|name| name != "gzip" && name != "identity")
+    {
         // tonic rejects an unknown encoding before it calls the handler.
         return call
             .streaming(|_, _: Request<Streaming<()>>| async { Ok(empty::<Result<(), Status>>()) })
             .await;
     }
-    let replies = open(call.api, call.into_messages())?;
+    let replies = open_stream(call.api, call.into_messages())?;
     let account = replies.replies.account();
-    let (room, shared) = (USUAL_BYTES, Bytes::new());
-    let body = EncodedReplies { replies, buffer: Vec::new(), room, shared, trailers: None, ended: false };
+    let (capacity_hint, shared_events) = (INITIAL_CHUNK_CAPACITY, Bytes::new());
+    let body = WatchBody {
+        replies,
+        buffer: Vec::new(),
+        capacity_hint,
+        shared_events,
+        trailers: None,
+        has_ended: false,
+    };
     let mut response = encoded::response(Body::new(body));
     if let Some(account) = account {
-        response.extensions_mut().insert(Holds::Events(account));
+        response.extensions_mut().insert(RetainedMemory::WatchEvents(account));
     }
-    Ok(Answer::Response(response))
+    Ok(CallResponse::Response(response))
 }
 
 /// Opens a stream in the driver, and starts the task that forwards the client's requests.
-fn open(api: &Api, request: Request<Streaming<WatchRequest>>) -> Result<Replies, Status> {
-    let needs_leader = admission::wants_leader(request.metadata().as_ref());
+fn open_stream(api: &Api, request: Request<Streaming<WatchRequest>>) -> Result<WatchResponses, Status> {
+    let needs_leader = admission::requires_leader(request.metadata().as_ref());
     let (requests, replies) = api.node_for(&request).watch(needs_leader).map_err(status)?;
-    let (error_sender, broken) = oneshot::channel();
-    let observed = request.extensions().get::<Call>().cloned();
-    let caller = request.into_inner();
+    let (error_sender, request_error) = oneshot::channel();
+    let observed_call = request.extensions().get::<CallTracker>().cloned();
+    let incoming = request.into_inner();
     let forwarder = tokio::spawn(async move {
-        if let Err(why) = forward(caller, requests, observed).await {
+        if let Err(error) = forward_requests(incoming, requests, observed_call).await {
             // The send fails if the client has disconnected.
-            error_sender.send(why).ok();
+            error_sender.send(error).ok();
         }
     });
-    Ok(Replies { replies, broken: Some(broken), forwarder: forwarder.abort_handle(), ended: false })
+    Ok(WatchResponses {
+        replies,
+        request_error: Some(request_error),
+        forwarder: forwarder.abort_handle(),
+        has_ended: false,
+    })
 }
 
 /// Forwards watch requests until the client half-closes; responses continue after that. An invalid request returns an
 /// error that ends the stream, or the client would keep waiting for a response.
-async fn forward(
-    mut caller: Streaming<WatchRequest>,
+async fn forward_requests(
+    mut incoming: Streaming<WatchRequest>,
     requests: WatchRequests<Tokio>,
-    observed: Option<Call>,
+    observed_call: Option<CallTracker>,
 ) -> Result<(), Status> {
-    while let Some(request) = caller.message().await? {
-        if let (Some(call), Some(RequestUnion::CreateRequest(_))) = (&observed, &request.request_union) {
+    while let Some(request) = incoming.message().await? {
+        if let (Some(call), Some(RequestUnion::CreateRequest(_))) = (&observed_call, &request.request_union) {
             call.log_request(&request.encode_to_vec());
         }
         requests.send(request).await.map_err(status)?;
@@ -88,96 +105,103 @@ async fn forward(
 }
 
 /// The responses of one stream. Dropping it cancels the stream's watchers.
-struct Replies {
+struct WatchResponses {
     replies: WatchReplies,
     /// Receives the request stream's error; `None` once the request stream has ended.
-    broken: Option<oneshot::Receiver<Status>>,
+    request_error: Option<oneshot::Receiver<Status>>,
     forwarder: AbortHandle,
-    ended: bool,
+    has_ended: bool,
 }
 
-impl Drop for Replies {
+impl Drop for WatchResponses {
     fn drop(&mut self) {
         self.forwarder.abort();
     }
 }
 
-impl Replies {
+impl WatchResponses {
     /// Waits until `replies` has a response to encode. `None` after an error.
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<(), Status>>> {
-        if self.ended {
+        if self.has_ended {
             return Poll::Ready(None);
         }
         if self.replies.is_ready() {
             return Poll::Ready(Some(Ok(())));
         }
-        if let Some(broken) = &mut self.broken
-            && let Poll::Ready(cause) = Pin::new(broken).poll(context)
+        if let Some(request_error) = &mut self.request_error
+            && let Poll::Ready(cause) = Pin::new(request_error).poll(context)
         {
-            self.broken = None;
-            if let Ok(why) = cause {
-                self.ended = true;
-                return Poll::Ready(Some(Err(why)));
+            self.request_error = None;
+            if let Ok(error) = cause {
+                self.has_ended = true;
+                return Poll::Ready(Some(Err(error)));
             }
         }
         let reply = ready!(self.replies.poll_ready(context));
-        self.ended = reply.is_err();
+        self.has_ended = reply.is_err();
         Poll::Ready(Some(reply.map_err(status)))
     }
 }
 
 /// The response body of a watch stream. Batches all ready responses into one chunk.
-struct EncodedReplies {
-    replies: Replies,
+struct WatchBody {
+    replies: WatchResponses,
     buffer: Vec<u8>,
     /// The previous chunk's length, used as the next chunk's initial capacity.
-    room: usize,
+    capacity_hint: usize,
     /// The events that complete the last message in `buffer`. Other watchers share these bytes.
-    shared: Bytes,
+    shared_events: Bytes,
     trailers: Option<HeaderMap>,
-    ended: bool,
+    has_ended: bool,
 }
 
-impl EncodedReplies {
+impl WatchBody {
     /// Encodes ready responses into `buffer` until it holds a full chunk.
-    fn fill(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
-        while self.buffer.len() < CHUNK_BYTES && self.shared.is_empty() {
+    fn fill_buffer(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
+        while self.buffer.len() < CHUNK_BYTES && self.shared_events.is_empty() {
             let Poll::Ready(Some(ready)) = self.replies.poll_ready(context) else { break };
             ready?;
             if self.buffer.capacity() == 0 {
-                self.buffer.reserve(self.room);
+                self.buffer.reserve(self.capacity_hint);
             }
             let replies = &mut self.replies.replies;
             let part = replies.take_part();
             if let Some(WatchPart::Events(events)) = part {
-                self.shared = events;
+                self.shared_events = events;
                 break;
             }
             if part.is_none()
-                && replies.encode_alike(&mut self.buffer, ALIKE_BYTES, SHARED_BYTES, frames::head)
+                && replies.encode_batch(
+                    &mut self.buffer,
+                    FAN_OUT_CHUNK_BYTES_MAX,
+                    SHARED_EVENTS_BYTES_MIN,
+                    frames::header,
+                )
             {
                 continue;
             }
-            let at = self.buffer.len();
-            self.buffer.resize(at + HEAD, 0);
-            let (shared, announced) = match part {
-                Some(WatchPart::Head(head, events)) => {
-                    self.buffer.extend(head);
+            let frame_start = self.buffer.len();
+            self.buffer.resize(frame_start + FRAME_HEADER_BYTES, 0);
+            let (shared_events, deferred_len) = match part {
+                Some(WatchPart::Prefix(header, events)) => {
+                    self.buffer.extend(header);
                     (Bytes::new(), events)
                 }
-                _ => (replies.encode(&mut self.buffer, SHARED_BYTES), 0),
+                _ => (replies.encode(&mut self.buffer, SHARED_EVENTS_BYTES_MIN), 0),
             };
-            if let Err(why) = frames::set_head(&mut self.buffer, at, shared.len() + announced) {
-                self.buffer.truncate(at);
-                return Err(why);
+            if let Err(error) =
+                frames::write_header(&mut self.buffer, frame_start, shared_events.len() + deferred_len)
+            {
+                self.buffer.truncate(frame_start);
+                return Err(error);
             }
-            self.shared = shared;
+            self.shared_events = shared_events;
         }
         Ok(())
     }
 }
 
-impl hyper::body::Body for EncodedReplies {
+impl hyper::body::Body for WatchBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -186,31 +210,31 @@ impl hyper::body::Body for EncodedReplies {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
-        if !this.shared.is_empty() {
-            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut this.shared)))));
+        if !this.shared_events.is_empty() {
+            return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut this.shared_events)))));
         }
-        if this.trailers.is_none() && !this.ended {
-            if let Err(why) = this.fill(context) {
+        if this.trailers.is_none() && !this.has_ended {
+            if let Err(error) = this.fill_buffer(context) {
                 let mut trailers = HeaderMap::new();
-                why.add_header(&mut trailers)?;
+                error.add_header(&mut trailers)?;
                 this.trailers = Some(trailers);
             }
             if !this.buffer.is_empty() {
-                this.room = this.buffer.len();
+                this.capacity_hint = this.buffer.len();
                 return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut this.buffer).into()))));
             }
-            if !this.shared.is_empty() {
-                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut this.shared)))));
+            if !this.shared_events.is_empty() {
+                return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut this.shared_events)))));
             }
             if this.trailers.is_none() {
                 return Poll::Pending;
             }
         }
-        this.ended = true;
+        this.has_ended = true;
         Poll::Ready(this.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.ended
+        self.has_ended
     }
 }

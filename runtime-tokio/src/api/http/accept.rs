@@ -1,9 +1,9 @@
 //! Accepts clients and gives each connection to a reactor.
 use super::serve::{Handler, Limits, serve_connection};
 use crate::{
-    Running,
-    process::{stop::Stopping, threads::Reactors},
-    protocol::expiring::Expiring,
+    BoxedFuture,
+    process::{stop::StopSignal, threads::Reactors},
+    protocol::expiring::DeadlineTask,
     transport::{socket::Listener, tls::Security},
 };
 use std::{convert::Infallible, sync::Arc};
@@ -15,58 +15,59 @@ pub fn serve(
     security: Security,
     handler: Handler,
     reactors: Arc<Reactors>,
-    stopping: Stopping,
+    stopping: StopSignal,
     limits: Limits,
-) -> Running<()> {
-    start(listener.into(), security, handler, reactors, stopping, limits)
+) -> BoxedFuture<()> {
+    boxed_accept_loop(listener.into(), security, handler, reactors, stopping, limits)
 }
 
 /// Boxes the accept loop. Not generic, so that the loop is compiled in this crate rather than in the caller's.
-fn start(
+fn boxed_accept_loop(
     listener: Listener,
     security: Security,
     handler: Handler,
     reactors: Arc<Reactors>,
-    stopping: Stopping,
+    stopping: StopSignal,
     limits: Limits,
-) -> Running<()> {
-    Box::pin(accept(listener, security, handler, reactors, stopping, limits))
+) -> BoxedFuture<()> {
+    Box::pin(accept_loop(listener, security, handler, reactors, stopping, limits))
 }
 
-async fn accept(
+async fn accept_loop(
     listener: Listener,
     security: Security,
     handler: Handler,
     reactors: Arc<Reactors>,
-    stopping: Stopping,
+    stopping: StopSignal,
     limits: Limits,
 ) {
-    let (alive, mut closed) = mpsc::channel::<Infallible>(1);
+    let (connection_guard, mut all_closed) = mpsc::channel::<Infallible>(1);
     let mut draining = stopping.clone();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            () = draining.drained() => break,
+            () = draining.wait_for_drain() => break,
         };
-        let seat = accepted.seat();
+        let seat = accepted.slot();
         let Ok(stream) = accepted.detach() else { continue };
-        let (handler, mut stopping, alive) = (handler.clone(), stopping.clone(), alive.clone());
+        let (handler, mut stopping, connection_guard) =
+            (handler.clone(), stopping.clone(), connection_guard.clone());
         let security = security.clone();
-        reactors.pick().spawn(seat.until_evicted(async move {
+        reactors.next_reactor().spawn(seat.until_evicted(async move {
             if let Ok(stream) = stream.attach() {
                 let secured = tokio::select! {
                     secured = security.secure(stream) => secured,
-                    () = stopping.drained() => None,
+                    () = stopping.wait_for_drain() => None,
                 };
                 if let Some(stream) = secured {
-                    Expiring::new(serve_connection(stream, handler, stopping, limits)).await;
+                    DeadlineTask::new(serve_connection(stream, handler, stopping, limits)).await;
                 }
             }
-            drop(alive);
+            drop(connection_guard);
         }));
     }
     drop(listener);
-    drop(alive);
+    drop(connection_guard);
     // Returns when the last connection drops its sender.
-    closed.recv().await;
+    all_closed.recv().await;
 }

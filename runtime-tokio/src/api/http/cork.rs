@@ -3,7 +3,7 @@
 //! h2 writes and flushes each DATA frame of 1 KiB or more separately. This layer buffers the frames until
 //! [`Cork::drive`] has finished polling the connection. Large frames go straight to the kernel, which coalesces them
 //! into packets. Connections other than HTTP/2 pass through unchanged.
-use crate::transport::socket::SendParts;
+use crate::transport::socket::CoalescingWrite;
 use detcd_h2_authority::PREFACE;
 use std::{
     future::{Future, poll_fn},
@@ -15,51 +15,57 @@ use std::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Maximum number of bytes in a connection's write buffer.
-const HELD_BYTES_MAX: usize = 64 * 1024;
+const BUFFERED_BYTES_MAX: usize = 64 * 1024;
 /// Frames of at least this length bypass the buffer: copying them costs more than a system call.
-const DIRECT_BYTES: usize = 8 * 1024;
+const UNBUFFERED_BYTES_MIN: usize = 8 * 1024;
 /// The capacity of the buffer that an idle connection keeps, in bytes.
-const KEPT_BYTES: usize = 2048;
+const IDLE_BUFFER_CAPACITY: usize = 2048;
 /// Maximum number of slices in one vectored write.
-const SLICES_MAX: usize = 8;
+const IO_SLICES_MAX: usize = 8;
 
 /// A connection whose writes are buffered until its [`Cork`] flushes them.
 #[derive(Debug)]
-pub struct Corked<C>(Arc<Mutex<Inner<C>>>);
+pub struct CorkedConnection<C>(Arc<Mutex<CorkState<C>>>);
 
 /// The handle that flushes a [`CorkedConnection`]'s write buffer.
 #[derive(Debug)]
-pub struct Cork<C>(Arc<Mutex<Inner<C>>>);
+pub struct Cork<C>(Arc<Mutex<CorkState<C>>>);
 
 #[derive(Debug)]
-struct Inner<C> {
+struct CorkState<C> {
     connection: C,
-    held: Vec<u8>,
+    buffered: Vec<u8>,
     /// The number of bytes of `buffered` that are already written.
-    sent: usize,
+    bytes_sent: usize,
     /// Whether the kernel may be holding back a partial last packet.
-    has_rest: bool,
+    has_partial_packet: bool,
     /// Whether the client speaks HTTP/2; `None` until its first bytes arrive.
     is_http2: Option<bool>,
 }
 
-pub fn cork<C>(connection: C) -> (Corked<C>, Cork<C>) {
-    let inner = Inner { connection, held: Vec::new(), sent: 0, has_rest: false, is_http2: None };
+pub fn cork<C>(connection: C) -> (CorkedConnection<C>, Cork<C>) {
+    let inner = CorkState {
+        connection,
+        buffered: Vec::new(),
+        bytes_sent: 0,
+        has_partial_packet: false,
+        is_http2: None,
+    };
     let shared = Arc::new(Mutex::new(inner));
-    (Corked(shared.clone()), Cork(shared))
+    (CorkedConnection(shared.clone()), Cork(shared))
 }
 
-fn lock<C>(inner: &Mutex<Inner<C>>) -> MutexGuard<'_, Inner<C>> {
+fn lock<C>(inner: &Mutex<CorkState<C>>) -> MutexGuard<'_, CorkState<C>> {
     inner.lock().expect("nothing panics while it holds this lock")
 }
 
-impl<C: SendParts + Unpin> Cork<C> {
+impl<C: CoalescingWrite + Unpin> Cork<C> {
     /// Drives the connection future, and flushes the write buffer after each poll.
-    pub async fn turn<F: Future>(&self, mut connection: Pin<&mut F>) -> F::Output {
+    pub async fn drive<F: Future>(&self, mut connection: Pin<&mut F>) -> F::Output {
         poll_fn(|context| {
             let polled = connection.as_mut().poll(context);
             let mut inner = lock(&self.0);
-            if let Poll::Ready(Err(_)) = inner.poll_send(context) {
+            if let Poll::Ready(Err(_)) = inner.poll_flush_buffer(context) {
                 // The error is not lost: the next read or write of the connection fails too.
                 inner.clear();
             }
@@ -69,41 +75,41 @@ impl<C: SendParts + Unpin> Cork<C> {
     }
 }
 
-impl<C> Inner<C> {
+impl<C> CorkState<C> {
     fn clear(&mut self) {
-        self.sent = 0;
-        self.has_rest = false;
-        self.held.clear();
-        self.held.shrink_to(KEPT_BYTES);
+        self.bytes_sent = 0;
+        self.has_partial_packet = false;
+        self.buffered.clear();
+        self.buffered.shrink_to(IDLE_BUFFER_CAPACITY);
     }
 }
 
-impl<C: SendParts + Unpin> Inner<C> {
-    fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+impl<C: CoalescingWrite + Unpin> CorkState<C> {
+    fn poll_flush_buffer(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut sent = Poll::Ready(());
-        while !self.held.is_empty() && sent.is_ready() {
+        while !self.buffered.is_empty() && sent.is_ready() {
             sent = self.poll_write(context, &[])?.map(|_| ());
         }
         // Flush the partial packet even while the socket is full: the kernel frees space only when the client acks
         // bytes, and it may be holding back all of them.
-        if std::mem::take(&mut self.has_rest) {
-            self.connection.send_rest()?;
+        if std::mem::take(&mut self.has_partial_packet) {
+            self.connection.flush_coalesced()?;
         }
         sent.map(Ok)
     }
 
     /// Writes the buffered bytes followed by `slices`. Returns the number of bytes written from `slices`.
     fn poll_write(&mut self, context: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        let held = self.held.get(self.sent..).unwrap_or_default();
-        let mut all = [IoSlice::new(&[]); SLICES_MAX];
-        let parts = std::iter::once(held).chain(slices.iter().map(|slice| &slice[..]));
-        for (place, part) in all.iter_mut().zip(parts) {
-            *place = IoSlice::new(part);
+        let buffered = self.buffered.get(self.bytes_sent..).unwrap_or_default();
+        let mut all = [IoSlice::new(&[]); IO_SLICES_MAX];
+        let parts = std::iter::once(buffered).chain(slices.iter().map(|slice| &slice[..]));
+        for (slot, part) in all.iter_mut().zip(parts) {
+            *slot = IoSlice::new(part);
         }
         // Empty `slices` mean the final flush of this poll, so the kernel must not hold anything back.
-        let has_rest = !slices.is_empty() && self.connection.joins_parts();
-        let written = if has_rest {
-            self.connection.poll_send_part(context, &all)
+        let has_partial_packet = !slices.is_empty() && self.connection.can_coalesce();
+        let written = if has_partial_packet {
+            self.connection.poll_send_more(context, &all)
         } else {
             Pin::new(&mut self.connection).poll_write_vectored(context, &all)
         };
@@ -111,21 +117,21 @@ impl<C: SendParts + Unpin> Inner<C> {
         if written == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
-        match written.checked_sub(held.len()) {
+        match written.checked_sub(buffered.len()) {
             Some(written) => {
                 self.clear();
-                self.has_rest = has_rest;
+                self.has_partial_packet = has_partial_packet;
                 Poll::Ready(Ok(written))
             }
             None => {
-                self.sent += written;
+                self.bytes_sent += written;
                 Poll::Ready(Ok(0))
             }
         }
     }
 }
 
-impl<C: AsyncRead + Unpin> AsyncRead for Corked<C> {
+impl<C: AsyncRead + Unpin> AsyncRead for CorkedConnection<C> {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -135,13 +141,14 @@ impl<C: AsyncRead + Unpin> AsyncRead for Corked<C> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut inner.connection).poll_read(context, buffer))?;
         if inner.is_http2.is_none() {
-            inner.is_http2 = buffer.filled().get(before..).map(|first| first.starts_with(PREFACE));
+            inner.is_http2 =
+                buffer.filled().get(before..).map(|first_bytes| first_bytes.starts_with(PREFACE));
         }
         Poll::Ready(Ok(()))
     }
 }
 
-impl<C: SendParts + Unpin> AsyncWrite for Corked<C> {
+impl<C: CoalescingWrite + Unpin> AsyncWrite for CorkedConnection<C> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
@@ -156,19 +163,19 @@ impl<C: SendParts + Unpin> AsyncWrite for Corked<C> {
             return Pin::new(&mut inner.connection).poll_write_vectored(context, slices);
         }
         let len = slices.iter().map(|slice| slice.len()).sum::<usize>();
-        let is_direct = len >= DIRECT_BYTES && inner.connection.joins_parts();
-        while is_direct || (len > 0 && inner.held.len() + len > HELD_BYTES_MAX) {
+        let is_direct = len >= UNBUFFERED_BYTES_MIN && inner.connection.can_coalesce();
+        while is_direct || (len > 0 && inner.buffered.len() + len > BUFFERED_BYTES_MAX) {
             let written = ready!(inner.poll_write(context, slices))?;
             if written > 0 {
                 return Poll::Ready(Ok(written));
             }
         }
-        if len > KEPT_BYTES && inner.held.capacity() < HELD_BYTES_MAX {
+        if len > IDLE_BUFFER_CAPACITY && inner.buffered.capacity() < BUFFERED_BYTES_MAX {
             // Large frames tend to come in runs, so grow the buffer to its full size in one step.
-            let more = HELD_BYTES_MAX - inner.held.len();
-            inner.held.reserve_exact(more);
+            let additional = BUFFERED_BYTES_MAX - inner.buffered.len();
+            inner.buffered.reserve_exact(additional);
         }
-        slices.iter().for_each(|slice| inner.held.extend_from_slice(slice));
+        slices.iter().for_each(|slice| inner.buffered.extend_from_slice(slice));
         Poll::Ready(Ok(len))
     }
 
@@ -183,7 +190,7 @@ impl<C: SendParts + Unpin> AsyncWrite for Corked<C> {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut inner = lock(&self.0);
-        ready!(inner.poll_send(context))?;
+        ready!(inner.poll_flush_buffer(context))?;
         Pin::new(&mut inner.connection).poll_shutdown(context)
     }
 }
@@ -196,57 +203,57 @@ mod tests {
 
     /// A mock socket that yields `first_bytes` when read, and accepts at most `write_bytes_max` bytes per write.
     #[derive(Debug)]
-    struct Client {
-        first: &'static [u8],
-        takes: usize,
+    struct MockSocket {
+        first_bytes: &'static [u8],
+        write_bytes_max: usize,
         joins_parts: bool,
-        calls: Vec<Vec<u8>>,
+        write_calls: Vec<Vec<u8>>,
         /// Whether the last write was corked, and so still needs a flush.
-        has_rest: bool,
+        has_partial_packet: bool,
     }
 
-    impl SendParts for Client {
-        fn joins_parts(&self) -> bool {
+    impl CoalescingWrite for MockSocket {
+        fn can_coalesce(&self) -> bool {
             self.joins_parts
         }
 
-        fn poll_send_part(
+        fn poll_send_more(
             &mut self,
             context: &mut Context<'_>,
             slices: &[IoSlice<'_>],
         ) -> Poll<io::Result<usize>> {
             let written = Pin::new(&mut *self).poll_write_vectored(context, slices);
-            self.has_rest = true;
+            self.has_partial_packet = true;
             written
         }
 
-        fn send_rest(&mut self) -> io::Result<()> {
-            assert!(std::mem::take(&mut self.has_rest), "a call without need");
+        fn flush_coalesced(&mut self) -> io::Result<()> {
+            assert!(std::mem::take(&mut self.has_partial_packet), "a call without need");
             Ok(())
         }
     }
 
-    impl AsyncRead for Client {
+    impl AsyncRead for MockSocket {
         fn poll_read(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
             buffer: &mut ReadBuf<'_>,
         ) -> Poll<io::Result<()>> {
-            buffer.put_slice(std::mem::take(&mut self.first));
+            buffer.put_slice(std::mem::take(&mut self.first_bytes));
             Poll::Ready(Ok(()))
         }
     }
 
-    impl AsyncWrite for Client {
+    impl AsyncWrite for MockSocket {
         fn poll_write(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
             bytes: &[u8],
         ) -> Poll<io::Result<usize>> {
-            let taken = &bytes[..self.takes.min(bytes.len())];
-            self.calls.push(taken.to_vec());
-            self.has_rest = false;
-            Poll::Ready(Ok(taken.len()))
+            let accepted_bytes = &bytes[..self.write_bytes_max.min(bytes.len())];
+            self.write_calls.push(accepted_bytes.to_vec());
+            self.has_partial_packet = false;
+            Poll::Ready(Ok(accepted_bytes.len()))
         }
 
         fn poll_write_vectored(
@@ -272,12 +279,23 @@ mod tests {
     }
 
     /// Writes frames of the lengths `lens` in one poll, and returns the size of each resulting system call.
-    async fn calls(first: &'static [u8], takes: usize, joins_parts: bool, lens: &[usize]) -> Vec<usize> {
-        let client = Client { first, takes, joins_parts, calls: Vec::new(), has_rest: false };
+    async fn write_calls(
+        first_bytes: &'static [u8],
+        write_bytes_max: usize,
+        joins_parts: bool,
+        lens: &[usize],
+    ) -> Vec<usize> {
+        let client = MockSocket {
+            first_bytes,
+            write_bytes_max,
+            joins_parts,
+            write_calls: Vec::new(),
+            has_partial_packet: false,
+        };
         let (mut corked, cork) = cork(client);
         let connection = pin!(async move {
             let mut sent = Vec::new();
-            corked.read_exact(&mut vec![0; first.len()]).await.unwrap();
+            corked.read_exact(&mut vec![0; first_bytes.len()]).await.unwrap();
             for (number, len) in lens.iter().enumerate() {
                 let frame = vec![number as u8; *len];
                 corked.write_all(&frame).await.unwrap();
@@ -286,29 +304,32 @@ mod tests {
             }
             sent
         });
-        let sent = cork.turn(connection).await;
-        assert!(!lock(&cork.0).connection.has_rest, "nothing stays in the system");
-        let calls = std::mem::take(&mut lock(&cork.0).connection.calls);
-        assert!(calls.concat() == sent, "all bytes arrive in order");
-        calls.iter().map(Vec::len).collect()
+        let sent = cork.drive(connection).await;
+        assert!(!lock(&cork.0).connection.has_partial_packet, "nothing stays in the system");
+        let write_calls = std::mem::take(&mut lock(&cork.0).connection.write_calls);
+        assert!(write_calls.concat() == sent, "all bytes arrive in order");
+        write_calls.iter().map(Vec::len).collect()
     }
 
     #[tokio::test]
-    async fn frames_of_one_turn_are_sent_together() {
+    async fn frames_of_one_poll_are_sent_together() {
         for joins_parts in [false, true] {
-            assert_eq!(calls(PREFACE, usize::MAX, joins_parts, &[300; 100]).await, [30_000]);
-            assert_eq!(calls(PREFACE, 10_000, joins_parts, &[300; 50]).await, [10_000, 5_000]);
-            assert_eq!(calls(PREFACE, usize::MAX, joins_parts, &[100, 200_000]).await, [200_100]);
-            assert_eq!(calls(b"GET / HTTP/1.1\r\n", usize::MAX, joins_parts, &[300; 3]).await, [300; 3]);
+            assert_eq!(write_calls(PREFACE, usize::MAX, joins_parts, &[300; 100]).await, [30_000]);
+            assert_eq!(write_calls(PREFACE, 10_000, joins_parts, &[300; 50]).await, [10_000, 5_000]);
+            assert_eq!(write_calls(PREFACE, usize::MAX, joins_parts, &[100, 200_000]).await, [200_100]);
+            assert_eq!(
+                write_calls(b"GET / HTTP/1.1\r\n", usize::MAX, joins_parts, &[300; 3]).await,
+                [300; 3]
+            );
         }
         // The frame that would overflow the buffer is sent together with the buffered frames.
-        assert_eq!(calls(PREFACE, usize::MAX, false, &[16_384; 6]).await, [5 * 16_384, 16_384]);
+        assert_eq!(write_calls(PREFACE, usize::MAX, false, &[16_384; 6]).await, [5 * 16_384, 16_384]);
     }
 
     #[tokio::test]
-    async fn large_frames_are_not_copied_if_the_system_joins_them() {
-        assert_eq!(calls(PREFACE, usize::MAX, true, &[16_384; 3]).await, [16_384; 3]);
-        assert_eq!(calls(PREFACE, usize::MAX, true, &[300, 16_384, 300]).await, [16_684, 300]);
-        assert_eq!(calls(PREFACE, 10_000, true, &[16_384]).await, [10_000, 6_384]);
+    async fn large_frames_are_not_copied_if_the_kernel_coalesces_them() {
+        assert_eq!(write_calls(PREFACE, usize::MAX, true, &[16_384; 3]).await, [16_384; 3]);
+        assert_eq!(write_calls(PREFACE, usize::MAX, true, &[300, 16_384, 300]).await, [16_684, 300]);
+        assert_eq!(write_calls(PREFACE, 10_000, true, &[16_384]).await, [10_000, 6_384]);
     }
 }

@@ -11,5 +11,5 @@ mod serve;
 mod streams;
 
 pub use accept::serve;
-pub use access::Access;
-pub use serve::{Client, Clients, Handler, Kind, Limits, Respond, Traffic};
+pub use access::AccessPolicy;
+pub use serve::{ClientInfo, ClientListener, Handler, Limits, ListenerKind, Respond, TrafficKind};

@@ -21,19 +21,20 @@ fn goaway(last_stream: u8) -> Vec<u8> {
 
 struct Connection {
     client: DuplexStream,
-    server: PingLimited<DuplexStream>,
+    server: PingLimiter<DuplexStream>,
 }
 
 impl Connection {
-    async fn new(between_min: Duration) -> Connection {
+    async fn new(ping_interval_min: Duration) -> Connection {
         let (client, server) = duplex(4096);
-        let mut connection = Connection { client, server: PingLimited::new(server, Some(between_min), None) };
-        assert!(connection.sends(PREFACE).await);
+        let mut connection =
+            Connection { client, server: PingLimiter::new(server, Some(ping_interval_min), None) };
+        assert!(connection.client_send(PREFACE).await);
         connection
     }
 
     /// Sends these bytes as the client; returns false if the server closed the connection.
-    async fn sends(&mut self, bytes: &[u8]) -> bool {
+    async fn client_send(&mut self, bytes: &[u8]) -> bool {
         self.client.write_all(bytes).await.unwrap();
         let mut received = vec![0; bytes.len()];
         match self.server.read_exact(&mut received).await {
@@ -48,7 +49,7 @@ impl Connection {
         }
     }
 
-    async fn receives(&mut self, bytes: &[u8]) {
+    async fn assert_client_receives(&mut self, bytes: &[u8]) {
         let mut received = Vec::new();
         self.client.read_to_end(&mut received).await.unwrap();
         assert_eq!(received, bytes);
@@ -59,72 +60,72 @@ impl Connection {
 async fn a_client_without_calls_is_disconnected_at_the_fourth_ping() {
     let mut connection = Connection::new(Duration::ZERO).await;
     for number in 0..3 {
-        assert!(connection.sends(&ping()).await, "{number}");
-        assert!(connection.sends(&frame(PING, ACK, 0, &[0; 8])).await, "an answer is no ping");
+        assert!(connection.client_send(&ping()).await, "{number}");
+        assert!(connection.client_send(&frame(PING, ACK, 0, &[0; 8])).await, "an answer is no ping");
     }
-    assert!(!connection.sends(&ping()).await);
-    connection.receives(&goaway(0)).await;
-    let refused = connection.server.write(b"x").await.unwrap_err();
-    assert_eq!(refused.kind(), io::ErrorKind::ConnectionAborted);
+    assert!(!connection.client_send(&ping()).await);
+    connection.assert_client_receives(&goaway(0)).await;
+    let error = connection.server.write(b"x").await.unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
 }
 
 #[tokio::test]
 async fn a_client_with_calls_can_ping_at_the_configured_rate() {
     let mut connection = Connection::new(Duration::ZERO).await;
-    assert!(connection.sends(&frame(HEADERS, 0, 1, b"head")).await);
+    assert!(connection.client_send(&frame(HEADERS, 0, 1, b"head")).await);
     for _ in 0..100 {
-        assert!(connection.sends(&ping()).await);
+        assert!(connection.client_send(&ping()).await);
     }
     // End the only open call, so that the idle ping interval applies.
     connection.server.write_all(&frame(HEADERS, END_STREAM, 1, b"end")).await.unwrap();
     for _ in 0..3 {
-        assert!(connection.sends(&ping()).await, "the first one after an answer is free");
+        assert!(connection.client_send(&ping()).await, "the first one after an answer is free");
     }
-    assert!(!connection.sends(&ping()).await);
+    assert!(!connection.client_send(&ping()).await);
 
     let mut connection = Connection::new(HOUR).await;
-    assert!(connection.sends(&frame(HEADERS, 0, 3, b"head")).await);
+    assert!(connection.client_send(&frame(HEADERS, 0, 3, b"head")).await);
     for _ in 0..3 {
-        assert!(connection.sends(&ping()).await);
+        assert!(connection.client_send(&ping()).await);
     }
-    assert!(!connection.sends(&ping()).await);
-    connection.receives(&goaway(3)).await;
+    assert!(!connection.client_send(&ping()).await);
+    connection.assert_client_receives(&goaway(3)).await;
 }
 
 #[tokio::test]
-async fn a_ping_after_an_answer_is_permitted() {
+async fn a_ping_after_a_response_is_permitted() {
     let mut connection = Connection::new(HOUR).await;
-    assert!(connection.sends(&frame(HEADERS, 0, 1, b"head")).await);
+    assert!(connection.client_send(&frame(HEADERS, 0, 1, b"head")).await);
     for _ in 0..10 {
         for _ in 0..2 {
-            assert!(connection.sends(&ping()).await);
+            assert!(connection.client_send(&ping()).await);
         }
         connection.server.write_all(&frame(DATA, 0, 1, b"data")).await.unwrap();
     }
 }
 
 #[tokio::test]
-async fn the_goaway_frame_does_not_split_another() {
+async fn goaway_waits_for_a_frame_boundary() {
     let mut connection = Connection::new(HOUR).await;
     const SETTINGS: u8 = 4;
-    let answer = frame(SETTINGS, 0, 0, b"six by");
-    let (half, rest) = answer.split_at(11);
+    let settings = frame(SETTINGS, 0, 0, b"six by");
+    let (half, rest) = settings.split_at(11);
     for _ in 0..3 {
-        assert!(connection.sends(&ping()).await);
+        assert!(connection.client_send(&ping()).await);
     }
     connection.server.write_all(half).await.unwrap();
-    assert!(connection.sends(&ping()).await, "the end must wait for the frame's");
+    assert!(connection.client_send(&ping()).await, "the end must wait for the frame's");
     connection.server.write_all(rest).await.unwrap();
     assert!(connection.server.write(b"more").await.is_err());
-    connection.receives(&[answer, goaway(0)].concat()).await;
+    connection.assert_client_receives(&[settings, goaway(0)].concat()).await;
 }
 
 #[tokio::test]
 async fn frame_headers_are_found_however_the_bytes_are_split() {
     let bytes = [frame(HEADERS, 4, 5, &[9; 30]), ping(), frame(DATA, 1, 5, &[]), ping()].concat();
-    for piece in 1..40 {
+    for chunk_len in 1..40 {
         let (mut scan, mut found) = (FrameScanner::default(), Vec::new());
-        for part in bytes.chunks(piece) {
+        for part in bytes.chunks(chunk_len) {
             scan.scan(part, |frame, _| found.push((frame.kind, frame.flags, frame.stream)));
         }
         assert_eq!(found, [(HEADERS, 4, 5), (PING, 0, 0), (DATA, 1, 5), (PING, 0, 0)]);
@@ -135,28 +136,28 @@ async fn frame_headers_are_found_however_the_bytes_are_split() {
 #[tokio::test]
 async fn other_protocols_are_passed_on() {
     let (client, server) = duplex(4096);
-    let mut connection = Connection { client, server: PingLimited::new(server, Some(HOUR), None) };
-    assert!(connection.sends(b"PRI HTTP/1.1\r\n").await);
+    let mut connection = Connection { client, server: PingLimiter::new(server, Some(HOUR), None) };
+    assert!(connection.client_send(b"PRI HTTP/1.1\r\n").await);
     for _ in 0..10 {
-        assert!(connection.sends(&ping()).await);
+        assert!(connection.client_send(&ping()).await);
     }
 }
 
 #[tokio::test]
-async fn a_client_that_causes_resets_and_does_not_read_is_not_read() {
+async fn a_client_that_causes_resets_without_reading_is_throttled() {
     use futures_util::FutureExt as _;
     let mut connection = Connection::new(HOUR).await;
-    assert!(connection.sends(&frame(HEADERS, 0, 1, b"h")).await);
+    assert!(connection.client_send(&frame(HEADERS, 0, 1, b"h")).await);
     let response = frame(DATA, 0, 1, &[0; 247]);
     while connection.server.write(&response).now_or_never().is_some() {}
     // Frames for an open stream are bounded by flow control, and frames for a closed stream are not.
     for stream in [1, 3] {
-        for _ in 0..UNANSWERED_MAX / 256 {
-            assert!(connection.sends(&frame(DATA, 0, stream, b"d").repeat(256)).await);
+        for _ in 0..BACKLOG_FRAMES_MAX / 256 {
+            assert!(connection.client_send(&frame(DATA, 0, stream, b"d").repeat(256)).await);
         }
     }
     let data = frame(DATA, 0, 3, b"d");
-    assert!(connection.sends(&data).await);
+    assert!(connection.client_send(&data).await);
     connection.client.write_all(&data).await.unwrap();
     tokio::task::yield_now().await;
     assert!(connection.server.read_u8().now_or_never().is_none());
@@ -169,15 +170,15 @@ async fn a_client_that_causes_resets_and_does_not_read_is_not_read() {
 async fn only_empty_data_frames_are_hidden_wherever_a_read_ends() {
     let frames =
         |kind| [frame(DATA, 0, 1, &[0; 9]), frame(kind, 0, 1, &[]), frame(DATA, END_STREAM, 1, &[])].concat();
-    for cut in 1..frames(DATA).len() {
+    for split_at in 1..frames(DATA).len() {
         let mut connection = Connection::new(HOUR).await;
         connection.client.write_all(&frames(DATA)).await.unwrap();
         let mut received = vec![0; frames(DATA).len()];
-        let (first, second) = received.split_at_mut(cut);
+        let (first, second) = received.split_at_mut(split_at);
         connection.server.read_exact(first).await.unwrap();
         connection.server.read_exact(second).await.unwrap();
         // At these offsets, the first read passes the frame type on before the header is complete.
-        let is_too_late = (22..27).contains(&cut);
-        assert_eq!(received, frames(if is_too_late { DATA } else { IGNORED }), "{cut}");
+        let is_too_late = (22..27).contains(&split_at);
+        assert_eq!(received, frames(if is_too_late { DATA } else { IGNORED_FRAME_TYPE }), "{split_at}");
     }
 }

@@ -11,40 +11,40 @@ use std::{
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 /// A connection that replays the bytes consumed to detect its HTTP version.
-pub struct Sniffed<C> {
+pub struct SniffedConnection<C> {
     connection: C,
-    unread: Vec<u8>,
+    replay_bytes: Vec<u8>,
     pub is_http2: bool,
 }
 
 /// Reads until the HTTP version is known. Fails if the connection closes first.
-pub async fn sniff<C: AsyncRead + Unpin>(mut connection: C) -> io::Result<Sniffed<C>> {
+pub async fn sniff<C: AsyncRead + Unpin>(mut connection: C) -> io::Result<SniffedConnection<C>> {
     let (mut first, mut count) = ([0; PREFACE.len()], 0);
     while count < PREFACE.len() && PREFACE.starts_with(&first[..count]) {
         match connection.read(&mut first[count..]).await? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            more => count += more,
+            bytes_read => count += bytes_read,
         }
     }
-    Ok(Sniffed { connection, unread: first[..count].to_vec(), is_http2: first == PREFACE })
+    Ok(SniffedConnection { connection, replay_bytes: first[..count].to_vec(), is_http2: first == PREFACE })
 }
 
-impl<C: AsyncRead + Unpin> AsyncRead for Sniffed<C> {
+impl<C: AsyncRead + Unpin> AsyncRead for SniffedConnection<C> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.unread.is_empty() {
+        if self.replay_bytes.is_empty() {
             return Pin::new(&mut self.connection).poll_read(context, buffer);
         }
-        let count = self.unread.len().min(buffer.remaining());
-        buffer.put_slice(self.unread.drain(..count).as_slice());
+        let count = self.replay_bytes.len().min(buffer.remaining());
+        buffer.put_slice(self.replay_bytes.drain(..count).as_slice());
         Poll::Ready(Ok(()))
     }
 }
 
-impl<C: AsyncWrite + Unpin> AsyncWrite for Sniffed<C> {
+impl<C: AsyncWrite + Unpin> AsyncWrite for SniffedConnection<C> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -82,8 +82,8 @@ mod tests {
     async fn the_version_is_found_wherever_a_read_ends() {
         let http2 = [PREFACE, b"frames"].concat();
         for (bytes, is_http2) in [(&http2[..], true), (b"POST / HTTP/1.1\r\n\r\n", false)] {
-            for cut in 0..bytes.len() {
-                let (first, rest) = bytes.split_at(cut);
+            for split_at in 0..bytes.len() {
+                let (first, rest) = bytes.split_at(split_at);
                 let mut sniffed = sniff(first.chain(rest)).await.unwrap();
                 let mut read = Vec::new();
                 sniffed.read_to_end(&mut read).await.unwrap();

@@ -1,28 +1,28 @@
 //! Serves one client connection and dispatches its requests.
 use super::{
-    access::Access,
+    access::AccessPolicy,
     closed,
     cork::cork,
     pages,
-    pings::PingLimited,
+    pings::PingLimiter,
     preface::sniff,
-    streams::{ShortCalls, Streams},
+    streams::{ShortCalls, StreamExecutor},
 };
 use crate::{
-    Running,
+    BoxedFuture,
     api::{
         gateway,
-        grpc::{self, CommonName, Services, lookahead::Lookahead},
+        grpc::{self, CommonName, Services, lookahead::PrefetchQueue},
         metrics::Metrics,
         v2,
     },
     observe::ServerAddress,
-    process::{profile, stop::Stopping},
+    process::{profile, stop::StopSignal},
     protocol::{
-        expiring::ExpiringStreams,
-        http1::{self, HeadTimeout},
-        read_to_end::ReadToEnd,
-        response::{self, Answer},
+        expiring::DeadlineExecutor,
+        http1::{self, HeaderTimeout},
+        read_to_end::DrainOnDrop,
+        response::{self, HttpResponse},
         target,
     },
     transport::socket::Stream,
@@ -58,7 +58,7 @@ const HEADER_BYTES_MAX: u32 = 1024 * 1024;
 const RESET_STREAMS_MAX: usize = 1 << 20;
 /// Timeout for a client's first bytes after a TLS handshake, or on a gRPC-only port. etcd has no such timeout on other
 /// ports.
-const SILENCE_MAX: Duration = Duration::from_secs(5 * 60);
+const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// Limits of one client connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,49 +90,50 @@ pub struct Handler(Responder);
 #[derive(Clone)]
 enum Responder {
     Member(Arc<MemberHandler>),
-    Other(Arc<dyn Respond>),
+    Custom(Arc<dyn Respond>),
 }
 
 /// A request handler for a server that is not a member, such as a proxy.
 pub trait Respond: Send + Sync {
-    fn respond(self: Arc<Self>, client: Client, request: Request<Body>) -> Running<Response<Body>>;
+    fn respond(self: Arc<Self>, client: ClientInfo, request: Request<Body>) -> BoxedFuture<Response<Body>>;
 }
 
 #[derive(Clone)]
 struct MemberHandler {
     services: Services,
-    access: Access,
+    access: AccessPolicy,
     metrics: Arc<Metrics>,
-    kind: Kind,
+    kind: ListenerKind,
     v2: Option<Arc<v2::Api>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    Clients(Clients),
+pub enum ListenerKind {
+    ClientListener(ClientListener),
     /// `--listen-metrics-urls`: `/metrics` and health pages only, without host checks.
     Metrics,
 }
 
-impl Kind {
+impl ListenerKind {
     /// Returns the client certificate's common name, if this listener authenticates users by it.
-    fn user(&self, common_name: Option<CommonName>) -> Option<CommonName> {
-        let named = matches!(self, Kind::Clients(Clients { certificates_name_users: true, .. }));
-        common_name.filter(|_| named)
+    fn user_common_name(&self, common_name: Option<CommonName>) -> Option<CommonName> {
+        let uses_cert_auth =
+            matches!(self, ListenerKind::ClientListener(ClientListener { client_cert_auth: true, .. }));
+        common_name.filter(|_| uses_cert_auth)
     }
 }
 
 /// The services of a client listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Clients {
-    pub traffic: Traffic,
+pub struct ClientListener {
+    pub traffic: TrafficKind,
     pub gateway: bool,
     /// `--client-cert-auth`: the common name of a client's certificate is its user.
-    pub certificates_name_users: bool,
+    pub client_cert_auth: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Traffic {
+pub enum TrafficKind {
     All,
     /// Only gRPC: `--listen-client-urls` if `--listen-client-http-urls` is given too.
     Grpc,
@@ -140,37 +141,42 @@ pub enum Traffic {
     Http,
 }
 
-impl Traffic {
+impl TrafficKind {
     /// The name of this traffic type in etcd's log messages.
     pub fn name(self) -> &'static str {
         match self {
-            Traffic::All => "grpc+http",
-            Traffic::Grpc => "grpc",
-            Traffic::Http => "http",
+            TrafficKind::All => "grpc+http",
+            TrafficKind::Grpc => "grpc",
+            TrafficKind::Http => "http",
         }
     }
 }
 
 /// The client end of a connection.
 #[derive(Clone)]
-pub struct Client {
+pub struct ClientInfo {
     pub address: Option<SocketAddr>,
     /// The address that the client connected to. Set only if calls are traced.
-    server: Option<ServerAddress>,
+    server_address: Option<ServerAddress>,
     pub is_secure: bool,
     common_name: Option<CommonName>,
 }
 
-impl Client {
+impl ClientInfo {
     /// Whether a request is a gRPC call. Over TLS the content type decides, because browsers and curl use HTTP/2 there
     /// too.
-    pub fn is_call<B>(&self, request: &Request<B>) -> bool {
+    pub fn is_grpc_call<B>(&self, request: &Request<B>) -> bool {
         request.version() == Version::HTTP_2 && (!self.is_secure || is_grpc(request.headers()))
     }
 }
 
 impl Handler {
-    pub fn new(services: Services, access: Access, metrics: Arc<Metrics>, kind: Kind) -> Handler {
+    pub fn new(
+        services: Services,
+        access: AccessPolicy,
+        metrics: Arc<Metrics>,
+        kind: ListenerKind,
+    ) -> Handler {
         Handler(Responder::Member(Arc::new(MemberHandler { services, access, metrics, kind, v2: None })))
     }
 
@@ -185,20 +191,21 @@ impl Handler {
     }
 
     /// Creates a handler that manages connections as a member does, but passes every request to `responder`.
-    pub fn other(responder: Arc<dyn Respond>) -> Handler {
-        Handler(Responder::Other(responder))
+    pub fn from_responder(responder: Arc<dyn Respond>) -> Handler {
+        Handler(Responder::Custom(responder))
     }
 
-    fn prepare_reads(&self, lookahead: &Lookahead) {
+    fn prefetch_range_keys(&self, prefetch_queue: &PrefetchQueue) {
         if let Responder::Member(member) = &self.0 {
-            lookahead.take_keys(|keys| member.services.node().latest().view.keyspace.fetch_keys(keys));
+            prefetch_queue
+                .take_keys(|keys| member.services.node().latest().view.keyspace.prefetch_keys(keys));
         }
     }
 
-    fn kind(&self) -> Option<Kind> {
+    fn kind(&self) -> Option<ListenerKind> {
         match &self.0 {
             Responder::Member(member) => Some(member.kind),
-            Responder::Other(_) => None,
+            Responder::Custom(_) => None,
         }
     }
 }
@@ -206,76 +213,86 @@ impl Handler {
 pub(super) async fn serve_connection(
     stream: Stream,
     handler: Handler,
-    mut stopping: Stopping,
+    mut stopping: StopSignal,
     limits: Limits,
 ) {
     let common_name = stream.common_name().map(CommonName);
     let is_traced = match &handler.0 {
         Responder::Member(member) => member.services.is_traced(),
-        Responder::Other(_) => false,
+        Responder::Custom(_) => false,
     };
-    let server = is_traced.then(|| stream.server_address()).flatten().map(ServerAddress);
-    let client =
-        Client { address: stream.client_address(), server, is_secure: stream.is_secure(), common_name };
+    let server_address = is_traced.then(|| stream.server_address()).flatten().map(ServerAddress);
+    let client = ClientInfo {
+        address: stream.client_address(),
+        server_address,
+        is_secure: stream.is_secure(),
+        common_name,
+    };
     let address = client.address;
-    let is_grpc_only = matches!(handler.kind(), Some(Kind::Clients(Clients { traffic: Traffic::Grpc, .. })));
+    let is_grpc_only = matches!(
+        handler.kind(),
+        Some(ListenerKind::ClientListener(ClientListener { traffic: TrafficKind::Grpc, .. }))
+    );
     // etcd does not limit pings on a TLS port, which it serves with Go's HTTP/2 server. gRPC-only ports and proxies are
     // the exceptions.
-    let limits_pings = !client.is_secure || is_grpc_only || handler.kind().is_none();
-    let ping_interval_min = limits_pings.then_some(limits.client_ping_interval_min);
+    let should_limit_pings = !client.is_secure || is_grpc_only || handler.kind().is_none();
+    let ping_interval_min = should_limit_pings.then_some(limits.client_ping_interval_min);
     let (stream, cork) = cork(stream);
-    let stream = LenientAuthority::new(PingLimited::new(stream, ping_interval_min, address));
-    let silence_max = if client.is_secure || is_grpc_only { SILENCE_MAX } else { Duration::MAX };
+    let stream = LenientAuthority::new(PingLimiter::new(stream, ping_interval_min, address));
+    let first_byte_timeout =
+        if client.is_secure || is_grpc_only { FIRST_BYTE_TIMEOUT } else { Duration::MAX };
     let sniffed = tokio::select! {
-        sniffed = timeout(silence_max, sniff(stream)) => sniffed,
-        () = stopping.drained() => return,
+        sniffed = timeout(first_byte_timeout, sniff(stream)) => sniffed,
+        () = stopping.wait_for_drain() => return,
     };
     let Ok(Ok(stream)) = sniffed else { return };
-    let lookahead = Arc::new(Lookahead::default());
+    let prefetch_queue = Arc::new(PrefetchQueue::default());
     if !stream.is_http2 {
         if is_grpc_only {
             return closed::log(address, "HTTP/1 on a port for gRPC only: use --listen-client-http-urls");
         }
-        let service = service_fn(move |request| Answering(answer(&handler, &client, &lookahead, request)));
-        let mut connection = pin!(http1::connection(stream, HeadTimeout::CLIENTS, service).with_upgrades());
+        let service =
+            service_fn(move |request| ResponseFuture(respond(&handler, &client, &prefetch_queue, request)));
+        let mut connection =
+            pin!(http1::serve_connection(stream, HeaderTimeout::CLIENTS, service).with_upgrades());
         tokio::select! {
             ended = connection.as_mut() => return ended.unwrap_or_else(|error| closed::log_error(address, &error)),
-            () = stopping.drained() => connection.as_mut().graceful_shutdown(),
+            () = stopping.wait_for_drain() => connection.as_mut().graceful_shutdown(),
         }
         tokio::select! {
             _ = connection => return,
-            () = stopping.cut() => return,
+            () = stopping.wait_for_close() => return,
         }
     }
-    let streams = Streams::default();
+    let streams = StreamExecutor::default();
     let builder = http2_builder(streams.clone(), limits, client.is_secure);
-    let mut calls = ShortCalls::of(streams.clone(), {
-        let (handler, lookahead) = (handler.clone(), lookahead.clone());
-        move || handler.prepare_reads(&lookahead)
+    let mut calls = ShortCalls::new(streams.clone(), {
+        let (handler, prefetch_queue) = (handler.clone(), prefetch_queue.clone());
+        move || handler.prefetch_range_keys(&prefetch_queue)
     });
     let service = service_fn(move |request: Request<Incoming>| {
         // A proxy's calls never count as short: they wait on other tasks and channels.
-        streams.announce(handler.kind().is_some() && grpc::is_frequent(request.uri().path()));
-        Answering(answer(&handler, &client, &lookahead, request))
+        streams.set_next_call_short(handler.kind().is_some() && grpc::is_hot_path(request.uri().path()));
+        ResponseFuture(respond(&handler, &client, &prefetch_queue, request))
     });
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         // The result can be ignored: `PingLimiter` logs the reason for a GOAWAY.
-        _ = calls.run_with(cork.turn(connection.as_mut())) => return,
-        () = stopping.drained() => connection.as_mut().graceful_shutdown(),
+        _ = calls.run_with(cork.drive(connection.as_mut())) => return,
+        () = stopping.wait_for_drain() => connection.as_mut().graceful_shutdown(),
     }
     tokio::select! {
-        _ = calls.run_with(cork.turn(connection)) => {}
-        () = stopping.cut() => {}
+        _ = calls.run_with(cork.drive(connection)) => {}
+        () = stopping.wait_for_close() => {}
     }
 }
 
 fn http2_builder(
-    streams: Streams,
+    streams: StreamExecutor,
     limits: Limits,
     is_secure: bool,
-) -> http2::Builder<ExpiringStreams<Streams>> {
-    let mut builder = http2::Builder::new(ExpiringStreams(streams));
+) -> http2::Builder<DeadlineExecutor<StreamExecutor>> {
+    let mut builder = http2::Builder::new(DeadlineExecutor(streams));
     builder
         .timer(TokioTimer::new())
         // Without TLS, HTTP/2 carries only gRPC, whose responses have no `Date` header.
@@ -295,9 +312,9 @@ fn http2_builder(
 
 /// Wraps a response future's output in `Ok`. With a combinator instead, the compiler cannot prove that the connection
 /// is `Send`.
-struct Answering(Running<Response<Body>>);
+struct ResponseFuture(BoxedFuture<Response<Body>>);
 
-impl Future for Answering {
+impl Future for ResponseFuture {
     type Output = Result<Response<Body>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -306,20 +323,22 @@ impl Future for Answering {
 }
 
 /// Routes a request to its handler. The future is boxed because hyper moves it several times before polling it.
-fn answer(
+fn respond(
     handler: &Handler,
-    client: &Client,
-    lookahead: &Lookahead,
+    client: &ClientInfo,
+    prefetch_queue: &PrefetchQueue,
     mut request: Request<Incoming>,
-) -> Running<Response<Body>> {
+) -> BoxedFuture<Response<Body>> {
     let member = match &handler.0 {
         Responder::Member(member) => member,
-        Responder::Other(responder) => {
-            let request = match client.is_call(&request) {
+        Responder::Custom(responder) => {
+            let request = match client.is_grpc_call(&request) {
                 true => request.map(Body::new),
                 false => {
-                    let mut request = ReadToEnd::of(request).map(Body::new);
-                    if let Some(response) = target::resolve(&mut request, profile::is_subtree) {
+                    let mut request = DrainOnDrop::wrap(request).map(Body::new);
+                    if let Some(response) =
+                        target::normalize_or_respond(&mut request, profile::is_subtree_root)
+                    {
                         return Box::pin(ready(response.map(Body::new)));
                     }
                     request
@@ -329,82 +348,89 @@ fn answer(
         }
     };
     let is_grpc = match member.kind {
-        Kind::Clients(Clients { traffic: Traffic::Grpc, .. }) => true,
-        Kind::Clients(Clients { traffic: Traffic::All, .. }) => client.is_call(&request),
-        Kind::Clients(Clients { traffic: Traffic::Http, .. }) | Kind::Metrics => false,
+        ListenerKind::ClientListener(ClientListener { traffic: TrafficKind::Grpc, .. }) => true,
+        ListenerKind::ClientListener(ClientListener { traffic: TrafficKind::All, .. }) => {
+            client.is_grpc_call(&request)
+        }
+        ListenerKind::ClientListener(ClientListener { traffic: TrafficKind::Http, .. })
+        | ListenerKind::Metrics => false,
     };
     if !is_grpc {
-        let (member, client, request) = (member.clone(), client.clone(), ReadToEnd::of(request));
-        return Box::pin(async move { answer_http(&member, client, request).await });
+        let (member, client, request) = (member.clone(), client.clone(), DrainOnDrop::wrap(request));
+        return Box::pin(async move { respond_http(&member, client, request).await });
     }
-    if let Some(common_name) = member.kind.user(client.common_name.clone()) {
+    if let Some(common_name) = member.kind.user_common_name(client.common_name.clone()) {
         request.extensions_mut().insert(common_name);
     }
-    if let Some(server) = client.server {
+    if let Some(server) = client.server_address {
         request.extensions_mut().insert(server);
     }
-    member.services.call(client.address, lookahead.note(request))
+    member.services.call(client.address, prefetch_queue.enqueue(request))
 }
 
-async fn answer_http(
+async fn respond_http(
     member: &MemberHandler,
-    client: Client,
-    mut request: Request<ReadToEnd>,
+    client: ClientInfo,
+    mut request: Request<DrainOnDrop>,
 ) -> Response<Body> {
     let MemberHandler { services, access, metrics, kind, v2 } = member;
-    let Kind::Clients(Clients { gateway, .. }) = *kind else {
-        let response = match target::resolve(&mut request, |_| false) {
+    let ListenerKind::ClientListener(ClientListener { gateway, .. }) = *kind else {
+        let response = match target::normalize_or_respond(&mut request, |_| false) {
             Some(response) => response,
-            None => pages::for_metrics(services.node(), metrics, &request).await,
+            None => pages::serve_metrics_page(services.node(), metrics, &request).await,
         };
-        return pages::dated(response).map(Body::new);
+        return pages::with_date_header(response).map(Body::new);
     };
     let client_ip = client.address.map(|address| address.ip());
     // TLS already prevents DNS rebinding: a browser rejects a certificate that does not match the host name.
     if !client.is_secure
         && let Some(host) = access.rejected_host(&request)
     {
-        return rejected(&host).map(Body::new);
+        return reject_host(&host).map(Body::new);
     }
-    let is_subtree = |path: &str| (gateway && gateway::is_subtree(path)) || profile::is_subtree(path);
+    let is_subtree =
+        |path: &str| (gateway && gateway::is_subtree_root(path)) || profile::is_subtree_root(path);
     let resolved = match v2 {
         // v2 paths are keys, which the v2 API normalizes itself.
-        Some(_) if v2::serves(request.uri().path()) => None,
-        _ => target::resolve(&mut request, is_subtree),
+        Some(_) if v2::serves_path(request.uri().path()) => None,
+        _ => target::normalize_or_respond(&mut request, is_subtree),
     };
-    let common_name = kind.user(client.common_name).filter(|name| !name.0.is_empty());
+    let common_name = kind.user_common_name(client.common_name).filter(|name| !name.0.is_empty());
     if common_name.is_some()
         && gateway
         && services.node().latest().view.auth.is_enabled()
         && gateway::path(request.uri().path()).is_some()
     {
-        return response::text(StatusCode::BAD_REQUEST, NAME_IGNORED).map(Body::new);
+        return response::text_line(StatusCode::BAD_REQUEST, COMMON_NAME_IGNORED_MESSAGE).map(Body::new);
     }
-    let asked = request.headers().clone();
+    let request_headers = request.headers().clone();
     let uri = request.uri().clone();
-    let mut answer = match (resolved, gateway::path(uri.path())) {
+    let mut http_response = match (resolved, gateway::path(uri.path())) {
         // A CORS preflight request.
         _ if request.method() == Method::OPTIONS => response::empty(StatusCode::OK).map(Body::new),
         (Some(response), _) => response.map(Body::new),
         (_, Some(path)) if gateway && gateway::socket::is_upgrade(request.headers()) => {
-            gateway::socket::open(services, client_ip, path, request)
+            gateway::socket::accept_upgrade(services, client_ip, path, request)
         }
-        (_, Some(path)) if gateway => gateway::answer(services, client_ip, &path, request).await,
-        _ if profile::serves(uri.path()) => crate::api::pprof::answer(request).await.map(Body::new),
-        _ => match v2.as_ref().filter(|_| v2::serves(uri.path())) {
+        (_, Some(path)) if gateway => gateway::respond(services, client_ip, &path, request).await,
+        _ if profile::serves_path(uri.path()) => crate::api::pprof::respond(request).await.map(Body::new),
+        _ => match v2.as_ref().filter(|_| v2::serves_path(uri.path())) {
             Some(v2) => {
                 let audit = services.audit_log().map(|log| (log, client.address));
-                v2.answer(request, common_name.as_ref(), audit).await
+                v2.respond(request, common_name.as_ref(), audit).await
             }
-            None => pages::dated(pages::for_clients(services.node(), metrics, &request).await).map(Body::new),
+            None => {
+                pages::with_date_header(pages::serve_client_page(services.node(), metrics, &request).await)
+                    .map(Body::new)
+            }
         },
     };
-    access.add_cors_headers(&asked, answer.headers_mut());
-    answer
+    access.add_cors_headers(&request_headers, http_response.headers_mut());
+    http_response
 }
 
 /// etcd's error message for a client certificate with a common name on the JSON gateway, which accepts only tokens.
-const NAME_IGNORED: &str =
+const COMMON_NAME_IGNORED_MESSAGE: &str =
     "CommonName of client sending a request against gateway will be ignored and not used as expected";
 
 fn is_grpc(headers: &HeaderMap) -> bool {
@@ -412,12 +438,12 @@ fn is_grpc(headers: &HeaderMap) -> bool {
     kind.is_some_and(|kind| kind.contains("application/grpc"))
 }
 
-fn rejected(host: &str) -> Answer {
+fn reject_host(host: &str) -> HttpResponse {
     crate::warn_throttled!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
     let lines = [
         format!("This member does not accept requests for the host name {host:?}.\n"),
         format!("Add the name to its list (etcd --host-whitelist {host:?}), or use TLS."),
         "The list prevents DNS rebinding attacks (CVE-2018-5702).".to_string(),
     ];
-    response::text(StatusCode::MISDIRECTED_REQUEST, &lines.join("\n"))
+    response::text_line(StatusCode::MISDIRECTED_REQUEST, &lines.join("\n"))
 }

@@ -3,7 +3,7 @@
 //! With one task per call, a reactor would first read from all its connections, then start all calls, and so on. Each
 //! phase would find its data evicted from the CPU cache. Other streams are spawned: thousands of them in one task would
 //! exhaust its tokio coop budget, and be polled without making progress.
-use crate::Running;
+use crate::BoxedFuture;
 use futures_util::{StreamExt as _, stream::FuturesUnordered, task::AtomicWaker};
 use std::{
     future::poll_fn,
@@ -17,74 +17,75 @@ use std::{
 
 /// The hyper executor for one connection's streams.
 #[derive(Clone, Default)]
-pub struct Streams(Arc<Mutex<Arrivals>>);
+pub struct StreamExecutor(Arc<Mutex<PendingCalls>>);
 
 #[derive(Default)]
-struct Arrivals {
-    is_next_short: bool,
+struct PendingCalls {
+    is_next_call_short: bool,
     /// Calls that were not polled yet.
-    calls: Vec<Running<()>>,
+    calls: Vec<BoxedFuture<()>>,
 }
 
 /// A waker that distinguishes the connection's wake-ups from its calls' wake-ups.
-struct Wanted {
-    is_wanted: AtomicBool,
+struct ConnectionWaker {
+    is_woken: AtomicBool,
     task: AtomicWaker,
 }
 
-impl Wake for Wanted {
+impl Wake for ConnectionWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.is_wanted.store(true, Ordering::Release);
+        self.is_woken.store(true, Ordering::Release);
         self.task.wake();
     }
 }
 
-impl Streams {
-    fn lock(&self) -> MutexGuard<'_, Arrivals> {
+impl StreamExecutor {
+    fn lock(&self) -> MutexGuard<'_, PendingCalls> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 
     /// Sets whether the next stream is a short call. hyper passes a stream to the executor right after calling the
     /// service.
-    pub fn announce(&self, is_short: bool) {
-        self.lock().is_next_short = is_short;
+    pub fn set_next_call_short(&self, is_short: bool) {
+        self.lock().is_next_call_short = is_short;
     }
 }
 
 /// The short calls that run in one connection's task. Dropping this cancels them.
 pub struct ShortCalls {
-    streams: Streams,
-    prepare: Box<dyn Fn() + Send>,
-    calls: FuturesUnordered<Running<()>>,
+    executor: StreamExecutor,
+    before_batch: Box<dyn Fn() + Send>,
+    calls: FuturesUnordered<BoxedFuture<()>>,
 }
 
 impl ShortCalls {
     /// `before_batch` runs before each batch of newly arrived calls is first polled.
-    pub fn of(streams: Streams, prepare: impl Fn() + Send + 'static) -> ShortCalls {
-        ShortCalls { streams, prepare: Box::new(prepare), calls: FuturesUnordered::new() }
+    pub fn new(executor: StreamExecutor, before_batch: impl Fn() + Send + 'static) -> ShortCalls {
+        ShortCalls { executor, before_batch: Box::new(before_batch), calls: FuturesUnordered::new() }
     }
 
     /// Runs the calls until the connection ends.
     pub async fn run_with<F: Future>(&mut self, connection: F) -> F::Output {
-        let wanted = Arc::new(Wanted { is_wanted: AtomicBool::new(true), task: AtomicWaker::new() });
-        let (waker, mut connection) = (Waker::from(wanted.clone()), pin!(connection));
+        let connection_waker =
+            Arc::new(ConnectionWaker { is_woken: AtomicBool::new(true), task: AtomicWaker::new() });
+        let (waker, mut connection) = (Waker::from(connection_waker.clone()), pin!(connection));
         poll_fn(|context| {
             self.poll_calls(context);
-            if wanted.is_wanted.swap(false, Ordering::AcqRel) {
+            if connection_waker.is_woken.swap(false, Ordering::AcqRel) {
                 if let Poll::Ready(end) = connection.as_mut().poll(&mut Context::from_waker(&waker)) {
                     return Poll::Ready(end);
                 }
-                (self.prepare)();
-                self.calls.extend(self.streams.lock().calls.drain(..));
+                (self.before_batch)();
+                self.calls.extend(self.executor.lock().calls.drain(..));
                 self.poll_calls(context);
             }
             // Yield to other tasks before writing the responses, so that a busy client cannot monopolize the reactor.
-            wanted.task.register(context.waker());
-            if wanted.is_wanted.load(Ordering::Acquire) {
+            connection_waker.task.register(context.waker());
+            if connection_waker.is_woken.load(Ordering::Acquire) {
                 context.waker().wake_by_ref();
             }
             Poll::Pending
@@ -100,16 +101,16 @@ impl ShortCalls {
 /// Breaks the reference cycle between the executor and calls that were never polled.
 impl Drop for ShortCalls {
     fn drop(&mut self) {
-        let calls = std::mem::take(&mut self.streams.lock().calls);
+        let calls = std::mem::take(&mut self.executor.lock().calls);
         drop(calls);
     }
 }
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Streams {
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
-        let mut arrivals = self.lock();
-        if std::mem::take(&mut arrivals.is_next_short) {
-            arrivals.calls.push(Box::pin(stream));
+        let mut pending_calls = self.lock();
+        if std::mem::take(&mut pending_calls.is_next_call_short) {
+            pending_calls.calls.push(Box::pin(stream));
         } else {
             tokio::spawn(stream);
         }
@@ -126,16 +127,16 @@ mod tests {
 
     /// Serves one stream, and returns whether it ran in the task of the connection.
     async fn runs_in_connection(is_short: bool) -> bool {
-        let streams = Streams::default();
-        let mut calls = ShortCalls::of(streams.clone(), || ());
+        let executor = StreamExecutor::default();
+        let mut calls = ShortCalls::new(executor.clone(), || ());
         let connection = async {
-            let (answer, answered) = oneshot::channel();
-            streams.announce(is_short);
-            streams.execute(async {
+            let (sender, receiver) = oneshot::channel();
+            executor.set_next_call_short(is_short);
+            executor.execute(async {
                 task::yield_now().await;
-                answer.send(task::id()).unwrap();
+                sender.send(task::id()).unwrap();
             });
-            answered.await.unwrap() == task::id()
+            receiver.await.unwrap() == task::id()
         };
         calls.run_with(connection).await
     }
@@ -149,25 +150,25 @@ mod tests {
 
     #[tokio::test]
     async fn a_busy_connection_lets_other_tasks_run_and_its_calls_end_with_it() {
-        let (streams, begun) = (Streams::default(), Arc::new(AtomicUsize::new(0)));
-        let mut calls = ShortCalls::of(streams.clone(), || ());
+        let (executor, calls_started) = (StreamExecutor::default(), Arc::new(AtomicUsize::new(0)));
+        let mut calls = ShortCalls::new(executor.clone(), || ());
         let connection = poll_fn(|context| {
-            let held = (streams.clone(), begun.clone());
-            streams.announce(true);
-            streams.execute(async move {
-                held.1.fetch_add(1, Ordering::Relaxed);
+            let captured = (executor.clone(), calls_started.clone());
+            executor.set_next_call_short(true);
+            executor.execute(async move {
+                captured.1.fetch_add(1, Ordering::Relaxed);
                 pending::<()>().await;
-                drop(held);
+                drop(captured);
             });
             context.waker().wake_by_ref();
             Poll::<()>::Pending
         });
         assert_eq!(calls.run_with(connection).now_or_never(), None);
-        assert_eq!((begun.load(Ordering::Relaxed), Arc::strong_count(&begun)), (1, 2));
-        let never_polled = (streams.clone(), begun.clone());
-        streams.announce(true);
-        streams.execute(async move { drop(never_polled) });
+        assert_eq!((calls_started.load(Ordering::Relaxed), Arc::strong_count(&calls_started)), (1, 2));
+        let never_polled = (executor.clone(), calls_started.clone());
+        executor.set_next_call_short(true);
+        executor.execute(async move { drop(never_polled) });
         drop(calls);
-        assert_eq!(Arc::strong_count(&begun), 1);
+        assert_eq!(Arc::strong_count(&calls_started), 1);
     }
 }

@@ -1,6 +1,6 @@
 //! etcd's metrics for components that this server lacks or never uses: the bbolt backend, the v2 store, the gRPC proxy
 //! and Go's runtime. They are exported as zero, so that dashboards still find them.
-use super::family::Families;
+use super::family::MetricFamilies;
 
 const GAUGES: &[&str] = &[
     "etcd_disk_defrag_inflight",
@@ -63,7 +63,7 @@ const HISTOGRAMS: &[(&str, f64, i32)] = &[
 
 const HELP: &str = "Always zero: this server has no such component.";
 
-pub fn add(families: &mut Families) {
+pub fn add(families: &mut MetricFamilies) {
     for name in GAUGES {
         families.gauge(name, HELP, 0.0);
     }
@@ -72,7 +72,7 @@ pub fn add(families: &mut Families) {
     }
     for (name, first, count) in HISTOGRAMS {
         let bounds: Vec<(f64, u64)> = (0..*count).map(|at| (first * 2_f64.powi(at), 0)).collect();
-        families.buckets(name, HELP, &bounds, 0.0);
+        families.histogram_from_buckets(name, HELP, &bounds, 0.0);
     }
     families.empty_summary("go_gc_duration_seconds", HELP);
     families.gauges(

@@ -1,10 +1,10 @@
 //! Archive metrics, exported only if the member has an archive.
-use super::family::Families;
+use super::family::MetricFamilies;
 use crate::Tokio;
 use detcd_driver::Node;
 
-pub fn add(families: &mut Families, node: &Node<Tokio>) {
-    let Some((status, meters)) = node.archive() else { return };
+pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
+    let Some((status, meters)) = node.archive_status() else { return };
     for (name, help, value) in [
         (
             "etcd_server_archive_is_uploader",
@@ -19,7 +19,7 @@ pub fn add(families: &mut Families, node: &Node<Tokio>) {
         (
             "etcd_server_archive_index",
             "The last entry that this member knows to be in the archive.",
-            status.archived as f64,
+            status.archived_index as f64,
         ),
         (
             "etcd_server_archive_buffer_bytes",

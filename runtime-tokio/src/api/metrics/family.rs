@@ -3,11 +3,11 @@ use detcd_driver::observe::meters::Histogram;
 use prometheus::proto::{Bucket, Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType, Summary};
 
 #[derive(Default)]
-pub struct Families(pub Vec<MetricFamily>);
+pub struct MetricFamilies(pub Vec<MetricFamily>);
 
 pub type Labels<'a> = &'a [(&'a str, &'a str)];
 
-impl Families {
+impl MetricFamilies {
     pub fn gauge(&mut self, name: &str, help: &str, value: f64) {
         self.gauges(name, help, [(&[][..], value)]);
     }
@@ -26,7 +26,7 @@ impl Families {
         let metrics = values.into_iter().map(|(labels, value)| {
             let mut gauge = Gauge::default();
             gauge.set_value(value);
-            let mut metric = labelled(labels);
+            let mut metric = labelled_metric(labels);
             metric.set_gauge(gauge);
             metric
         });
@@ -39,12 +39,12 @@ impl Families {
         help: &str,
         values: impl IntoIterator<Item = (Labels<'a>, u64)>,
     ) {
-        let metrics = values.into_iter().map(|(labels, value)| counted(labels, value as f64));
+        let metrics = values.into_iter().map(|(labels, value)| counter_metric(labels, value as f64));
         self.add(name, help, MetricType::COUNTER, metrics.collect());
     }
 
-    pub fn fraction_counter(&mut self, name: &str, help: &str, value: f64) {
-        self.add(name, help, MetricType::COUNTER, vec![counted(&[], value)]);
+    pub fn float_counter(&mut self, name: &str, help: &str, value: f64) {
+        self.add(name, help, MetricType::COUNTER, vec![counter_metric(&[], value)]);
     }
 
     pub fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
@@ -57,19 +57,19 @@ impl Families {
         help: &str,
         values: impl IntoIterator<Item = (Labels<'a>, &'a Histogram)>,
     ) {
-        let metrics = values
-            .into_iter()
-            .map(|(labels, histogram)| bucketed(labels, &histogram.buckets(), histogram.sum_seconds()));
+        let metrics = values.into_iter().map(|(labels, histogram)| {
+            histogram_metric(labels, &histogram.buckets(), histogram.sum_seconds())
+        });
         self.add(name, help, MetricType::HISTOGRAM, metrics.collect());
     }
 
     /// Adds a histogram from each bucket's upper bound and sample count. The last bound is infinite.
-    pub fn buckets(&mut self, name: &str, help: &str, buckets: &[(f64, u64)], sum: f64) {
-        self.add(name, help, MetricType::HISTOGRAM, vec![bucketed(&[], buckets, sum)]);
+    pub fn histogram_from_buckets(&mut self, name: &str, help: &str, buckets: &[(f64, u64)], sum: f64) {
+        self.add(name, help, MetricType::HISTOGRAM, vec![histogram_metric(&[], buckets, sum)]);
     }
 
     pub fn empty_summary(&mut self, name: &str, help: &str) {
-        let mut metric = labelled(&[]);
+        let mut metric = labelled_metric(&[]);
         metric.set_summary(Summary::default());
         self.add(name, help, MetricType::SUMMARY, vec![metric]);
     }
@@ -87,7 +87,7 @@ impl Families {
     }
 }
 
-fn labelled(labels: Labels<'_>) -> Metric {
+fn labelled_metric(labels: Labels<'_>) -> Metric {
     let pairs = labels.iter().map(|(name, value)| {
         let mut pair = LabelPair::default();
         pair.set_name(name.to_string());
@@ -97,32 +97,32 @@ fn labelled(labels: Labels<'_>) -> Metric {
     Metric::from_label(pairs.collect())
 }
 
-fn counted(labels: Labels<'_>, value: f64) -> Metric {
+fn counter_metric(labels: Labels<'_>, value: f64) -> Metric {
     let mut counter = Counter::default();
     counter.set_value(value);
-    let mut metric = labelled(labels);
+    let mut metric = labelled_metric(labels);
     metric.set_counter(counter);
     metric
 }
 
-fn bucketed(labels: Labels<'_>, buckets: &[(f64, u64)], sum: f64) -> Metric {
-    let mut so_far = 0;
-    let mut bounded = Vec::new();
+fn histogram_metric(labels: Labels<'_>, buckets: &[(f64, u64)], sum: f64) -> Metric {
+    let mut cumulative_count = 0;
+    let mut finite_buckets = Vec::new();
     for (bound, number) in buckets {
-        so_far += number;
+        cumulative_count += number;
         // The encoder adds the infinite bucket.
         if bound.is_finite() {
             let mut bucket = Bucket::default();
             bucket.set_upper_bound(*bound);
-            bucket.set_cumulative_count(so_far);
-            bounded.push(bucket);
+            bucket.set_cumulative_count(cumulative_count);
+            finite_buckets.push(bucket);
         }
     }
     let mut histogram = prometheus::proto::Histogram::default();
-    histogram.set_sample_count(so_far);
+    histogram.set_sample_count(cumulative_count);
     histogram.set_sample_sum(sum);
-    histogram.set_bucket(bounded);
-    let mut metric = labelled(labels);
+    histogram.set_bucket(finite_buckets);
+    let mut metric = labelled_metric(labels);
     metric.set_histogram(histogram);
     metric
 }
@@ -138,7 +138,7 @@ mod tests {
         let histogram = Histogram::new(Span::millis(1), 2);
         histogram.observe(Span::millis(2));
         histogram.observe(Span::millis(9));
-        let mut families = Families::default();
+        let mut families = MetricFamilies::default();
         families.gauge("a", "The first.", 2.0);
         families.counters("b", "By color.", [(&[("color", "red")][..], 7)]);
         families.counters("none", "No values.", []);

@@ -1,20 +1,20 @@
 //! Metrics of the core and the driver, and this member's Raft status.
-use super::family::{Families, Labels};
+use super::family::{Labels, MetricFamilies};
 use crate::{Tokio, peer::Net};
 use detcd_core::{
     Config, MemberId, StateUpdate, quota,
-    state::tally::{LEASE_TTL_BOUNDS, OPERATIONS},
+    state::tally::{LEASE_TTL_BUCKETS, OPERATIONS},
     version,
 };
 use detcd_driver::{
     Node,
-    observe::meters::{ByOutcome, Histogram, Meters},
+    observe::meters::{Histogram, Meters, OutcomeHistograms},
 };
 use detcd_proto::etcdserverpb::AlarmType;
 use std::collections::BTreeMap;
 
 /// etcd's feature gates: name, stage and state.
-fn gates(config: &Config) -> [(&'static str, &'static str, bool); 11] {
+fn feature_gates(config: &Config) -> [(&'static str, &'static str, bool); 11] {
     [
         ("AllAlpha", "ALPHA", false),
         ("AllBeta", "BETA", false),
@@ -30,35 +30,39 @@ fn gates(config: &Config) -> [(&'static str, &'static str, bool); 11] {
     ]
 }
 
-pub fn add(families: &mut Families, node: &Node<Tokio>) {
+pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
     let update = node.latest();
     alarms(families, &update, node.meters());
     raft_status(families, node, &update);
     keyspace(families, &update, node.meters());
-    work(families, node.meters());
-    checkpoints(families, node.meters());
-    watches(families, node.meters());
+    add_request_and_wal_metrics(families, node.meters());
+    add_checkpoint_metrics(families, node.meters());
+    add_watch_metrics(families, node.meters());
 }
 
-fn flag(is_so: bool) -> f64 {
-    f64::from(u8::from(is_so))
+fn bool_to_f64(value: bool) -> f64 {
+    f64::from(u8::from(value))
 }
 
-fn raft_status(families: &mut Families, node: &Node<Tokio>, update: &StateUpdate) {
+fn raft_status(families: &mut MetricFamilies, node: &Node<Tokio>, update: &StateUpdate) {
     let (raft_status, view, meters) = (update.raft_status, &update.view, node.meters());
     let me = node.config().me.id;
     let id = me.to_string();
     families.gauge(
         "etcd_server_has_leader",
         "Whether or not a leader exists. 1 is existence, 0 is not.",
-        flag(raft_status.leader.is_some()),
+        bool_to_f64(raft_status.leader.is_some()),
     );
     families.gauge(
         "etcd_server_is_leader",
         "1 if this member is the leader.",
-        flag(raft_status.leader == Some(me)),
+        bool_to_f64(raft_status.leader == Some(me)),
     );
-    families.gauge("etcd_server_is_learner", "1 if this member is a learner.", flag(raft_status.is_learner));
+    families.gauge(
+        "etcd_server_is_learner",
+        "1 if this member is a learner.",
+        bool_to_f64(raft_status.is_learner),
+    );
     families.counter(
         "etcd_server_leader_changes_seen_total",
         "The number of leader changes seen.",
@@ -94,29 +98,30 @@ fn raft_status(families: &mut Families, node: &Node<Tokio>, update: &StateUpdate
     families.gauge(
         "etcd_server_quota_backend_bytes",
         "Current backend storage quota size in bytes.",
-        quota::effective(node.config().quota_backend_bytes) as f64,
+        quota::effective_bytes(node.config().quota_backend_bytes) as f64,
     );
     families.counter(
         "etcd_server_health_success",
         "The total number of successful health checks.",
-        meters.health_good.get(),
+        meters.health_successes.get(),
     );
     families.counter(
         "etcd_server_health_failures",
         "The total number of failed health checks.",
-        meters.health_bad.get(),
+        meters.health_failures.get(),
     );
     families.counter(
         "etcd_server_learner_promote_successes",
         "Learners promoted while this member was the leader.",
         meters.promotions.get(),
     );
-    let refused = meters.promotions_refused();
-    let refused: Vec<_> = refused.iter().map(|(why, times)| ([("Reason", &**why)], *times)).collect();
+    let refused_promotions = meters.promotions_refused();
+    let refused_promotions: Vec<_> =
+        refused_promotions.iter().map(|(reason, times)| ([("Reason", &**reason)], *times)).collect();
     families.counters(
         "etcd_server_learner_promote_failures",
         "Rejected learner promotions by reason.",
-        refused.iter().map(|(labels, times)| (&labels[..], *times)),
+        refused_promotions.iter().map(|(labels, times)| (&labels[..], *times)),
     );
     families.gauge(
         "etcd_disk_wal_full",
@@ -133,7 +138,7 @@ fn raft_status(families: &mut Families, node: &Node<Tokio>, update: &StateUpdate
         "Recordings that ended before the member did.",
         meters.recordings_failed.get(),
     );
-    let server = version::SERVER.to_string();
+    let server = version::SERVER_VERSION.to_string();
     families.gauges(
         "etcd_server_version",
         "1 for the running version.",
@@ -145,19 +150,21 @@ fn raft_status(families: &mut Families, node: &Node<Tokio>, update: &StateUpdate
         [(&[("server_go_version", "none (Rust)")][..], 1.0)],
     );
     families.gauges("etcd_server_id", "1 for this member's ID.", [(&[("server_id", &*id)][..], 1.0)]);
-    let gates =
-        gates(node.config()).map(|(name, stage, is_on)| ([("name", name), ("stage", stage)], flag(is_on)));
+    let gates = feature_gates(node.config())
+        .map(|(name, stage, is_on)| ([("name", name), ("stage", stage)], bool_to_f64(is_on)));
     families.gauges(
         "etcd_server_feature_enabled",
         "1 if the feature is enabled.",
         gates.iter().map(|(labels, value)| (&labels[..], *value)),
     );
-    let versions = meters.cluster_versions.beside(view.cluster_version.as_deref().cloned());
+    let versions = meters.cluster_versions.merge_current(view.cluster_version.as_deref().cloned());
     let versions: Vec<_> = versions
         .iter()
         // The label omits the patch version, which is always zero.
-        .map(|(version, is_now)| (version.rsplit_once('.').map_or(&**version, |(short, _)| short), *is_now))
-        .map(|(version, is_now)| ([("cluster_version", version)], flag(is_now)))
+        .map(|(version, is_current)| {
+            (version.rsplit_once('.').map_or(&**version, |(short, _)| short), *is_current)
+        })
+        .map(|(version, is_current)| ([("cluster_version", version)], bool_to_f64(is_current)))
         .collect();
     families.gauges(
         "etcd_cluster_version",
@@ -167,11 +174,11 @@ fn raft_status(families: &mut Families, node: &Node<Tokio>, update: &StateUpdate
 }
 
 /// Adds the alarm gauges. A cleared alarm is still exported, as zero.
-fn alarms(families: &mut Families, update: &StateUpdate, meters: &Meters) {
-    let raised = update.view.alarms.iter().map(|alarm| (MemberId(alarm.member_id), alarm.alarm));
+fn alarms(families: &mut MetricFamilies, update: &StateUpdate, meters: &Meters) {
+    let active_alarms = update.view.alarms.iter().map(|alarm| (MemberId(alarm.member_id), alarm.alarm));
     let alarms: Vec<_> = meters
         .alarms
-        .beside(raised)
+        .merge_current(active_alarms)
         .into_iter()
         .map(|((member, kind), is_raised)| {
             let kind = AlarmType::try_from(kind)
@@ -182,7 +189,7 @@ fn alarms(families: &mut Families, update: &StateUpdate, meters: &Meters) {
     let alarms: Vec<_> = alarms
         .iter()
         .map(|(member, kind, is_raised)| {
-            ([("alarm_type", &**kind), ("server_id", &**member)], flag(*is_raised))
+            ([("alarm_type", &**kind), ("server_id", &**member)], bool_to_f64(*is_raised))
         })
         .collect();
     families.gauges(
@@ -192,7 +199,7 @@ fn alarms(families: &mut Families, update: &StateUpdate, meters: &Meters) {
     );
 }
 
-fn keyspace(families: &mut Families, update: &StateUpdate, meters: &Meters) {
+fn keyspace(families: &mut MetricFamilies, update: &StateUpdate, meters: &Meters) {
     let (keyspace, tally) = (&update.view.keyspace, &update.tally);
     families.counter(
         "etcd_mvcc_range_total",
@@ -225,12 +232,16 @@ fn keyspace(families: &mut Families, update: &StateUpdate, meters: &Meters) {
         "The part of the database file in use, in bytes.",
         size,
     );
-    families.histogram("etcd_mvcc_hash_rev_duration_seconds", "Duration of HashKV calls.", &meters.hash_kv);
-    families.histogram("etcd_mvcc_hash_duration_seconds", "Duration of Hash calls.", &meters.hash);
+    families.histogram(
+        "etcd_mvcc_hash_rev_duration_seconds",
+        "Duration of HashKV calls.",
+        &meters.hash_kv_duration,
+    );
+    families.histogram("etcd_mvcc_hash_duration_seconds", "Duration of Hash calls.", &meters.hash_duration);
     families.histogram(
         "etcd_disk_backend_snapshot_duration_seconds",
         "Duration of snapshots sent to clients.",
-        &meters.snapshot,
+        &meters.client_snapshot_duration,
     );
     let auth_revision = update.view.auth.revision() as f64;
     families.gauge("etcd_debugging_auth_revision", "The current revision of the auth store.", auth_revision);
@@ -272,10 +283,10 @@ fn keyspace(families: &mut Families, update: &StateUpdate, meters: &Meters) {
         meters.leases_renewed.get(),
     );
     families.counter("etcd_debugging_server_lease_expired_total", "Leases expired.", tally.leases_expired);
-    let bound = |at| if at == LEASE_TTL_BOUNDS { f64::INFINITY } else { (1_u64 << at) as f64 };
+    let bound = |at| if at == LEASE_TTL_BUCKETS { f64::INFINITY } else { (1_u64 << at) as f64 };
     let ttls: Vec<(f64, u64)> =
         tally.lease_ttls.iter().enumerate().map(|(at, count)| (bound(at), *count)).collect();
-    families.buckets(
+    families.histogram_from_buckets(
         "etcd_debugging_lease_ttl_total",
         "TTLs of granted leases, in seconds.",
         &ttls,
@@ -284,23 +295,26 @@ fn keyspace(families: &mut Families, update: &StateUpdate, meters: &Meters) {
 }
 
 /// Whether a histogram has samples. A series is exported only after its first sample.
-fn is_used(histogram: &Histogram) -> bool {
+fn has_samples(histogram: &Histogram) -> bool {
     histogram.buckets().iter().any(|(_, count)| *count > 0)
 }
 
 /// Returns the name, `success` label and histogram of each outcome that has samples.
-fn by_outcome<'a>(
+fn series_by_outcome<'a>(
     name: &'a str,
-    meters: &'a ByOutcome,
+    meters: &'a OutcomeHistograms,
 ) -> impl Iterator<Item = (&'a str, &'static str, &'a Histogram)> {
     [("false", &meters.failed), ("true", &meters.succeeded)]
         .into_iter()
-        .filter(|(_, histogram)| is_used(histogram))
+        .filter(|(_, histogram)| has_samples(histogram))
         .map(move |(success, histogram)| (name, success, histogram))
 }
 
-fn work(families: &mut Families, meters: &Meters) {
-    let applies = OPERATIONS.iter().zip(&meters.apply).flat_map(|(name, meters)| by_outcome(name, meters));
+fn add_request_and_wal_metrics(families: &mut MetricFamilies, meters: &Meters) {
+    let applies = OPERATIONS
+        .iter()
+        .zip(&meters.apply_durations)
+        .flat_map(|(name, meters)| series_by_outcome(name, meters));
     let applies: Vec<_> = applies
         .map(|(op, success, histogram)| ([("op", op), ("success", success), ("version", "v3")], histogram))
         .collect();
@@ -314,7 +328,7 @@ fn work(families: &mut Families, meters: &Meters) {
         "Entries that took more than 100 ms to apply.",
         meters.applies_slow.get(),
     );
-    let ranges: Vec<_> = by_outcome("", &meters.range)
+    let ranges: Vec<_> = series_by_outcome("", &meters.range_duration)
         .map(|(_, success, histogram)| ([("success", success)], histogram))
         .collect();
     families.histograms(
@@ -322,11 +336,13 @@ fn work(families: &mut Families, meters: &Meters) {
         "Duration of range requests.",
         ranges.iter().map(|(labels, histogram)| (&labels[..], *histogram)),
     );
-    let requests =
-        OPERATIONS.iter().zip(&meters.requests).flat_map(|(name, meters)| by_outcome(name, meters));
+    let requests = OPERATIONS
+        .iter()
+        .zip(&meters.request_durations)
+        .flat_map(|(name, meters)| series_by_outcome(name, meters));
     let requests: Vec<_> = requests
-        .chain(by_outcome("Range", &meters.range_requests))
-        .chain(by_outcome("ReadonlyTxn", &meters.read_only_txns))
+        .chain(series_by_outcome("Range", &meters.range_requests))
+        .chain(series_by_outcome("ReadonlyTxn", &meters.read_only_txns))
         .map(|(name, success, histogram)| ([("success", success), ("type", name)], histogram))
         .collect();
     families.histograms(
@@ -343,7 +359,7 @@ fn work(families: &mut Families, meters: &Meters) {
     );
 }
 
-fn checkpoints(families: &mut Families, meters: &Meters) {
+fn add_checkpoint_metrics(families: &mut MetricFamilies, meters: &Meters) {
     let times = [
         (
             "etcd_snap_db_save_total_duration_seconds",
@@ -372,7 +388,7 @@ fn checkpoints(families: &mut Families, meters: &Meters) {
     }
 }
 
-fn watches(families: &mut Families, meters: &Meters) {
+fn add_watch_metrics(families: &mut MetricFamilies, meters: &Meters) {
     let gauges: [(&str, &str, u64); 4] = [
         (
             "etcd_debugging_mvcc_watch_stream_total",
@@ -397,40 +413,40 @@ fn watches(families: &mut Families, meters: &Meters) {
     families.counter(
         "etcd_debugging_mvcc_events_total",
         "Total number of events sent by this member.",
-        meters.events.get(),
+        meters.events_sent.get(),
     );
 }
 
 /// Metrics of the connections to the other members.
-pub fn add_links(families: &mut Families, node: &Node<Tokio>, net: &Net) {
+pub fn add_peer_metrics(families: &mut MetricFamilies, node: &Node<Tokio>, net: &Net) {
     let me = node.config().me.id.to_string();
     let update = node.latest();
     let members = update.view.members.iter().map(|member| (member.id.to_string(), 1.0));
     let removed = update.view.removed.iter().map(|id| (id.to_string(), 0.0));
     let ids: Vec<(String, f64)> = members.chain(removed).collect();
-    let known: Vec<_> =
+    let known_peers: Vec<_> =
         ids.iter().map(|(id, value)| ([("Local", &*me), ("Remote", &**id)], *value)).collect();
     families.gauges(
         "etcd_network_known_peers",
         "1 for a current member, including this one; 0 for a removed one.",
-        known.iter().map(|(labels, value)| (&labels[..], *value)),
+        known_peers.iter().map(|(labels, value)| (&labels[..], *value)),
     );
     let links: BTreeMap<String, _> = net
         .links()
         .into_iter()
-        .map(|(id, meters, is_linked)| (id.to_string(), (meters, is_linked)))
+        .map(|(id, meters, is_connected)| (id.to_string(), (meters, is_connected)))
         .collect();
-    let between: Vec<_> =
+    let labelled_links: Vec<_> =
         links.iter().map(|(id, link)| ([("Local", &*me), ("Remote", &**id)], link)).collect();
     families.gauges(
         "etcd_network_active_peers",
         "1 while a stream to the peer is connected.",
-        between.iter().map(|(labels, (_, is_linked))| (&labels[..], flag(*is_linked))),
+        labelled_links.iter().map(|(labels, (_, is_connected))| (&labels[..], bool_to_f64(*is_connected))),
     );
     families.counters(
         "etcd_network_disconnected_peers_total",
         "The total number of disconnects of a peer's last stream.",
-        between.iter().map(|(labels, (meters, _))| (&labels[..], meters.disconnected.get())),
+        labelled_links.iter().map(|(labels, (meters, _))| (&labels[..], meters.disconnects.get())),
     );
     let to: Vec<_> = links.iter().map(|(id, (meters, _))| ([("To", &**id)], meters)).collect();
     let from: Vec<_> = links.iter().map(|(id, (meters, _))| ([("From", &**id)], meters)).collect();

@@ -1,9 +1,9 @@
 //! Metrics of the memory limit and the disk budget, which etcd lacks.
-use super::family::Families;
+use super::family::MetricFamilies;
 use crate::Tokio;
 use detcd_driver::Node;
 
-pub fn add(families: &mut Families, node: &Node<Tokio>) {
+pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
     let (budget, meters) = (node.config().memory, node.meters());
     families.gauge(
         "etcd_server_memory_limit_bytes",
@@ -29,7 +29,7 @@ pub fn add(families: &mut Families, node: &Node<Tokio>) {
         (
             "etcd_server_memory_unread_bytes",
             "Large responses and watch events that clients have not read.",
-            node.unread().bytes(),
+            node.unread_budget().used_bytes(),
         ),
         (
             "etcd_disk_budget_used_bytes",

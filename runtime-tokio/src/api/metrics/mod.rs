@@ -14,10 +14,10 @@ use crate::{
     api::grpc::Services,
     peer::Net,
     process::{log::log, reload::Reload},
-    protocol::response::{self, Answer},
+    protocol::response::{self, HttpResponse},
 };
 use detcd_driver::{Level, Node};
-use family::Families;
+use family::MetricFamilies;
 use http::{HeaderValue, StatusCode, header};
 pub use process::open_files_max;
 use prometheus::{
@@ -27,18 +27,18 @@ pub use proxy::ProxyMetrics;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The content type that etcd sends.
-const TEXT_0_0_4: &str = "text/plain; version=0.0.4; charset=utf-8";
+const PROMETHEUS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub struct Metrics {
     node: Node<Tokio>,
     net: Net,
     registry: Registry,
     scrapes: IntCounterVec,
-    scraping: IntGauge,
-    checks: IntCounterVec,
-    checked: IntGaugeVec,
+    scrapes_in_flight: IntGauge,
+    health_checks: IntCounterVec,
+    health_check_result: IntGaugeVec,
     /// The process's start time, in Unix seconds.
-    started: f64,
+    start_time_secs: f64,
     certificates: Vec<Arc<dyn Reload>>,
 }
 
@@ -50,7 +50,7 @@ impl Metrics {
         certificates: Vec<Arc<dyn Reload>>,
     ) -> Result<Metrics, prometheus::Error> {
         let registry = Registry::new();
-        services.calls().register(&registry)?;
+        services.call_metrics().register(&registry)?;
         let scrapes = IntCounterVec::new(
             Opts::new(
                 "promhttp_metric_handler_requests_total",
@@ -61,47 +61,58 @@ impl Metrics {
         for code in ["200", "500", "503"] {
             scrapes.with_label_values(&[code]);
         }
-        let scraping = IntGauge::new(
+        let scrapes_in_flight = IntGauge::new(
             "promhttp_metric_handler_requests_in_flight",
             "Current number of scrapes being served.",
         )?;
-        let checks = IntCounterVec::new(
+        let health_checks = IntCounterVec::new(
             Opts::new("etcd_server_healthchecks_total", "The total number of health checks by result."),
             &["name", "status", "type"],
         )?;
-        let checked = IntGaugeVec::new(
+        let health_check_result = IntGaugeVec::new(
             Opts::new("etcd_server_healthcheck", "1 if the last run of the health check succeeded."),
             &["name", "type"],
         )?;
         registry.register(Box::new(scrapes.clone()))?;
-        registry.register(Box::new(scraping.clone()))?;
-        registry.register(Box::new(checks.clone()))?;
-        registry.register(Box::new(checked.clone()))?;
+        registry.register(Box::new(scrapes_in_flight.clone()))?;
+        registry.register(Box::new(health_checks.clone()))?;
+        registry.register(Box::new(health_check_result.clone()))?;
         let node = services.node().clone();
-        let started = detcd_platform::start_time_seconds();
-        Ok(Metrics { node, net, registry, scrapes, scraping, checks, checked, started, certificates })
+        let start_time_secs = detcd_platform::start_time_seconds();
+        Ok(Metrics {
+            node,
+            net,
+            registry,
+            scrapes,
+            scrapes_in_flight,
+            health_checks,
+            health_check_result,
+            start_time_secs,
+            certificates,
+        })
     }
 
     /// Counts one check of `/livez` or `/readyz`.
-    pub fn checked(&self, page: &str, name: &str, is_ok: bool) {
+    pub fn health_check_result(&self, metrics_response: &str, name: &str, is_ok: bool) {
         let status = if is_ok { "success" } else { "error" };
-        self.checks.with_label_values(&[name, status, page]).inc();
-        self.checked.with_label_values(&[name, page]).set(i64::from(is_ok));
+        self.health_checks.with_label_values(&[name, status, metrics_response]).inc();
+        self.health_check_result.with_label_values(&[name, metrics_response]).set(i64::from(is_ok));
     }
 
-    pub fn page(&self) -> Answer {
-        self.scraping.inc();
-        let answer = page(self.families());
-        self.scraping.dec();
-        self.scrapes.with_label_values(&[answer.status().as_str()]).inc();
-        answer
+    pub fn scrape(&self) -> HttpResponse {
+        self.scrapes_in_flight.inc();
+        let response = metrics_response(self.families());
+        self.scrapes_in_flight.dec();
+        self.scrapes.with_label_values(&[response.status().as_str()]).inc();
+        response
     }
 
-    fn add_expiries(&self, families: &mut Families) {
+    fn add_certificate_expiries(&self, families: &mut MetricFamilies) {
         let expiries = self.certificates.iter().flat_map(|item| item.expiries());
-        let ends: BTreeMap<String, u64> = expiries.map(|expiry| (expiry.file, expiry.at_secs)).collect();
+        let expiry_by_file: BTreeMap<String, u64> =
+            expiries.map(|expiry| (expiry.file, expiry.at_secs)).collect();
         let labels: Vec<_> =
-            ends.iter().map(|(file, at_secs)| ([("file", file.as_str())], *at_secs)).collect();
+            expiry_by_file.iter().map(|(file, at_secs)| ([("file", file.as_str())], *at_secs)).collect();
         families.gauges(
             "etcd_tls_cert_expiry_timestamp_seconds",
             "End of validity of the certificate in a file, in seconds since 1970; of a bundle, the earliest.",
@@ -110,32 +121,32 @@ impl Metrics {
     }
 
     fn families(&self) -> Vec<MetricFamily> {
-        let mut families = Families::default();
+        let mut families = MetricFamilies::default();
         member::add(&mut families, &self.node);
-        member::add_links(&mut families, &self.node, &self.net);
+        member::add_peer_metrics(&mut families, &self.node, &self.net);
         snapshots::add(&mut families, self.node.meters());
         archive::add(&mut families, &self.node);
         memory::add(&mut families, &self.node);
-        process::add(&mut families, self.started);
+        process::add(&mut families, self.start_time_secs);
         absent::add(&mut families);
-        self.add_expiries(&mut families);
+        self.add_certificate_expiries(&mut families);
         families.0.extend(self.registry.gather());
         families.0
     }
 }
 
-fn page(families: Vec<MetricFamily>) -> Answer {
+fn metrics_response(families: Vec<MetricFamily>) -> HttpResponse {
     match text(families) {
         Ok(text) => {
-            let mut answer = response::plain(StatusCode::OK, text);
-            let headers = answer.headers_mut();
-            headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(TEXT_0_0_4));
+            let mut response = response::plain_text(StatusCode::OK, text);
+            let headers = response.headers_mut();
+            headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROMETHEUS_CONTENT_TYPE));
             headers.remove(header::X_CONTENT_TYPE_OPTIONS);
-            answer
+            response
         }
         Err(error) => {
             log(Level::Error, format_args!("cannot encode metrics: {error}"));
-            response::text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string())
+            response::text_line(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string())
         }
     }
 }

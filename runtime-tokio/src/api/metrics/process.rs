@@ -1,12 +1,12 @@
 //! Process metrics from the operating system. Unavailable values are omitted.
-use super::family::Families;
+use super::family::MetricFamilies;
 use rustix::process::{Resource, getrlimit};
 
-pub fn add(families: &mut Families, started: f64) {
+pub fn add(families: &mut MetricFamilies, start_time_secs: f64) {
     families.gauge(
         "process_start_time_seconds",
         "Start time of the process since unix epoch in seconds.",
-        started,
+        start_time_secs,
     );
     families.counter(
         "etcd_log_lines_dropped_total",
@@ -15,7 +15,7 @@ pub fn add(families: &mut Families, started: f64) {
     );
     let stats = detcd_platform::process_stats();
     if let Some(seconds) = stats.cpu_seconds {
-        families.fraction_counter(
+        families.float_counter(
             "process_cpu_seconds_total",
             "Total user and system CPU time spent in seconds.",
             seconds,

@@ -1,6 +1,6 @@
 //! The metrics of `etcd grpc-proxy`.
-use super::{family::Families, page, process};
-use crate::{api::grpc::measure::Calls, protocol::response::Answer};
+use super::{family::MetricFamilies, metrics_response, process};
+use crate::{api::grpc::measure::CallMetrics, protocol::response::HttpResponse};
 use prometheus::{IntCounter, IntGauge, Registry, core::Collector};
 
 pub struct ProxyMetrics {
@@ -11,12 +11,12 @@ pub struct ProxyMetrics {
     pub cache_misses: IntGauge,
     registry: Registry,
     /// The process's start time, in Unix seconds.
-    started: f64,
+    start_time_secs: f64,
 }
 
 impl ProxyMetrics {
     /// Fails if a metric is registered twice.
-    pub fn new(calls: &Calls) -> Result<ProxyMetrics, prometheus::Error> {
+    pub fn new(calls: &CallMetrics) -> Result<ProxyMetrics, prometheus::Error> {
         let metrics = ProxyMetrics {
             watchers_coalescing: IntGauge::new(
                 "etcd_grpc_proxy_watchers_coalescing_total",
@@ -36,7 +36,7 @@ impl ProxyMetrics {
                 "Total number of cache misses.",
             )?,
             registry: Registry::new(),
-            started: detcd_platform::start_time_seconds(),
+            start_time_secs: detcd_platform::start_time_seconds(),
         };
         calls.register(&metrics.registry)?;
         let counters: [Box<dyn Collector>; 5] = [
@@ -50,10 +50,10 @@ impl ProxyMetrics {
         Ok(metrics)
     }
 
-    pub fn page(&self) -> Answer {
-        let mut families = Families::default();
-        process::add(&mut families, self.started);
+    pub fn scrape(&self) -> HttpResponse {
+        let mut families = MetricFamilies::default();
+        process::add(&mut families, self.start_time_secs);
         families.0.extend(self.registry.gather());
-        page(families.0)
+        metrics_response(families.0)
     }
 }

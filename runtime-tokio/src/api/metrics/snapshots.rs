@@ -1,42 +1,46 @@
 //! Metrics of snapshots between members. As in etcd, a peer's series appear with its first snapshot.
-use super::family::{Families, Labels};
+use super::family::{Labels, MetricFamilies};
 use detcd_driver::observe::meters::{Direction, Histogram, Meters, SnapshotMeters};
 use std::sync::Arc;
 
-pub fn add(families: &mut Families, meters: &Meters) {
+pub fn add(families: &mut MetricFamilies, meters: &Meters) {
     families.gauge(
         "etcd_server_snapshot_apply_in_progress_total",
         "1 if the server is applying the incoming snapshot. 0 if none.",
         meters.snapshots_applying.get() as f64,
     );
-    for (direction, label, does) in [(Direction::To, "To", "send"), (Direction::From, "From", "receive")] {
+    for (direction, label, verb) in
+        [(Direction::Outgoing, "To", "send"), (Direction::Incoming, "From", "receive")]
+    {
         let peers: Vec<(String, Arc<SnapshotMeters>)> = meters
             .all_snapshots(direction)
             .into_iter()
-            .map(|(peer, of)| (format!("{:x}", peer.0), of))
+            .map(|(peer, peer_meters)| (format!("{:x}", peer.0), peer_meters))
             .collect();
         let labelled: Vec<([(&str, &str); 1], &SnapshotMeters)> =
-            peers.iter().map(|(peer, of)| ([(label, &**peer)], &**of)).collect();
-        let name = |what: &str| format!("etcd_network_snapshot_{does}_{what}");
+            peers.iter().map(|(peer, peer_meters)| ([(label, &**peer)], &**peer_meters)).collect();
+        let name = |suffix: &str| format!("etcd_network_snapshot_{verb}_{suffix}");
         families.counters(
             &name("success"),
             "Total number of successful snapshot transfers.",
-            labelled.iter().map(|(labels, of)| (&labels[..], of.succeeded.get())),
+            labelled.iter().map(|(labels, peer_meters)| (&labels[..], peer_meters.succeeded.get())),
         );
         families.counters(
             &name("failures"),
             "Total number of failed snapshot transfers.",
-            labelled.iter().map(|(labels, of)| (&labels[..], of.failed.get())),
+            labelled.iter().map(|(labels, peer_meters)| (&labels[..], peer_meters.failed.get())),
         );
         families.gauges(
             &name("inflights_total"),
             "Snapshot transfers in progress.",
-            labelled.iter().map(|(labels, of)| (&labels[..], of.inflight.get() as f64)),
+            labelled.iter().map(|(labels, peer_meters)| (&labels[..], peer_meters.inflight.get() as f64)),
         );
         families.histograms(
             &name("total_duration_seconds"),
             "Duration of snapshot transfers.",
-            labelled.iter().map(|(labels, of)| -> (Labels<'_>, &Histogram) { (&labels[..], &of.durations) }),
+            labelled.iter().map(|(labels, peer_meters)| -> (Labels<'_>, &Histogram) {
+                (&labels[..], &peer_meters.durations)
+            }),
         );
     }
 }

@@ -3,7 +3,7 @@
 use super::{
     Session,
     node::{Action, Node},
-    path::{DELETED, Path},
+    path::{LAST_DELETION_KEY, Path},
     txn::{self, Guards},
 };
 use bytes::Bytes;
@@ -17,50 +17,50 @@ pub struct Deletion {
     pub action: Action,
     pub path: Path,
     /// The deleted node's `createdIndex`. This field and the next two are 0 if unknown.
-    pub created: i64,
-    pub modified: i64,
-    pub expires: u64,
+    pub created_index: i64,
+    pub modified_index: i64,
+    pub expires_at_nanos: u64,
 }
 
 impl Deletion {
-    pub fn of(node: &Node, action: Action) -> Deletion {
-        let Node { path, created, modified, expires, .. } = node.clone();
-        Deletion { action, path, created, modified, expires }
+    pub fn from_node(node: &Node, action: Action) -> Deletion {
+        let Node { path, created_index, modified_index, expires_at_nanos, .. } = node.clone();
+        Deletion { action, path, created_index, modified_index, expires_at_nanos }
     }
 
-    fn record(&self) -> Bytes {
-        let Deletion { action, path, created, modified, expires } = self;
-        let head = format!("{} {created} {modified} {expires}\n", action.name());
-        [head.as_bytes(), path.bytes()].concat().into()
+    fn encode(&self) -> Bytes {
+        let Deletion { action, path, created_index, modified_index, expires_at_nanos } = self;
+        let header = format!("{} {created_index} {modified_index} {expires_at_nanos}\n", action.name());
+        [header.as_bytes(), path.bytes()].concat().into()
     }
 
     fn parse(record: &[u8]) -> Option<Deletion> {
         let end = record.iter().position(|byte| *byte == b'\n')?;
         let path = record.get(end + 1..)?;
         let mut words = std::str::from_utf8(record.get(..end)?).ok()?.split(' ');
-        let action = Action::named(words.next()?).unwrap_or(Action::Delete);
-        let (created, modified) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-        let expires = words.next()?.parse().ok()?;
-        Some(Deletion { action, path: Path::clean(path), created, modified, expires })
+        let action = Action::from_name(words.next()?).unwrap_or(Action::Delete);
+        let (created_index, modified_index) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let expires_at_nanos = words.next()?.parse().ok()?;
+        Some(Deletion { action, path: Path::clean(path), created_index, modified_index, expires_at_nanos })
     }
 
     /// Returns the deletion recorded at `revision`, which must be readable. `None` if there is no record, as after a
     /// lease expiry.
-    pub fn at(keyspace: &Keyspace, revision: i64) -> Option<Deletion> {
-        let record = keyspace.get(&DELETED, revision)?;
+    pub fn at_revision(keyspace: &Keyspace, revision: i64) -> Option<Deletion> {
+        let record = keyspace.get(&LAST_DELETION_KEY, revision)?;
         Some(record)
             .filter(|record| record.mod_revision() == revision)
             .and_then(|it| Deletion::parse(it.value()))
     }
 
-    fn op(&self) -> RequestOp {
-        txn::put(DELETED, self.record(), 0)
+    fn put_op(&self) -> RequestOp {
+        txn::put(LAST_DELETION_KEY, self.encode(), 0)
     }
 
     /// Reconstructs the deleted node for watchers that do not see its key. Such a node is always a directory.
-    pub fn node(&self) -> Node {
-        let Deletion { path, created, modified, expires, .. } = self.clone();
-        Node { path, created, modified, expires, ..Node::root() }
+    pub fn deleted_node(&self) -> Node {
+        let Deletion { path, created_index, modified_index, expires_at_nanos, .. } = self.clone();
+        Node { path, created_index, modified_index, expires_at_nanos, ..Node::root() }
     }
 }
 
@@ -71,19 +71,19 @@ pub async fn commit(
     txn: TxnRequest,
     deletion: &Deletion,
 ) -> Result<TxnResponse, ClientError> {
-    let mut told = txn.clone();
-    told.success.push(deletion.op());
-    match node.txn(told).await {
+    let mut txn_with_record = txn.clone();
+    txn_with_record.success.push(deletion.put_op());
+    match node.txn(txn_with_record).await {
         Err(ClientError::NoSpace) => node.txn(txn).await,
-        done => done,
+        result => result,
     }
 }
 
 /// Deletes the orphaned descendants of an expired directory, unless it has been recreated. `node` must act as root.
-pub async fn remove_remnants(node: &Session, expired: Deletion) -> Result<(), ClientError> {
+pub async fn remove_orphans(node: &Session, expired: Deletion) -> Result<(), ClientError> {
     let mut guards = Guards::default();
-    guards.absent(&expired.path);
-    let success = vec![txn::delete(expired.path.below())];
+    guards.require_absent(&expired.path);
+    let success = vec![txn::delete(expired.path.descendant_bounds())];
     let txn = TxnRequest { compare: guards.0, success, failure: Vec::new() };
     commit(node, txn, &expired).await.map(|_| ())
 }
@@ -95,8 +95,14 @@ mod tests {
     #[test]
     fn deletions_are_read_as_written() {
         let path = Path::clean(b"/a b\n/c");
-        let deletion = Deletion { action: Action::Delete, path, created: 3, modified: 4, expires: 5 };
-        assert_eq!(Deletion::parse(&deletion.record()), Some(deletion));
+        let deletion = Deletion {
+            action: Action::Delete,
+            path,
+            created_index: 3,
+            modified_index: 4,
+            expires_at_nanos: 5,
+        };
+        assert_eq!(Deletion::parse(&deletion.encode()), Some(deletion));
         for record in ["", "delete 1 2 3", "delete 1 2\n/a", "delete 1 x 3\n/a"] {
             assert_eq!(Deletion::parse(record.as_bytes()), None, "{record}");
         }

@@ -1,14 +1,14 @@
 //! Errors of the v2 API, with etcd's codes and messages.
-use crate::protocol::response::{self, Answer};
+use crate::protocol::response::{self, HttpResponse};
 use detcd_core::{ClientError, Code};
 use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 
-pub const INDEX: HeaderName = HeaderName::from_static("x-etcd-index");
+pub const ETCD_INDEX_HEADER: HeaderName = HeaderName::from_static("x-etcd-index");
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
-pub enum Kind {
+pub enum ErrorKind {
     KeyNotFound = 100,
     TestFailed = 101,
     NotFile = 102,
@@ -28,36 +28,36 @@ pub enum Kind {
     EventIndexCleared = 401,
 }
 
-impl Kind {
+impl ErrorKind {
     fn message(self) -> &'static str {
         match self {
-            Kind::KeyNotFound => "Key not found",
-            Kind::TestFailed => "Compare failed",
-            Kind::NotFile => "Not a file",
-            Kind::NotDir => "Not a directory",
-            Kind::NodeExist => "Key already exists",
-            Kind::RootReadOnly => "Root is read only",
-            Kind::DirNotEmpty => "Directory not empty",
-            Kind::Unauthorized => "The request requires user authentication",
-            Kind::PrevValueRequired => "PrevValue is Required in POST form",
-            Kind::TtlNan => "The given TTL in POST form is not a number",
-            Kind::IndexNan => "The given index in POST form is not a number",
-            Kind::InvalidField => "Invalid field",
-            Kind::InvalidForm => "Invalid POST form",
-            Kind::RefreshValue => "Value provided on refresh",
-            Kind::RefreshTtlRequired => "A TTL must be provided on refresh",
-            Kind::RaftInternal => "Raft Internal Error",
-            Kind::EventIndexCleared => "The event in requested index is outdated and cleared",
+            ErrorKind::KeyNotFound => "Key not found",
+            ErrorKind::TestFailed => "Compare failed",
+            ErrorKind::NotFile => "Not a file",
+            ErrorKind::NotDir => "Not a directory",
+            ErrorKind::NodeExist => "Key already exists",
+            ErrorKind::RootReadOnly => "Root is read only",
+            ErrorKind::DirNotEmpty => "Directory not empty",
+            ErrorKind::Unauthorized => "The request requires user authentication",
+            ErrorKind::PrevValueRequired => "PrevValue is Required in POST form",
+            ErrorKind::TtlNan => "The given TTL in POST form is not a number",
+            ErrorKind::IndexNan => "The given index in POST form is not a number",
+            ErrorKind::InvalidField => "Invalid field",
+            ErrorKind::InvalidForm => "Invalid POST form",
+            ErrorKind::RefreshValue => "Value provided on refresh",
+            ErrorKind::RefreshTtlRequired => "A TTL must be provided on refresh",
+            ErrorKind::RaftInternal => "Raft Internal Error",
+            ErrorKind::EventIndexCleared => "The event in requested index is outdated and cleared",
         }
     }
 
     fn status(self) -> StatusCode {
         match self {
-            Kind::KeyNotFound => StatusCode::NOT_FOUND,
-            Kind::NotFile | Kind::DirNotEmpty => StatusCode::FORBIDDEN,
-            Kind::Unauthorized => StatusCode::UNAUTHORIZED,
-            Kind::TestFailed | Kind::NodeExist => StatusCode::PRECONDITION_FAILED,
-            Kind::RaftInternal => StatusCode::INTERNAL_SERVER_ERROR,
+            ErrorKind::KeyNotFound => StatusCode::NOT_FOUND,
+            ErrorKind::NotFile | ErrorKind::DirNotEmpty => StatusCode::FORBIDDEN,
+            ErrorKind::Unauthorized => StatusCode::UNAUTHORIZED,
+            ErrorKind::TestFailed | ErrorKind::NodeExist => StatusCode::PRECONDITION_FAILED,
+            ErrorKind::RaftInternal => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::BAD_REQUEST,
         }
     }
@@ -65,7 +65,7 @@ impl Kind {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
-    pub kind: Kind,
+    pub kind: ErrorKind,
     pub cause: String,
     /// The keyspace revision at which the error occurred.
     pub index: i64,
@@ -82,17 +82,17 @@ struct ErrorJson<'a> {
 }
 
 impl Error {
-    pub fn new(kind: Kind, cause: impl Into<String>, index: i64) -> Error {
+    pub fn new(kind: ErrorKind, cause: impl Into<String>, index: i64) -> Error {
         Error { kind, cause: cause.into(), index }
     }
 
-    pub fn answer(&self) -> Answer {
+    pub fn to_response(&self) -> HttpResponse {
         let Error { kind, cause, index } = self;
         let json = ErrorJson { code: *kind as u16, message: kind.message(), cause, index: *index };
-        let mut answer = response::json(response::to_json(&json) + "\n");
-        *answer.status_mut() = kind.status();
-        answer.headers_mut().insert(INDEX, HeaderValue::from(*index));
-        answer
+        let mut response = response::json(response::to_json(&json) + "\n");
+        *response.status_mut() = kind.status();
+        response.headers_mut().insert(ETCD_INDEX_HEADER, HeaderValue::from(*index));
+        response
     }
 }
 
@@ -112,12 +112,16 @@ pub fn is_unauthorized(error: &ClientError) -> bool {
 impl From<ClientError> for Error {
     fn from(error: ClientError) -> Error {
         if is_unauthorized(&error) {
-            return Error::new(Kind::Unauthorized, "Insufficient credentials", 0);
+            return Error::new(ErrorKind::Unauthorized, "Insufficient credentials", 0);
         }
         if error == ClientError::TooManyOps {
             // A v2 transaction grows only with the key's number of ancestor directories.
-            return Error::new(Kind::InvalidField, "the key has more levels than --max-txn-ops allows", 0);
+            return Error::new(
+                ErrorKind::InvalidField,
+                "the key has more levels than --max-txn-ops allows",
+                0,
+            );
         }
-        Error::new(Kind::RaftInternal, error.message(), 0)
+        Error::new(ErrorKind::RaftInternal, error.message(), 0)
     }
 }

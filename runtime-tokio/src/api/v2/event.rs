@@ -1,7 +1,7 @@
 //! v2 change events as clients see them, and the index headers of every `/v2/keys` response.
 use super::{
     Session,
-    error::INDEX,
+    error::ETCD_INDEX_HEADER,
     node::{Action, Node},
 };
 use crate::{api::gateway::json::escape_markup, protocol::response};
@@ -25,11 +25,11 @@ impl Event {
     }
 
     /// Formats the event as a line of JSON. `omit_nodes` leaves out `node` and `prevNode`, except for a deletion.
-    pub fn json(&self, is_short: bool) -> Bytes {
+    pub fn json(&self, omit_nodes: bool) -> Bytes {
         let Event { action, node, prev, revision } = self;
         let is_deletion = matches!(action, Action::Delete | Action::CompareAndDelete | Action::Expire);
         let mut json = format!("{{\"action\":\"{}\"", action.name());
-        if is_deletion || !is_short {
+        if is_deletion || !omit_nodes {
             let node = if is_deletion { node.deleted_json(*revision) } else { node.json() };
             json += &format!(",\"node\":{node}");
             json.extend(prev.iter().map(|prev| format!(",\"prevNode\":{}", prev.json())));
@@ -45,26 +45,26 @@ const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 #[derive(Clone, Copy, Debug)]
 pub struct IndexHeaders {
     revision: i64,
-    applied: u64,
+    applied_index: u64,
     term: u64,
 }
 
 impl IndexHeaders {
-    pub fn of(node: &Session, revision: i64) -> IndexHeaders {
+    pub fn new(node: &Session, revision: i64) -> IndexHeaders {
         let status = node.latest().raft_status;
-        IndexHeaders { revision, applied: status.applied, term: status.term }
+        IndexHeaders { revision, applied_index: status.applied, term: status.term }
     }
 
-    pub fn answer(self, json: Bytes) -> Response<Body> {
-        self.stream(Body::new(Full::new(json)))
+    pub fn json_response(self, json: Bytes) -> Response<Body> {
+        self.streaming_response(Body::new(Full::new(json)))
     }
 
-    pub fn stream(self, body: Body) -> Response<Body> {
-        let mut answer = response::json(String::new()).map(|_| body);
-        let headers = answer.headers_mut();
-        headers.insert(INDEX, HeaderValue::from(self.revision));
-        headers.insert(RAFT_INDEX, HeaderValue::from(self.applied));
+    pub fn streaming_response(self, body: Body) -> Response<Body> {
+        let mut response = response::json(String::new()).map(|_| body);
+        let headers = response.headers_mut();
+        headers.insert(ETCD_INDEX_HEADER, HeaderValue::from(self.revision));
+        headers.insert(RAFT_INDEX, HeaderValue::from(self.applied_index));
         headers.insert(RAFT_TERM, HeaderValue::from(self.term));
-        answer
+        response
     }
 }

@@ -1,7 +1,7 @@
 //! Parses the parameters of a `/v2/keys` request. As in Go, form values in the body take precedence over the query
 //! string.
-use super::error::{Error, Kind};
-use crate::{protocol::read_to_end::ReadToEnd, transport::percent};
+use super::error::{Error, ErrorKind};
+use crate::{protocol::read_to_end::DrainOnDrop, transport::percent};
 use http::{HeaderMap, Method, header, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
 
@@ -28,23 +28,23 @@ pub struct Parameters {
     pub no_value_on_success: bool,
 }
 
-type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
+type FormPairs = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Parses the parameters from the query string, and from the body if it is a form.
-pub async fn read(head: &Parts, body: ReadToEnd) -> Result<Parameters, Error> {
-    let mut pairs = Pairs::new();
+pub async fn read_parameters(parts: &Parts, body: DrainOnDrop) -> Result<Parameters, Error> {
+    let mut pairs = FormPairs::new();
     let has_form =
-        [Method::POST, Method::PUT, Method::PATCH].contains(&head.method) && is_form(&head.headers);
+        [Method::POST, Method::PUT, Method::PATCH].contains(&parts.method) && is_form(&parts.headers);
     if has_form {
         let body = Limited::new(body, FORM_BYTES_MAX).collect().await;
         let body = body.map_err(|error| match error.is::<http_body_util::LengthLimitError>() {
-            true => refused(Kind::InvalidForm, "http: POST too large"),
-            false => refused(Kind::InvalidForm, error.to_string()),
+            true => form_error(ErrorKind::InvalidForm, "http: POST too large"),
+            false => form_error(ErrorKind::InvalidForm, error.to_string()),
         })?;
-        add(&mut pairs, &body.to_bytes())?;
+        parse_pairs(&mut pairs, &body.to_bytes())?;
     }
-    add(&mut pairs, head.uri.query().unwrap_or_default().as_bytes())?;
-    Parameters::of(&pairs, &head.method)
+    parse_pairs(&mut pairs, parts.uri.query().unwrap_or_default().as_bytes())?;
+    Parameters::from_pairs(&pairs, &parts.method)
 }
 
 fn is_form(headers: &HeaderMap) -> bool {
@@ -53,14 +53,14 @@ fn is_form(headers: &HeaderMap) -> bool {
     kind.eq_ignore_ascii_case("application/x-www-form-urlencoded")
 }
 
-fn refused(kind: Kind, cause: impl Into<String>) -> Error {
+fn form_error(kind: ErrorKind, cause: impl Into<String>) -> Error {
     Error::new(kind, cause, 0)
 }
 
-fn add(pairs: &mut Pairs, form: &[u8]) -> Result<(), Error> {
+fn parse_pairs(pairs: &mut FormPairs, form: &[u8]) -> Result<(), Error> {
     for pair in form.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()) {
         if pair.contains(&b';') {
-            return Err(refused(Kind::InvalidForm, "invalid semicolon separator in query"));
+            return Err(form_error(ErrorKind::InvalidForm, "invalid semicolon separator in query"));
         }
         let at = pair.iter().position(|byte| *byte == b'=').unwrap_or(pair.len());
         let (name, value) = pair.split_at(at);
@@ -72,9 +72,9 @@ fn add(pairs: &mut Pairs, form: &[u8]) -> Result<(), Error> {
 
 /// Decodes percent-escapes, and replaces each plus sign with `plus`.
 pub fn unescape(text: &[u8], plus: u8) -> Result<Vec<u8>, Error> {
-    if let Some(escape) = percent::invalid_escape(text) {
+    if let Some(escape) = percent::find_invalid_escape(text) {
         let cause = format!("invalid URL escape {:?}", String::from_utf8_lossy(escape));
-        return Err(refused(Kind::InvalidForm, cause));
+        return Err(form_error(ErrorKind::InvalidForm, cause));
     }
     let text: Vec<u8> = text.iter().map(|byte| if *byte == b'+' { plus } else { *byte }).collect();
     Ok(percent_encoding::percent_decode(&text).collect())
@@ -82,52 +82,52 @@ pub fn unescape(text: &[u8], plus: u8) -> Result<Vec<u8>, Error> {
 
 impl Parameters {
     /// Checks the parameters in etcd's order, so that the same error is reported.
-    fn of(pairs: &Pairs, method: &Method) -> Result<Parameters, Error> {
+    fn from_pairs(pairs: &FormPairs, method: &Method) -> Result<Parameters, Error> {
         let text = |name: &str| {
-            pairs.iter().find(|(given, _)| given == name.as_bytes()).map(|(_, value)| value.as_slice())
+            pairs.iter().find(|(parsed, _)| parsed == name.as_bytes()).map(|(_, value)| value.as_slice())
         };
-        let invalid = |kind, name: &str| refused(kind, format!("invalid value for \"{name}\""));
-        let number = |kind, name| match text(name) {
+        let invalid = |kind, name: &str| form_error(kind, format!("invalid value for \"{name}\""));
+        let number_param = |kind, name| match text(name) {
             None => Ok(0),
             Some(value) => parse_number(value).ok_or_else(|| invalid(kind, name)),
         };
-        let switch = |name| match text(name) {
+        let bool_param = |name| match text(name) {
             None => Ok(false),
-            Some(value) => parse_bool(value).ok_or_else(|| invalid(Kind::InvalidField, name)),
+            Some(value) => parse_bool(value).ok_or_else(|| invalid(ErrorKind::InvalidField, name)),
         };
-        let nullable = |name: &str| match text(name) {
+        let optional_bool_param = |name: &str| match text(name) {
             None => Ok(None),
             Some(value) => match parse_bool(value) {
-                None => Err(refused(Kind::InvalidField, format!("invalid value for {name}"))),
-                given => Ok(given),
+                None => Err(form_error(ErrorKind::InvalidField, format!("invalid value for {name}"))),
+                parsed => Ok(parsed),
             },
         };
         let value = text("value").unwrap_or_default();
-        let prev_index = number(Kind::IndexNan, "prevIndex")?;
-        let wait_index = number(Kind::IndexNan, "waitIndex")?;
-        let recursive = switch("recursive")?;
+        let prev_index = number_param(ErrorKind::IndexNan, "prevIndex")?;
+        let wait_index = number_param(ErrorKind::IndexNan, "waitIndex")?;
+        let recursive = bool_param("recursive")?;
         // `sorted` is only validated: responses are always sorted.
-        switch("sorted")?;
-        let wait = switch("wait")?;
-        let (dir, quorum, stream) = (switch("dir")?, switch("quorum")?, switch("stream")?);
+        bool_param("sorted")?;
+        let wait = bool_param("wait")?;
+        let (dir, quorum, stream) = (bool_param("dir")?, bool_param("quorum")?, bool_param("stream")?);
         if wait && method != Method::GET {
-            return Err(refused(Kind::InvalidField, r#""wait" can only be used with GET requests"#));
+            return Err(form_error(ErrorKind::InvalidField, r#""wait" can only be used with GET requests"#));
         }
         if text("prevValue").is_some_and(<[u8]>::is_empty) {
-            return Err(refused(Kind::PrevValueRequired, r#""prevValue" cannot be empty"#));
+            return Err(form_error(ErrorKind::PrevValueRequired, r#""prevValue" cannot be empty"#));
         }
-        let no_value_on_success = switch("noValueOnSuccess")?;
+        let no_value_on_success = bool_param("noValueOnSuccess")?;
         let ttl = match text("ttl") {
             None | Some([]) => None,
-            Some(value) => Some(parse_number(value).ok_or_else(|| invalid(Kind::TtlNan, "ttl"))?),
+            Some(value) => Some(parse_number(value).ok_or_else(|| invalid(ErrorKind::TtlNan, "ttl"))?),
         };
-        let prev_exist = nullable("prevExist")?;
-        let refresh = nullable("refresh")?.unwrap_or(false);
+        let prev_exist = optional_bool_param("prevExist")?;
+        let refresh = optional_bool_param("refresh")?.unwrap_or(false);
         if refresh && !value.is_empty() {
-            return Err(refused(Kind::RefreshValue, "A value was provided on a refresh"));
+            return Err(form_error(ErrorKind::RefreshValue, "A value was provided on a refresh"));
         }
         if refresh && ttl.is_none() {
-            return Err(refused(Kind::RefreshTtlRequired, "No TTL value set"));
+            return Err(form_error(ErrorKind::RefreshTtlRequired, "No TTL value set"));
         }
         Ok(Parameters {
             recursive,
@@ -148,8 +148,8 @@ impl Parameters {
 }
 
 fn parse_number(text: &[u8]) -> Option<u64> {
-    let is_plain = text.iter().all(u8::is_ascii_digit);
-    std::str::from_utf8(text).ok().filter(|_| is_plain)?.parse().ok()
+    let is_all_digits = text.iter().all(u8::is_ascii_digit);
+    std::str::from_utf8(text).ok().filter(|_| is_all_digits)?.parse().ok()
 }
 
 /// Accepts the same strings as Go's `strconv.ParseBool`.
@@ -166,17 +166,17 @@ mod tests {
     use super::*;
 
     fn parse(form: &str) -> Result<Parameters, (u16, String)> {
-        let mut pairs = Pairs::new();
-        add(&mut pairs, form.as_bytes())
-            .and_then(|()| Parameters::of(&pairs, &Method::PUT))
+        let mut pairs = FormPairs::new();
+        parse_pairs(&mut pairs, form.as_bytes())
+            .and_then(|()| Parameters::from_pairs(&pairs, &Method::PUT))
             .map_err(|error| (error.kind as u16, error.cause))
     }
 
     #[test]
     fn forms_are_unescaped_and_the_first_value_counts() {
-        let given = parse("value=a+b%2B%c3%a9&value=x&ttl=5&prevExist=0&dir=T&&ttl=").unwrap();
-        assert_eq!(given.value, "a b+é".as_bytes());
-        assert_eq!((given.ttl, given.prev_exist, given.dir), (Some(5), Some(false), true));
+        let parsed = parse("value=a+b%2B%c3%a9&value=x&ttl=5&prevExist=0&dir=T&&ttl=").unwrap();
+        assert_eq!(parsed.value, "a b+é".as_bytes());
+        assert_eq!((parsed.ttl, parsed.prev_exist, parsed.dir), (Some(5), Some(false), true));
         assert_eq!(parse("ttl=&unknown").unwrap(), Parameters::default());
     }
 

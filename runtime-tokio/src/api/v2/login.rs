@@ -1,5 +1,5 @@
 //! Authentication for the v2 API: HTTP Basic credentials on each request, or a client certificate.
-use super::{Api, Session, error::Error, read_tree};
+use super::{Api, Session, check_read_access, error::Error};
 use crate::{Tokio, api::grpc::CommonName};
 use aws_lc_rs::digest;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -13,20 +13,20 @@ use std::{
 };
 
 /// The cache is emptied when it has this many tokens.
-const TOKENS_MAX: usize = 1024;
+const CACHED_TOKENS_MAX: usize = 1024;
 
 /// Caches auth tokens by a hash of user name and password, because checking a password is expensive by design.
 #[derive(Default)]
-pub struct Tokens(Mutex<BTreeMap<Vec<u8>, Arc<str>>>);
+pub struct TokenCache(Mutex<BTreeMap<Vec<u8>, Arc<str>>>);
 
-impl Tokens {
+impl TokenCache {
     fn get(&self, key: &[u8]) -> Option<Arc<str>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
     }
 
     fn put(&self, key: Vec<u8>, token: Arc<str>) {
         let mut tokens = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if tokens.len() >= TOKENS_MAX {
+        if tokens.len() >= CACHED_TOKENS_MAX {
             tokens.clear();
         }
         tokens.insert(key, token);
@@ -34,9 +34,9 @@ impl Tokens {
 }
 
 /// Parses the user name and password of HTTP Basic authentication.
-fn basic(headers: &HeaderMap) -> Option<(String, String)> {
-    let given = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, encoded) = given.split_once(' ')?;
+fn parse_basic_auth(headers: &HeaderMap) -> Option<(String, String)> {
+    let authorization = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, encoded) = authorization.split_once(' ')?;
     let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let (name, password) =
         String::from_utf8(decoded).ok()?.split_once(':').map(|(a, b)| (a.into(), b.into()))?;
@@ -53,37 +53,37 @@ impl Api {
         if !self.node.latest().view.auth.is_enabled() {
             return Ok((self.node.clone(), Ok(())));
         }
-        let Some((name, password)) = basic(headers) else {
+        let Some((name, password)) = parse_basic_auth(headers) else {
             let CommonName(name) = common_name.ok_or(ClientError::UserEmpty)?;
-            let session = self.node.asked_by(Caller::default().with_name(name));
-            let readable = read_tree(&session, true).await.map_err(Error::from);
-            return Ok((session, readable));
+            let session = self.node.with_caller(Caller::default().with_common_name(name));
+            let read_access = check_read_access(&session, true).await.map_err(Error::from);
+            return Ok((session, read_access));
         };
         let text = format!("{}:{name}{password}", name.len());
         let key = digest::digest(&digest::SHA256, text.as_bytes()).as_ref().to_vec();
         if let Some(token) = self.tokens.get(&key) {
-            let session = self.node.asked_by(Caller::with_token(&token));
-            match read_tree(&session, true).await {
+            let session = self.node.with_caller(Caller::with_token(&token));
+            match check_read_access(&session, true).await {
                 // The cached token has expired, or the auth store has changed: authenticate again.
                 Err(ClientError::InvalidAuthToken | ClientError::AuthOldRevision) => {}
-                readable => return Ok((session, readable.map_err(Error::from))),
+                read_access => return Ok((session, read_access.map_err(Error::from))),
             }
         }
         let token = self.node.authenticate(AuthenticateRequest { name, password }).await?.token;
         self.tokens.put(key, token.as_str().into());
-        let session = self.node.asked_by(Caller::with_token(&token));
-        let readable = read_tree(&session, true).await.map_err(Error::from);
-        Ok((session, readable))
+        let session = self.node.with_caller(Caller::with_token(&token));
+        let read_access = check_read_access(&session, true).await.map_err(Error::from);
+        Ok((session, read_access))
     }
 
     /// Returns a session that acts as root, as the member does when it revokes expired leases.
-    pub fn root(&self) -> Node<Tokio> {
+    pub fn root_session(&self) -> Node<Tokio> {
         as_root(&self.node)
     }
 }
 
 pub fn as_root(node: &Session) -> Session {
-    node.asked_by(Caller::default().with_name(detcd_core::auth::ROOT))
+    node.with_caller(Caller::default().with_common_name(detcd_core::auth::ROOT))
 }
 
 #[cfg(test)]
@@ -94,7 +94,10 @@ mod tests {
     #[test]
     fn passwords_may_contain_colons() {
         let parsed = |value: &'static str| {
-            basic(&HeaderMap::from_iter([(header::AUTHORIZATION, HeaderValue::from_static(value))]))
+            parse_basic_auth(&HeaderMap::from_iter([(
+                header::AUTHORIZATION,
+                HeaderValue::from_static(value),
+            )]))
         };
         assert_eq!(parsed("Basic YW5uOmE6Yg=="), Some(("ann".to_string(), "a:b".to_string())));
         for other in ["Bearer YW5uOmE6Yg==", "Basic", "Basic !", "Basic YW5u"] {

@@ -1,8 +1,8 @@
 //! `/v2/members` and `/v2/machines`.
 use super::{Session, error::is_unauthorized};
 use crate::protocol::{
-    read_to_end::ReadToEnd,
-    response::{self, Answer},
+    read_to_end::DrainOnDrop,
+    response::{self, HttpResponse},
 };
 use detcd_core::{ClientError, Member, MemberId, urls};
 use detcd_proto::etcdserverpb::{
@@ -39,76 +39,76 @@ impl MemberJson<'_> {
 
 /// The JSON body of a request that adds or updates a member.
 #[derive(Deserialize)]
-struct Urls {
+struct PeerUrlsJson {
     #[serde(rename = "peerURLs", default)]
     peer_urls: Vec<String>,
 }
 
 #[derive(Serialize)]
-struct RefusedJson<'a> {
+struct ErrorJson<'a> {
     message: &'a str,
 }
 
-pub fn refused(status: StatusCode, message: &str) -> Answer {
-    let mut answer = response::json(response::to_json(&RefusedJson { message }));
-    *answer.status_mut() = status;
-    answer
+pub fn error_response(status: StatusCode, message: &str) -> HttpResponse {
+    let mut response = response::json(response::to_json(&ErrorJson { message }));
+    *response.status_mut() = status;
+    response
 }
 
 /// The client URLs of all members.
-pub async fn machines(session: &Session) -> Answer {
+pub async fn list_client_urls(session: &Session) -> HttpResponse {
     if let Err(error) = session.member_list(MemberListRequest { linearizable: false }).await {
-        return failed(error, "");
+        return client_error_response(error, "");
     }
     let update = session.latest();
     let urls = update.view.members.iter().flat_map(|member| member.client_urls.iter().cloned());
     let mut urls: Vec<String> = urls.collect();
     urls.sort();
-    let mut answer = response::plain(StatusCode::OK, urls.join(", "));
-    answer.headers_mut().remove(header::X_CONTENT_TYPE_OPTIONS);
-    answer
+    let mut response = response::plain_text(StatusCode::OK, urls.join(", "));
+    response.headers_mut().remove(header::X_CONTENT_TYPE_OPTIONS);
+    response
 }
 
 /// Serves `/v2/members`. `name`: the rest of the path, without a slash.
-pub async fn answer(session: &Session, name: &str, head: &Parts, body: ReadToEnd) -> Answer {
-    if head.method == Method::GET {
-        return list(session, name).await;
+pub async fn respond(session: &Session, name: &str, parts: &Parts, body: DrainOnDrop) -> HttpResponse {
+    if parts.method == Method::GET {
+        return list_members(session, name).await;
     }
-    if head.method == Method::POST {
-        return match urls(head, body).await {
-            Ok(urls) => add(session, urls).await,
-            Err(answer) => answer,
+    if parts.method == Method::POST {
+        return match urls(parts, body).await {
+            Ok(urls) => add_member(session, urls).await,
+            Err(response) => response,
         };
     }
     if name.is_empty() {
-        let mut answer = response::text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
-        answer.headers_mut().remove(header::ALLOW);
-        return answer;
+        let mut response = response::text_line(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
+        response.headers_mut().remove(header::ALLOW);
+        return response;
     }
     let Ok(id) = u64::from_str_radix(name, 16) else {
-        return refused(StatusCode::NOT_FOUND, &format!("No such member: {name}"));
+        return error_response(StatusCode::NOT_FOUND, &format!("No such member: {name}"));
     };
-    let changed = if head.method == Method::DELETE {
+    let result = if parts.method == Method::DELETE {
         session.member_remove(MemberRemoveRequest { id }).await.map(|_| ())
     } else {
-        match urls(head, body).await {
+        match urls(parts, body).await {
             Ok(peer_urls) => session.member_update(MemberUpdateRequest { id, peer_urls }).await.map(|_| ()),
-            Err(answer) => return answer,
+            Err(response) => return response,
         }
     };
     let id = MemberId(id);
-    match changed {
+    match result {
         Ok(()) => response::empty(StatusCode::NO_CONTENT),
         Err(ClientError::MemberNotFound) if session.latest().view.removed.contains(&id) => {
-            refused(StatusCode::GONE, &format!("Member permanently removed: {id}"))
+            error_response(StatusCode::GONE, &format!("Member permanently removed: {id}"))
         }
-        Err(error) => failed(error, &id.to_string()),
+        Err(error) => client_error_response(error, &id.to_string()),
     }
 }
 
-async fn list(session: &Session, name: &str) -> Answer {
+async fn list_members(session: &Session, name: &str) -> HttpResponse {
     if let Err(error) = session.member_list(MemberListRequest { linearizable: false }).await {
-        return failed(error, "");
+        return client_error_response(error, "");
     }
     let update = session.latest();
     let members = &update.view.members;
@@ -121,14 +121,14 @@ async fn list(session: &Session, name: &str) -> Answer {
             let leader = update.raft_status.leader;
             match members.iter().find(|member| Some(member.id) == leader) {
                 Some(member) => response::json(response::to_json(&MemberJson::new(member)) + "\n"),
-                None => refused(StatusCode::SERVICE_UNAVAILABLE, "During election"),
+                None => error_response(StatusCode::SERVICE_UNAVAILABLE, "During election"),
             }
         }
-        _ => refused(StatusCode::NOT_FOUND, "Not found"),
+        _ => error_response(StatusCode::NOT_FOUND, "Not found"),
     }
 }
 
-async fn add(session: &Session, peer_urls: Vec<String>) -> Answer {
+async fn add_member(session: &Session, peer_urls: Vec<String>) -> HttpResponse {
     let added = session.member_add(MemberAddRequest { peer_urls, is_learner: false }).await;
     match added.map(|added| added.member.unwrap_or_default()) {
         Ok(member) => {
@@ -138,45 +138,49 @@ async fn add(session: &Session, peer_urls: Vec<String>) -> Answer {
                 peer_urls: &member.peer_urls,
                 client_urls: &member.client_urls,
             };
-            let mut answer = response::json(response::to_json(&json) + "\n");
-            *answer.status_mut() = StatusCode::CREATED;
-            answer
+            let mut response = response::json(response::to_json(&json) + "\n");
+            *response.status_mut() = StatusCode::CREATED;
+            response
         }
-        Err(error) => failed(error, ""),
+        Err(error) => client_error_response(error, ""),
     }
 }
 
 /// Parses and validates the peer URLs in the request body, with etcd's error messages.
-async fn urls(head: &Parts, body: ReadToEnd) -> Result<Vec<String>, Answer> {
-    let kind = head.headers.get(header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
-    let kind = String::from_utf8_lossy(kind);
-    let kind = kind.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-    if kind != "application/json" {
-        let why = format!("Bad Content-Type {kind}, accept application/json");
-        return Err(refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why));
+async fn urls(parts: &Parts, body: DrainOnDrop) -> Result<Vec<String>, HttpResponse> {
+    let content_type = parts.headers.get(header::CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
+    let content_type = String::from_utf8_lossy(content_type);
+    let content_type = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    if content_type != "application/json" {
+        let reason = format!("Bad Content-Type {content_type}, accept application/json");
+        return Err(error_response(StatusCode::UNSUPPORTED_MEDIA_TYPE, &reason));
     }
-    let invalid = |why: String| refused(StatusCode::BAD_REQUEST, &why);
+    let invalid = |reason: String| error_response(StatusCode::BAD_REQUEST, &reason);
     let body =
         Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(|error| invalid(error.to_string()))?;
-    let Urls { mut peer_urls } =
+    let PeerUrlsJson { mut peer_urls } =
         serde_json::from_slice(&body.to_bytes()).map_err(|error| invalid(error.to_string()))?;
     if peer_urls.is_empty() {
         return Err(invalid("no valid URLs given".to_string()));
     }
     for url in &mut peer_urls {
-        *url = urls::normal(url.trim());
-        urls::check(url).map_err(|why| invalid(format!("{why}: {url}")))?;
+        *url = urls::normalize(url.trim());
+        urls::check(url).map_err(|reason| invalid(format!("{reason}: {url}")))?;
     }
     peer_urls.sort();
     Ok(peer_urls)
 }
 
-pub fn failed(error: ClientError, id: &str) -> Answer {
+pub fn client_error_response(error: ClientError, id: &str) -> HttpResponse {
     match error {
-        error if is_unauthorized(&error) => refused(StatusCode::UNAUTHORIZED, "Insufficient credentials"),
-        ClientError::PeerURLExist => refused(StatusCode::CONFLICT, "membership: peerURL exists"),
-        ClientError::MemberExist => refused(StatusCode::CONFLICT, "membership: ID exists"),
-        ClientError::MemberNotFound => refused(StatusCode::NOT_FOUND, &format!("No such member: {id}")),
-        _ => refused(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error"),
+        error if is_unauthorized(&error) => {
+            error_response(StatusCode::UNAUTHORIZED, "Insufficient credentials")
+        }
+        ClientError::PeerURLExist => error_response(StatusCode::CONFLICT, "membership: peerURL exists"),
+        ClientError::MemberExist => error_response(StatusCode::CONFLICT, "membership: ID exists"),
+        ClientError::MemberNotFound => {
+            error_response(StatusCode::NOT_FOUND, &format!("No such member: {id}"))
+        }
+        _ => error_response(StatusCode::INTERNAL_SERVER_ERROR, "Internal Server Error"),
     }
 }

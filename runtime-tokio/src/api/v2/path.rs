@@ -3,21 +3,21 @@ use bytes::Bytes;
 use detcd_core::KeyRange;
 
 /// Everything that this API stores is below this prefix.
-pub const RESERVED: &[u8] = b"/_v2/";
+pub const RESERVED_PREFIX: &[u8] = b"/_v2/";
 /// A node's key is this prefix followed by the node's path.
-const TREE: &[u8] = b"/_v2/keys";
+const NODE_KEY_PREFIX: &[u8] = b"/_v2/keys";
 /// The key that records the last deletion; see `docs/reference/formats/v2.md`.
-pub const DELETED: Bytes = Bytes::from_static(b"/_v2/deleted");
+pub const LAST_DELETION_KEY: Bytes = Bytes::from_static(b"/_v2/deleted");
 /// Written together with each in-order key (POST), so that no two keys are named after the same revision.
-pub const ORDERED: Bytes = Bytes::from_static(b"/_v2/ordered");
+pub const IN_ORDER_GUARD_KEY: Bytes = Bytes::from_static(b"/_v2/ordered");
 
 /// A normalized v2 path: empty for the root, otherwise like `/a/b`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Path(Vec<u8>);
 
 /// The key and range end that cover all v2 keys.
-pub fn reserved() -> (Bytes, Bytes) {
-    (Bytes::from_static(RESERVED), Bytes::from_static(b"/_v20"))
+pub fn reserved_range() -> (Bytes, Bytes) {
+    (Bytes::from_static(RESERVED_PREFIX), Bytes::from_static(b"/_v20"))
 }
 
 impl Path {
@@ -37,23 +37,23 @@ impl Path {
     }
 
     /// The path of a node's key. `None` for any other key.
-    pub fn of_key(key: &[u8]) -> Option<Path> {
-        let path = key.strip_prefix(TREE)?;
+    pub fn from_key(key: &[u8]) -> Option<Path> {
+        let path = key.strip_prefix(NODE_KEY_PREFIX)?;
         path.starts_with(b"/").then(|| Path(path.to_vec()))
     }
 
     pub fn key(&self) -> Bytes {
-        [TREE, &self.0].concat().into()
+        [NODE_KEY_PREFIX, &self.0].concat().into()
     }
 
     /// The key and range end that cover all descendants of this path.
-    pub fn below(&self) -> (Bytes, Bytes) {
-        let end = [TREE, &self.0, b"0"].concat();
-        ([TREE, &self.0, b"/"].concat().into(), end.into())
+    pub fn descendant_bounds(&self) -> (Bytes, Bytes) {
+        let end = [NODE_KEY_PREFIX, &self.0, b"0"].concat();
+        ([NODE_KEY_PREFIX, &self.0, b"/"].concat().into(), end.into())
     }
 
-    pub fn range_below(&self) -> KeyRange {
-        let (start, end) = self.below();
+    pub fn descendant_range(&self) -> KeyRange {
+        let (start, end) = self.descendant_bounds();
         KeyRange::new(start, end)
     }
 
@@ -66,7 +66,7 @@ impl Path {
     }
 
     /// The path's ancestor directories, outermost first, excluding the root.
-    pub fn above(&self) -> impl Iterator<Item = Path> + '_ {
+    pub fn ancestors(&self) -> impl Iterator<Item = Path> + '_ {
         let slashes = self.0.iter().enumerate().skip(1).filter(|(_, byte)| **byte == b'/');
         slashes.map(|(at, _)| Path(self.0.get(..at).unwrap_or_default().to_vec()))
     }
@@ -77,8 +77,8 @@ impl Path {
     }
 
     /// Whether a path segment below `ancestor` starts with `_`, which hides this path from `ancestor`.
-    pub fn is_hidden_from(&self, above: &Path) -> bool {
-        let rest = self.0.strip_prefix(&above.0[..]).unwrap_or_default();
+    pub fn is_hidden_from(&self, ancestor: &Path) -> bool {
+        let rest = self.0.strip_prefix(&ancestor.0[..]).unwrap_or_default();
         rest.windows(2).any(|pair| pair == b"/_")
     }
 
@@ -105,14 +105,14 @@ mod tests {
         for (raw, clean) in [("", ""), ("/", ""), ("/a//b/", "/a/b"), ("/a/./../b", "/b"), ("/../a", "/a")] {
             assert_eq!(path(raw).text(), clean, "{raw}");
         }
-        assert_eq!(Path::of_key(&path("/a/b").key()), Some(path("/a/b")));
-        assert_eq!(Path::of_key(b"/_v2/deleted"), None);
+        assert_eq!(Path::from_key(&path("/a/b").key()), Some(path("/a/b")));
+        assert_eq!(Path::from_key(b"/_v2/deleted"), None);
     }
 
     #[test]
-    fn paths_know_their_place() {
-        assert_eq!(path("/a/b/c").above().collect::<Vec<_>>(), [path("/a"), path("/a/b")]);
-        assert_eq!(path("/a").above().count(), 0);
+    fn ancestors_and_hidden_paths_are_recognized() {
+        assert_eq!(path("/a/b/c").ancestors().collect::<Vec<_>>(), [path("/a"), path("/a/b")]);
+        assert_eq!(path("/a").ancestors().count(), 0);
         assert!(path("/a/b").is_within(&path("/a")) && path("/a").is_within(&path("/")));
         assert!(!path("/ab").is_within(&path("/a")));
         assert!(path("/a/_b/c").is_hidden_from(&path("/a")) && path("/_a").is_hidden_from(&path("/")));

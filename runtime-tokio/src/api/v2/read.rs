@@ -14,36 +14,36 @@ use std::convert::Infallible;
 use tonic::body::Body;
 
 /// A listing chunk ends after `CHUNK_BYTES` bytes or `CHUNK_RECORDS` visited records.
-const PIECE_BYTES: usize = 64 * 1024;
-const PIECE_RECORDS: usize = 4096;
+const CHUNK_BYTES: usize = 64 * 1024;
+const CHUNK_RECORDS: usize = 4096;
 
 impl Api {
     /// Serves a GET without `wait`. The user of `session` must be permitted to read the v2 tree.
     pub async fn read(
         &self,
-        caller: &Session,
+        session: &Session,
         path: Path,
-        given: &Parameters,
+        params: &Parameters,
     ) -> Result<Response<Body>, Error> {
-        let (keyspace, is_recursive) = (caller.latest().view.keyspace.clone(), given.recursive);
+        let (keyspace, is_recursive) = (session.latest().view.keyspace.clone(), params.recursive);
         let (indexes, is_cached) =
-            (IndexHeaders::of(caller, keyspace.revision()), caller.trusts_page_cache(&keyspace));
-        let begun = async move {
+            (IndexHeaders::new(session, keyspace.revision()), session.trusts_page_cache(&keyspace));
+        let listing_start = async move {
             let node = tree::find(&keyspace, &path)?;
             let mut listing = Listing::new(keyspace, node, is_recursive);
-            Ok::<_, Error>((listing.next_piece().unwrap_or_default(), listing))
+            Ok::<_, Error>((listing.next_chunk().unwrap_or_default(), listing))
         };
-        let begun = if is_cached { begun.await } else { workers::run(begun).await };
-        self.counts.read(begun.is_ok());
-        let (first, listing) = begun?;
-        if listing.levels.is_empty() {
-            return Ok(indexes.answer(first));
+        let listing_start = if is_cached { listing_start.await } else { workers::run(listing_start).await };
+        self.operation_counts.count_read(listing_start.is_ok());
+        let (first, listing) = listing_start?;
+        if listing.dir_stack.is_empty() {
+            return Ok(indexes.json_response(first));
         }
         let rest = stream::unfold(listing, |mut listing| {
-            workers::run(async move { listing.next_piece().map(|piece| (piece, listing)) })
+            workers::run(async move { listing.next_chunk().map(|chunk| (chunk, listing)) })
         });
-        let frames = stream::iter([first]).chain(rest).map(|piece| Ok::<_, Infallible>(Frame::data(piece)));
-        Ok(indexes.stream(Body::new(StreamBody::new(frames))))
+        let frames = stream::iter([first]).chain(rest).map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
+        Ok(indexes.streaming_response(Body::new(StreamBody::new(frames))))
     }
 }
 
@@ -53,95 +53,100 @@ struct Listing {
     keyspace: Keyspace,
     is_recursive: bool,
     /// The stack of directories being listed, innermost last.
-    levels: Vec<Level>,
+    dir_stack: Vec<DirCursor>,
     json: String,
 }
 
-struct Level {
+struct DirCursor {
     /// The key prefix of this directory's children.
     prefix: Bytes,
-    rest: KeyRange,
+    remaining_range: KeyRange,
     has_children: bool,
     /// The JSON after the list of children.
-    tail: String,
+    json_suffix: String,
 }
 
-impl Level {
-    fn new(directory: &Node) -> Level {
-        let (prefix, _) = directory.path.below();
-        Level { prefix, rest: directory.path.range_below(), has_children: false, tail: directory.tail() }
+impl DirCursor {
+    fn new(directory: &Node) -> DirCursor {
+        let (prefix, _) = directory.path.descendant_bounds();
+        DirCursor {
+            prefix,
+            remaining_range: directory.path.descendant_range(),
+            has_children: false,
+            json_suffix: directory.json_suffix(),
+        }
     }
 
     /// Continues the listing with the first child at or after this key.
     fn continue_at(&mut self, key: Vec<u8>) {
-        self.rest.start = key.into();
+        self.remaining_range.start = key.into();
     }
 }
 
 impl Listing {
     fn new(keyspace: Keyspace, node: Node, is_recursive: bool) -> Listing {
-        let mut json = format!("{{\"action\":\"get\",\"node\":{{{}", node.head());
-        let mut levels = Vec::new();
+        let mut json = format!("{{\"action\":\"get\",\"node\":{{{}", node.json_prefix());
+        let mut dir_stack = Vec::new();
         if node.is_dir() {
-            levels.push(Level::new(&node));
+            dir_stack.push(DirCursor::new(&node));
         } else {
-            json += &node.tail();
+            json += &node.json_suffix();
             json += "}}\n";
         }
-        Listing { keyspace, is_recursive, levels, json }
+        Listing { keyspace, is_recursive, dir_stack, json }
     }
 
     /// Returns the next chunk of JSON, or `None` once the listing is complete.
-    fn next_piece(&mut self) -> Option<Bytes> {
+    fn next_chunk(&mut self) -> Option<Bytes> {
         let mut visited = 0;
-        while self.json.len() < PIECE_BYTES && visited < PIECE_RECORDS && !self.levels.is_empty() {
-            visited += self.list();
+        while self.json.len() < CHUNK_BYTES && visited < CHUNK_RECORDS && !self.dir_stack.is_empty() {
+            visited += self.append_children();
         }
         let json = std::mem::take(&mut self.json);
-        (!json.is_empty() || !self.levels.is_empty()).then(|| escape_markup(json.into_bytes()).into())
+        (!json.is_empty() || !self.dir_stack.is_empty()).then(|| escape_markup(json.into_bytes()).into())
     }
 
     /// Appends children of the innermost directory until it ends, a subtree must be entered or skipped, or the chunk is
     /// full. Returns the number of records visited.
-    fn list(&mut self) -> usize {
-        let Some(level) = self.levels.last_mut() else { return 0 };
+    fn append_children(&mut self) -> usize {
+        let Some(cursor) = self.dir_stack.last_mut() else { return 0 };
         let mut visited = 0;
-        for record in self.keyspace.range(&level.rest.clone(), 0) {
+        for record in self.keyspace.range(&cursor.remaining_range.clone(), 0) {
             visited += 1;
             let key = record.key();
-            let name = key.get(level.prefix.len()..).unwrap_or_default();
+            let name = key.get(cursor.prefix.len()..).unwrap_or_default();
             if let Some(slash) = name.iter().position(|byte| *byte == b'/') {
                 // The key lies below a child that is already listed or has expired. Skip all keys below that child.
-                let child = key.get(..level.prefix.len() + slash).unwrap_or_default();
-                level.continue_at([child, b"0"].concat());
+                let child = key.get(..cursor.prefix.len() + slash).unwrap_or_default();
+                cursor.continue_at([child, b"0"].concat());
                 return visited;
             }
             if !name.starts_with(b"_")
-                && let Some(path) = Path::of_key(key)
+                && let Some(path) = Path::from_key(key)
             {
-                let node = Node::of_record(path, record);
-                self.json += if level.has_children { ",{" } else { ",\"nodes\":[{" };
-                level.has_children = true;
-                self.json += &node.head();
+                let node = Node::from_record(path, record);
+                self.json += if cursor.has_children { ",{" } else { ",\"nodes\":[{" };
+                cursor.has_children = true;
+                self.json += &node.json_prefix();
                 if self.is_recursive && node.is_dir() {
-                    level.continue_at([key, &[0]].concat());
-                    self.levels.push(Level::new(&node));
+                    cursor.continue_at([key, &[0]].concat());
+                    self.dir_stack.push(DirCursor::new(&node));
                     return visited;
                 }
-                self.json += &node.tail();
+                self.json += &node.json_suffix();
                 self.json.push('}');
             }
-            if self.json.len() >= PIECE_BYTES || visited >= PIECE_RECORDS {
-                level.continue_at([key, &[0]].concat());
+            if self.json.len() >= CHUNK_BYTES || visited >= CHUNK_RECORDS {
+                cursor.continue_at([key, &[0]].concat());
                 return visited;
             }
         }
-        if level.has_children {
+        if cursor.has_children {
             self.json.push(']');
         }
-        self.json += &level.tail;
-        self.levels.pop();
-        self.json += if self.levels.is_empty() { "}}\n" } else { "}" };
+        self.json += &cursor.json_suffix;
+        self.dir_stack.pop();
+        self.json += if self.dir_stack.is_empty() { "}}\n" } else { "}" };
         visited
     }
 }
@@ -154,11 +159,11 @@ mod tests {
     use serde_json::Value;
 
     #[test]
-    fn a_large_tree_comes_in_pieces_without_what_is_hidden_or_expired() {
+    fn a_large_listing_is_chunked_and_skips_hidden_and_expired_nodes() {
         let mut store = Store::default();
         let mut write = store.begin();
         let mut put = |path: &str, value: Option<&str>| {
-            let record = Node::record(value.map(str::as_bytes), Action::Set, 0, 0);
+            let record = Node::encode_record(value.map(str::as_bytes), Action::Set, 0, 0);
             write.put(&Path::clean(path.as_bytes()).key(), &record, 0);
         };
         for name in ["a", "a-b", "_hidden"] {
@@ -169,13 +174,13 @@ mod tests {
         write.finish();
         let list = |is_recursive| {
             let mut listing = Listing::new(store.keyspace().clone(), Node::root(), is_recursive);
-            let pieces: Vec<Bytes> = std::iter::from_fn(|| listing.next_piece()).collect();
-            assert!(pieces.iter().all(|piece| piece.len() < 2 * PIECE_BYTES));
-            let json: Value = serde_json::from_slice(&pieces.concat()).unwrap();
-            (pieces.len(), json["node"]["nodes"].as_array().unwrap().clone())
+            let chunks: Vec<Bytes> = std::iter::from_fn(|| listing.next_chunk()).collect();
+            assert!(chunks.iter().all(|chunk| chunk.len() < 2 * CHUNK_BYTES));
+            let json: Value = serde_json::from_slice(&chunks.concat()).unwrap();
+            (chunks.len(), json["node"]["nodes"].as_array().unwrap().clone())
         };
-        let (pieces, nodes) = list(true);
-        assert!(pieces > 2);
+        let (chunks, nodes) = list(true);
+        assert!(chunks > 2);
         let names: Vec<&Value> = nodes.iter().map(|node| &node["key"]).collect();
         assert_eq!(names, ["/a", "/a-b"]);
         assert!(nodes.iter().all(|node| node["nodes"].as_array().unwrap().len() == 1000));

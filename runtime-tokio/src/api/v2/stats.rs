@@ -2,7 +2,7 @@
 use super::{Api, plan::Operation};
 use crate::{
     process::clock::{rfc3339, wall_nanos},
-    protocol::response::{self, Answer, json},
+    protocol::response::{self, HttpResponse, json},
 };
 use detcd_core::MemberId;
 use detcd_driver::observe::meters::Count;
@@ -12,43 +12,43 @@ use std::collections::BTreeMap;
 
 /// The success and failure counts of one kind of request.
 #[derive(Debug, Default)]
-struct Outcomes([Count; 2]);
+struct OutcomeCounts([Count; 2]);
 
-impl Outcomes {
+impl OutcomeCounts {
     fn count(&self, is_ok: bool) {
-        let Outcomes([good, bad]) = self;
-        if is_ok { good } else { bad }.add(1);
+        let OutcomeCounts([successes, failures]) = self;
+        if is_ok { successes } else { failures }.add(1);
     }
 }
 
 /// The counters that `/v2/stats/store` reports, since the member started.
 #[derive(Debug, Default)]
-pub struct Counts {
-    gets: Outcomes,
-    sets: Outcomes,
-    deletes: Outcomes,
-    updates: Outcomes,
-    creates: Outcomes,
-    swaps: Outcomes,
-    compared_deletes: Outcomes,
-    pub expired: Count,
+pub struct StoreStats {
+    gets: OutcomeCounts,
+    sets: OutcomeCounts,
+    deletes: OutcomeCounts,
+    updates: OutcomeCounts,
+    creates: OutcomeCounts,
+    compare_and_swaps: OutcomeCounts,
+    compare_and_deletes: OutcomeCounts,
+    pub expirations: Count,
     /// The number of current watchers.
     pub watchers: Count,
 }
 
-impl Counts {
-    pub fn read(&self, is_ok: bool) {
+impl StoreStats {
+    pub fn count_read(&self, is_ok: bool) {
         self.gets.count(is_ok);
     }
 
-    pub fn count(&self, operation: Operation, is_ok: bool) {
+    pub fn count_write(&self, operation: Operation, is_ok: bool) {
         let outcomes = match operation {
             Operation::Set => &self.sets,
             Operation::Create | Operation::CreateInOrder => &self.creates,
             Operation::Update => &self.updates,
-            Operation::CompareAndSwap => &self.swaps,
+            Operation::CompareAndSwap => &self.compare_and_swaps,
             Operation::Delete => &self.deletes,
-            Operation::CompareAndDelete => &self.compared_deletes,
+            Operation::CompareAndDelete => &self.compare_and_deletes,
         };
         outcomes.count(is_ok);
     }
@@ -60,14 +60,14 @@ impl Counts {
             ("delete", &self.deletes),
             ("update", &self.updates),
             ("create", &self.creates),
-            ("compareAndSwap", &self.swaps),
-            ("compareAndDelete", &self.compared_deletes),
+            ("compareAndSwap", &self.compare_and_swaps),
+            ("compareAndDelete", &self.compare_and_deletes),
         ];
         let mut fields = Vec::new();
-        for (name, Outcomes([good, bad])) in outcomes {
-            fields.push(format!("\"{name}Success\":{},\"{name}Fail\":{}", good.get(), bad.get()));
+        for (name, OutcomeCounts([successes, failures])) in outcomes {
+            fields.push(format!("\"{name}Success\":{},\"{name}Fail\":{}", successes.get(), failures.get()));
         }
-        fields.push(format!("\"expireCount\":{}", self.expired.get()));
+        fields.push(format!("\"expireCount\":{}", self.expirations.get()));
         fields.push(format!("\"watchers\":{}", self.watchers.get()));
         format!("{{{}}}", fields.join(","))
     }
@@ -102,7 +102,7 @@ struct FollowersJson {
 #[derive(Serialize)]
 struct FollowerJson {
     latency: Latency,
-    counts: Sent,
+    counts: SendCounts,
 }
 
 /// Round-trip times, in milliseconds.
@@ -117,28 +117,28 @@ struct Latency {
 }
 
 #[derive(Serialize)]
-struct Sent {
+struct SendCounts {
     fail: u64,
     success: u64,
 }
 
 impl Api {
-    pub fn stats(&self, page: &str) -> Answer {
+    pub fn stats(&self, page: &str) -> HttpResponse {
         match page {
-            "store" => json(self.counts.json()),
-            "self" => json(self.own_stats()),
+            "store" => json(self.operation_counts.json()),
+            "self" => json(self.self_stats()),
             "leader" => match self.node.latest().raft_status.leader {
                 Some(leader) if leader == self.node.config().me.id => json(self.follower_stats(leader)),
-                _ => super::members::refused(StatusCode::FORBIDDEN, "not current leader"),
+                _ => super::members::error_response(StatusCode::FORBIDDEN, "not current leader"),
             },
             _ => response::not_found(),
         }
     }
 
-    fn own_stats(&self) -> String {
+    fn self_stats(&self) -> String {
         let me = &self.node.config().me;
         let leader = self.node.latest().raft_status.leader;
-        let since_nanos = self.node.meters().leader_since.get();
+        let since_nanos = self.node.meters().leader_since_ns.get();
         let (mut received, mut sent) = (0, 0);
         for (_, link, _) in self.net.links() {
             received += link.received_appends.get();
@@ -181,7 +181,7 @@ impl Api {
             let squares = bounds().map(|(bound, count)| (bound * 1000.0 - average).powi(2) * *count as f64);
             let standard_deviation = (squares.sum::<f64>() / count.max(1) as f64).sqrt();
             let latency = Latency { current: average, average, standard_deviation, minimum, maximum };
-            let counts = Sent { fail: link.sent_failures.get(), success: link.sent_appends.get() };
+            let counts = SendCounts { fail: link.sent_failures.get(), success: link.sent_appends.get() };
             (id.to_string(), FollowerJson { latency, counts })
         });
         response::to_json(&FollowersJson { leader: leader.to_string(), followers: followers.collect() })

@@ -1,6 +1,6 @@
 //! The comparisons and operations from which v2 writes build their transactions.
 use super::{
-    node::{BETWEEN_DIRECTORY_AND_FILE, Node},
+    node::{DIR_FILE_SORT_BOUNDARY, Node},
     path::Path,
 };
 use bytes::Bytes;
@@ -25,39 +25,39 @@ impl Guards {
         self.0.push(Compare { result, target, key, range_end, target_union: Some(target_union) });
     }
 
-    pub fn absent(&mut self, path: &Path) {
+    pub fn require_absent(&mut self, path: &Path) {
         self.add(path.key(), Bytes::new(), TargetUnion::CreateRevision(0), CompareResult::Equal);
     }
 
-    pub fn nothing_below(&mut self, path: &Path) {
-        let (start, end) = path.below();
+    pub fn require_no_descendants(&mut self, path: &Path) {
+        let (start, end) = path.descendant_bounds();
         self.add(start, end, TargetUnion::CreateRevision(0), CompareResult::Equal);
     }
 
-    pub fn unchanged(&mut self, key: Bytes, modified: i64) {
+    pub fn require_mod_revision(&mut self, key: Bytes, modified: i64) {
         self.add(key, Bytes::new(), TargetUnion::ModRevision(modified), CompareResult::Equal);
     }
 
-    pub fn is_dir(&mut self, path: &Path) {
-        self.is_sorted(path, CompareResult::Less);
+    pub fn require_dir(&mut self, path: &Path) {
+        self.compare_node_kind(path, CompareResult::Less);
     }
 
-    pub fn is_file(&mut self, path: &Path) {
-        self.is_sorted(path, CompareResult::Greater);
+    pub fn require_file(&mut self, path: &Path) {
+        self.compare_node_kind(path, CompareResult::Greater);
     }
 
-    fn is_sorted(&mut self, path: &Path, result: CompareResult) {
-        let between = TargetUnion::Value(Bytes::from_static(BETWEEN_DIRECTORY_AND_FILE));
-        self.add(path.key(), Bytes::new(), between, result);
+    fn compare_node_kind(&mut self, path: &Path, result: CompareResult) {
+        let boundary = TargetUnion::Value(Bytes::from_static(DIR_FILE_SORT_BOUNDARY));
+        self.add(path.key(), Bytes::new(), boundary, result);
     }
 
     /// Requires that every ancestor of the path is still a directory.
-    pub fn all_above(&mut self, path: &Path) {
-        path.above().for_each(|above| self.is_dir(&above));
+    pub fn require_ancestor_dirs(&mut self, path: &Path) {
+        path.ancestors().for_each(|above| self.require_dir(&above));
     }
 
-    pub fn node(&mut self, node: &Node) {
-        self.unchanged(node.path.key(), node.modified);
+    pub fn require_unchanged(&mut self, node: &Node) {
+        self.require_mod_revision(node.path.key(), node.modified_index);
     }
 }
 

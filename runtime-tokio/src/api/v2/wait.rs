@@ -2,12 +2,12 @@
 use super::{
     Api, Session,
     deletion::Deletion,
-    error::{Error, Kind},
+    error::{Error, ErrorKind},
     event::{Event, IndexHeaders},
     form::Parameters,
     node::{Action, Node},
     path::Path,
-    stats::Counts,
+    stats::StoreStats,
 };
 use crate::process::workers;
 use bytes::Bytes;
@@ -25,7 +25,7 @@ use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration}
 use tonic::body::Body;
 
 /// How often to poll the latest state. A watch event can arrive just before its state is published.
-const PUBLISH_PAUSE: Duration = Duration::from_millis(1);
+const PUBLISH_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Watch responses with more events than this are converted on a worker thread.
 const INLINE_EVENTS_MAX: usize = 256;
 
@@ -36,35 +36,35 @@ impl Api {
         &self,
         caller: &Session,
         path: Path,
-        given: &Parameters,
+        parameters: &Parameters,
     ) -> Result<Response<Body>, Error> {
         let update = caller.latest();
         let keyspace = &update.view.keyspace;
         let (revision, compacted) = (keyspace.revision(), keyspace.compact_revision());
-        let start = match i64::try_from(given.wait_index).unwrap_or(i64::MAX) {
+        let start = match i64::try_from(parameters.wait_index).unwrap_or(i64::MAX) {
             0 => revision + 1,
             start if start < compacted => {
                 let cause = format!("the requested history has been cleared [{compacted}/{start}]");
-                return Err(Error::new(Kind::EventIndexCleared, cause, revision));
+                return Err(Error::new(ErrorKind::EventIndexCleared, cause, revision));
             }
             start => start,
         };
-        let replies = watch(caller, &path, given.recursive, start).await?;
+        let replies = watch(caller, &path, parameters.recursive, start).await?;
         let waiter = Waiter {
             node: caller.clone(),
             replies,
             path,
-            is_recursive: given.recursive,
-            is_stream: given.stream,
+            is_recursive: parameters.recursive,
+            is_stream: parameters.stream,
             events: VecDeque::new(),
             has_ended: false,
-            _counted: Watcher::new(&self.counts),
+            _count_guard: WatcherCountGuard::new(&self.operation_counts),
         };
         let body = StreamBody::new(stream::unfold(waiter, |waiter| async move {
             let (event, waiter) = waiter.next().await?;
             Some((Ok::<_, Infallible>(Frame::data(event)), waiter))
         }));
-        Ok(IndexHeaders::of(caller, revision).stream(Body::new(body)))
+        Ok(IndexHeaders::new(caller, revision).streaming_response(Body::new(body)))
     }
 }
 
@@ -77,8 +77,8 @@ async fn watch(
     // A descendant's key is the path followed by a slash. The range also covers some siblings, which are filtered out
     // later.
     let (key, range_end) = match (path.is_root(), is_recursive) {
-        (true, true) => path.below(),
-        (false, true) => (path.key(), path.below().1),
+        (true, true) => path.descendant_bounds(),
+        (false, true) => (path.key(), path.descendant_bounds().1),
         (_, false) => (path.key(), Bytes::new()),
     };
     watch_range(
@@ -96,16 +96,16 @@ pub async fn watch_range(node: &Session, create: WatchCreateRequest) -> Result<W
 }
 
 /// Keeps the `watchers` gauge incremented until it is dropped.
-struct Watcher(Arc<Counts>);
+struct WatcherCountGuard(Arc<StoreStats>);
 
-impl Watcher {
-    fn new(counts: &Arc<Counts>) -> Watcher {
+impl WatcherCountGuard {
+    fn new(counts: &Arc<StoreStats>) -> WatcherCountGuard {
         counts.watchers.add(1);
-        Watcher(counts.clone())
+        WatcherCountGuard(counts.clone())
     }
 }
 
-impl Drop for Watcher {
+impl Drop for WatcherCountGuard {
     fn drop(&mut self) {
         self.0.watchers.sub(1);
     }
@@ -119,7 +119,7 @@ struct Waiter {
     is_stream: bool,
     events: VecDeque<Bytes>,
     has_ended: bool,
-    _counted: Watcher,
+    _count_guard: WatcherCountGuard,
 }
 
 impl Waiter {
@@ -145,7 +145,7 @@ impl Waiter {
         None
     }
 
-    fn sees(&self, path: &Path) -> bool {
+    fn is_watching(&self, path: &Path) -> bool {
         *path == self.path
             || (self.is_recursive && path.is_within(&self.path) && !path.is_hidden_from(&self.path))
     }
@@ -153,29 +153,33 @@ impl Waiter {
     /// Converts one revision's changes into a v2 event. `Some(None)` if they do not concern this watcher; `None` if the
     /// revision was compacted.
     async fn event(&mut self, changes: &[mvccpb::Event]) -> Option<Option<Event>> {
-        let seen = changes.iter().filter(|change| {
-            let path = change.kv.as_ref().and_then(|pair| Path::of_key(&pair.key));
-            path.is_some_and(|path| self.sees(&path))
+        let watched_changes = changes.iter().filter(|change| {
+            let path = change.kv.as_ref().and_then(|pair| Path::from_key(&pair.key));
+            path.is_some_and(|path| self.is_watching(&path))
         });
-        let seen: Vec<&mvccpb::Event> = seen.collect();
-        let Some(revision) = seen.first().map(|change| revision(change)) else { return Some(None) };
-        let before = |change: &mvccpb::Event| Node::of_pair(change.prev_kv.as_ref()?);
-        let puts = seen.iter().filter(|change| !is_delete(change));
+        let watched_changes: Vec<&mvccpb::Event> = watched_changes.collect();
+        let Some(revision) = watched_changes.first().map(|change| revision(change)) else {
+            return Some(None);
+        };
+        let prev_node = |change: &mvccpb::Event| Node::from_key_value(change.prev_kv.as_ref()?);
+        let puts = watched_changes.iter().filter(|change| !is_delete(change));
         for put in puts {
-            let Some(node) = put.kv.as_ref().and_then(Node::of_pair) else { continue };
-            if !node.action.is_silent() {
-                let prev = before(put);
+            let Some(node) = put.kv.as_ref().and_then(Node::from_key_value) else { continue };
+            if !node.action.is_hidden_from_watchers() {
+                let prev = prev_node(put);
                 return Some(Some(Event { action: node.action, node, prev, revision }));
             }
         }
-        let Some(deleted) = seen.iter().find(|change| is_delete(change)) else { return Some(None) };
-        let update = state_at(&self.node, revision).await;
-        update.view.keyspace.readable(revision).ok()?;
-        let Some(deletion) = Deletion::at(&update.view.keyspace, revision) else {
+        let Some(deleted) = watched_changes.iter().find(|change| is_delete(change)) else {
+            return Some(None);
+        };
+        let update = wait_for_revision(&self.node, revision).await;
+        update.view.keyspace.check_readable(revision).ok()?;
+        let Some(deletion) = Deletion::at_revision(&update.view.keyspace, revision) else {
             // No deletion was recorded at this revision, so the key was deleted with its lease.
-            let prev = before(deleted);
+            let prev = prev_node(deleted);
             let node = prev.clone().or_else(|| {
-                let path = Path::of_key(&deleted.kv.as_ref()?.key)?;
+                let path = Path::from_key(&deleted.kv.as_ref()?.key)?;
                 Some(Node { path, ..Node::root() })
             });
             return Some(node.map(|node| Event { action: Action::Expire, node, prev, revision }));
@@ -184,10 +188,13 @@ impl Waiter {
             // The watcher already got an event when the directory expired.
             return Some(None);
         }
-        let is_own =
+        let is_deleted_node =
             |change: &&&mvccpb::Event| change.kv.as_ref().is_some_and(|pair| pair.key == deletion.path.key());
-        let node =
-            seen.iter().find(is_own).and_then(|change| before(change)).unwrap_or_else(|| deletion.node());
+        let node = watched_changes
+            .iter()
+            .find(is_deleted_node)
+            .and_then(|change| prev_node(change))
+            .unwrap_or_else(|| deletion.deleted_node());
         Some(Some(Event { action: deletion.action, prev: Some(node.clone()), node, revision }))
     }
 }
@@ -201,12 +208,12 @@ pub fn is_delete(change: &mvccpb::Event) -> bool {
 }
 
 /// Waits until the published state has reached `revision`.
-pub async fn state_at(node: &Session, revision: i64) -> Arc<StateUpdate> {
+pub async fn wait_for_revision(node: &Session, revision: i64) -> Arc<StateUpdate> {
     loop {
         let update = node.latest();
         if update.view.keyspace.revision() >= revision {
             return update;
         }
-        tokio::time::sleep(PUBLISH_PAUSE).await;
+        tokio::time::sleep(PUBLISH_POLL_INTERVAL).await;
     }
 }

@@ -3,12 +3,12 @@
 use super::{
     Api, Session,
     deletion::{self, Deletion},
-    error::{Error, Kind},
+    error::{Error, ErrorKind},
     event::{Event, IndexHeaders},
     form::Parameters,
     node::{self, Action, Node},
     path::Path,
-    plan::{Operation, Plan, PlanError, WriteRequest, plan},
+    plan::{Operation, PlanError, WritePlan, WriteRequest, plan},
 };
 use detcd_core::{ClientError, Code};
 use detcd_proto::etcdserverpb::{
@@ -20,14 +20,14 @@ use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 
 /// The operation that etcd chooses for this method and these parameters.
-fn operation(method: &Method, given: &Parameters) -> Operation {
-    let compares = given.prev_index > 0 || !given.prev_value.is_empty();
-    match (method, given.prev_exist) {
+fn operation(method: &Method, parameters: &Parameters) -> Operation {
+    let has_comparison = parameters.prev_index > 0 || !parameters.prev_value.is_empty();
+    match (method, parameters.prev_exist) {
         (&Method::POST, _) => Operation::CreateInOrder,
-        (&Method::DELETE, _) if compares => Operation::CompareAndDelete,
+        (&Method::DELETE, _) if has_comparison => Operation::CompareAndDelete,
         (&Method::DELETE, _) => Operation::Delete,
         (_, Some(false)) => Operation::Create,
-        _ if compares => Operation::CompareAndSwap,
+        _ if has_comparison => Operation::CompareAndSwap,
         (_, Some(true)) => Operation::Update,
         (_, None) => Operation::Set,
     }
@@ -40,40 +40,40 @@ impl Api {
         caller: &Session,
         method: &Method,
         path: &Path,
-        given: &Parameters,
+        parameters: &Parameters,
     ) -> Result<Response<Body>, Error> {
-        let kind = operation(method, given);
-        let expires = given.ttl.map_or(0, node::expiry);
-        let mut request = WriteRequest { path, given, kind, expires, lease: 0 };
+        let kind = operation(method, parameters);
+        let expires_at_nanos = parameters.ttl.map_or(0, node::expiry_from_ttl);
+        let mut request = WriteRequest { path, params: parameters, kind, expires_at_nanos, lease: 0 };
         let deadline = Instant::now() + Duration::from_nanos(caller.config().request_timeout().0);
         // Concurrent in-order creates conflict with each other. Serializing them within this member avoids retries.
-        let _turn = match kind {
+        let _in_order_guard = match kind {
             Operation::CreateInOrder => {
-                let turn = timeout_at(deadline, self.in_order.lock()).await;
-                Some(turn.map_err(|_| Error::from(ClientError::Timeout))?)
+                let guard = timeout_at(deadline, self.in_order_key_lock.lock()).await;
+                Some(guard.map_err(|_| Error::from(ClientError::Timeout))?)
             }
             _ => None,
         };
-        let written = self.apply(caller, &mut request, deadline).await;
-        self.counts.count(kind, written.is_ok());
+        let result = self.apply(caller, &mut request, deadline).await;
+        self.operation_counts.count_write(kind, result.is_ok());
         // A lease belongs to a single write of a single node, so it is unused once the node is replaced or the write
         // fails.
-        let unused = match &written {
-            Ok(event) => event.prev.iter().find(|node| !node.is_foreign).map_or(0, |node| node.lease),
+        let unused_lease = match &result {
+            Ok(event) => event.prev.iter().find(|node| !node.is_v3_value).map_or(0, |node| node.lease),
             Err(_) => request.lease,
         };
-        if unused != 0 {
+        if unused_lease != 0 {
             let caller = caller.clone();
             // If the revocation fails, the lease expires later, with no keys attached.
-            tokio::spawn(async move { caller.lease_revoke(LeaseRevokeRequest { id: unused }).await });
+            tokio::spawn(async move { caller.lease_revoke(LeaseRevokeRequest { id: unused_lease }).await });
         }
-        let event = written?;
-        let mut answer =
-            IndexHeaders::of(caller, event.revision).answer(event.json(given.no_value_on_success));
+        let event = result?;
+        let mut response = IndexHeaders::new(caller, event.revision)
+            .json_response(event.json(parameters.no_value_on_success));
         if event.is_created() {
-            *answer.status_mut() = StatusCode::CREATED;
+            *response.status_mut() = StatusCode::CREATED;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     async fn apply(
@@ -85,27 +85,27 @@ impl Api {
         // Planning on a stale state is safe because the transaction validates it. Errors are not validated, so they
         // must come from a fresh state.
         let mut is_fresh = false;
-        let mut emptied = None;
+        let mut cleaned_path = None;
         while Instant::now() < deadline {
             let update = caller.latest();
             match plan(&update.view.keyspace, request) {
                 Err(PlanError::Refused(error)) if is_fresh => return Err(error),
                 Err(PlanError::Refused(_)) => {
-                    super::read_tree(caller, false).await?;
+                    super::check_read_access(caller, false).await?;
                     is_fresh = true;
                 }
                 // The descendants are still there after the cleanup: other clients have written keys under a file node.
-                Err(PlanError::Remnants(path)) if emptied.as_ref() == Some(&path) => {
-                    return Err(Error::new(Kind::NotDir, path.text(), update.view.keyspace.revision()));
+                Err(PlanError::OrphanedDescendants(path)) if cleaned_path.as_ref() == Some(&path) => {
+                    return Err(Error::new(ErrorKind::NotDir, path.text(), update.view.keyspace.revision()));
                 }
-                Err(PlanError::Remnants(path)) => {
-                    emptied = Some(path.clone());
-                    let expired = Deletion::of(&Node { path, ..Node::root() }, Action::Expire);
-                    deletion::remove_remnants(&self.root(), expired).await?;
+                Err(PlanError::OrphanedDescendants(path)) => {
+                    cleaned_path = Some(path.clone());
+                    let expired = Deletion::from_node(&Node { path, ..Node::root() }, Action::Expire);
+                    deletion::remove_orphans(&self.root_session(), expired).await?;
                     is_fresh = true;
                 }
-                Ok(_) if request.lease == 0 && request.given.ttl.is_some() => {
-                    let ttl = request.given.ttl.and_then(|ttl| i64::try_from(ttl).ok()).unwrap_or(i64::MAX);
+                Ok(_) if request.lease == 0 && request.params.ttl.is_some() => {
+                    let ttl = request.params.ttl.and_then(|ttl| i64::try_from(ttl).ok()).unwrap_or(i64::MAX);
                     let grant = LeaseGrantRequest { id: 0, ttl: ttl.max(1) };
                     request.lease = caller.lease_grant(grant).await?.id;
                 }
@@ -131,16 +131,16 @@ impl Api {
     }
 }
 
-fn event(plan: Plan, mut response: TxnResponse) -> Event {
+fn event(plan: WritePlan, mut response: TxnResponse) -> Event {
     let revision = response.header.as_ref().map_or(0, |header| header.revision);
     let is_deletion = plan.deletion().is_some();
-    let Plan { action, mut node, prev, .. } = plan;
+    let WritePlan { action, mut node, prev, .. } = plan;
     if !is_deletion {
-        node.modified = revision;
-        node.created = if node.created == 0 { revision } else { node.created };
+        node.modified_index = revision;
+        node.created_index = if node.created_index == 0 { revision } else { node.created_index };
     }
     let prev = prev.unwrap_or_else(|| match response.responses.pop()?.response? {
-        OpResponse::ResponsePut(put) => Node::of_pair(&put.prev_kv?),
+        OpResponse::ResponsePut(put) => Node::from_key_value(&put.prev_kv?),
         _ => None,
     });
     Event { action, node, prev, revision }

@@ -13,7 +13,7 @@ use std::fmt;
 
 /// The `tracing` field that carries a [`Line`]'s dynamic fields as a JSON list of name-value pairs. `tracing` itself
 /// only supports field names known at compile time.
-pub const FIELDS: &str = "fields";
+pub const DYNAMIC_FIELDS_KEY: &str = "fields";
 
 /// Logs a trusted message. Strings that a client or peer controls must be logged as `tracing` fields instead.
 pub fn log(level: Level, text: fmt::Arguments<'_>) {
@@ -38,7 +38,7 @@ pub fn log_line(level: Level, line: &Line) {
 fn fields(line: &Line) -> String {
     let json = |value: &Value| match value {
         Value::Number(number) => Json::from(*number),
-        Value::Switch(is_on) => Json::from(*is_on),
+        Value::Bool(is_on) => Json::from(*is_on),
         Value::Word(text) | Value::Text(text) => Json::from(text.as_str()),
         Value::List(items) => Json::from(items.as_slice()),
     };
@@ -50,8 +50,8 @@ fn fields(line: &Line) -> String {
 }
 
 /// Logs the fault and exits.
-pub fn fatal(why: &Fault) -> ! {
-    tracing::error!(fatal = true, "{}", why.0);
+pub fn fatal(fault: &Fault) -> ! {
+    tracing::error!(fatal = true, "{}", fault.0);
     recorder::finish();
     flush();
     std::process::exit(1);

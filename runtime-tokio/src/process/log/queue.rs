@@ -16,19 +16,19 @@ const QUEUED_BYTES_MAX: usize = 4 << 20;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of log lines that are queued or being written, across all outputs.
-static UNWRITTEN: AtomicU64 = AtomicU64::new(0);
-static DROPPED: AtomicU64 = AtomicU64::new(0);
+static UNWRITTEN_LINES: AtomicU64 = AtomicU64::new(0);
+static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
 
 /// The number of log lines dropped since the process started, across all outputs.
 pub fn dropped_lines() -> u64 {
-    DROPPED.load(Ordering::Relaxed)
+    DROPPED_LINES.load(Ordering::Relaxed)
 }
 
 /// Waits up to `FLUSH_TIMEOUT` for the queued log lines to be written. A process with a logger must call this before it
 /// exits.
 pub fn flush() {
     let deadline = Instant::now() + FLUSH_TIMEOUT;
-    while UNWRITTEN.load(Ordering::Acquire) > 0 && Instant::now() < deadline {
+    while UNWRITTEN_LINES.load(Ordering::Acquire) > 0 && Instant::now() < deadline {
         thread::sleep(Duration::from_millis(1));
     }
 }
@@ -40,65 +40,66 @@ pub trait Output<L>: Send + 'static {
     fn write_gap(&mut self, dropped: u64);
 }
 
-pub struct Queue<L>(Arc<(Mutex<Waiting<L>>, Condvar)>);
+pub struct Queue<L>(Arc<(Mutex<QueuedLines<L>>, Condvar)>);
 
-struct Waiting<L> {
+struct QueuedLines<L> {
     /// The queued lines, each with the number of lines that were dropped right after it.
     lines: Vec<(L, u64)>,
     bytes: usize,
 }
 
-fn lock<L>(waiting: &Mutex<Waiting<L>>) -> MutexGuard<'_, Waiting<L>> {
-    waiting.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<L>(queued: &Mutex<QueuedLines<L>>) -> MutexGuard<'_, QueuedLines<L>> {
+    queued.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl<L: Send + 'static> Queue<L> {
     /// Starts the writer thread, which runs until the process exits.
     pub fn start(mut output: impl Output<L>) -> io::Result<Queue<L>> {
-        let queue = Queue(Arc::new((Mutex::new(Waiting { lines: Vec::new(), bytes: 0 }), Condvar::new())));
+        let queue =
+            Queue(Arc::new((Mutex::new(QueuedLines { lines: Vec::new(), bytes: 0 }), Condvar::new())));
         let writer = Queue(queue.0.clone());
         thread::Builder::new().name("log-output".to_string()).spawn(move || {
             loop {
-                for (line, dropped) in writer.take() {
+                for (line, dropped) in writer.take_batch() {
                     output.write(&line);
                     if dropped > 0 {
                         output.write_gap(dropped);
                     }
-                    UNWRITTEN.fetch_sub(1, Ordering::Release);
+                    UNWRITTEN_LINES.fetch_sub(1, Ordering::Release);
                 }
             }
         })?;
         Ok(queue)
     }
 
-    fn take(&self) -> Vec<(L, u64)> {
-        let (waiting, arrived) = &*self.0;
-        let waiting = arrived.wait_while(lock(waiting), |waiting| waiting.lines.is_empty());
-        let mut waiting = waiting.unwrap_or_else(PoisonError::into_inner);
-        waiting.bytes = 0;
-        std::mem::take(&mut waiting.lines)
+    fn take_batch(&self) -> Vec<(L, u64)> {
+        let (queued, not_empty) = &*self.0;
+        let queued = not_empty.wait_while(lock(queued), |queued| queued.lines.is_empty());
+        let mut queued = queued.unwrap_or_else(PoisonError::into_inner);
+        queued.bytes = 0;
+        std::mem::take(&mut queued.lines)
     }
 
     /// Queues a line without blocking on the output. A full queue drops the line unless it `is_fatal`, because a fatal
     /// line explains the exit.
     pub fn push(&self, line: L, bytes: usize, is_fatal: bool) {
-        let (waiting, arrived) = &*self.0;
-        let mut waiting = lock(waiting);
-        if waiting.bytes >= QUEUED_BYTES_MAX
+        let (queued, not_empty) = &*self.0;
+        let mut queued = lock(queued);
+        if queued.bytes >= QUEUED_BYTES_MAX
             && !is_fatal
-            && let Some((_, dropped)) = waiting.lines.last_mut()
+            && let Some((_, dropped)) = queued.lines.last_mut()
         {
             *dropped += 1;
-            DROPPED.fetch_add(1, Ordering::Relaxed);
+            DROPPED_LINES.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        UNWRITTEN.fetch_add(1, Ordering::Relaxed);
-        waiting.bytes += bytes;
-        waiting.lines.push((line, 0));
-        let was_empty = waiting.lines.len() == 1;
-        drop(waiting);
+        UNWRITTEN_LINES.fetch_add(1, Ordering::Relaxed);
+        queued.bytes += bytes;
+        queued.lines.push((line, 0));
+        let was_empty = queued.lines.len() == 1;
+        drop(queued);
         if was_empty {
-            arrived.notify_one();
+            not_empty.notify_one();
         }
     }
 }

@@ -5,9 +5,9 @@ use std::{
 };
 
 /// The number of lines logged before throttling starts. etcd's logger allows this many per second.
-const BURST: u32 = 100;
+const BURST_LINES: u32 = 100;
 /// The time between two lines once the burst is used up.
-const INTERVAL: Duration = Duration::from_secs(1);
+const REFILL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Like `tracing::warn!`, with a [`Throttle`](crate::process::log::Throttle) for each call site. The first line after a gap has
 /// the number of omitted lines in the field `suppressed`.
@@ -42,8 +42,8 @@ impl Throttle {
     /// `None` if the line must be omitted, or else the number of lines omitted since the last admitted line.
     pub fn admit(&self, now: Instant) -> Option<u64> {
         let mut bucket = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let full_at = bucket.full_at.map_or(now, |full_at| full_at.max(now)) + INTERVAL;
-        if full_at > now + INTERVAL * BURST {
+        let full_at = bucket.full_at.map_or(now, |full_at| full_at.max(now)) + REFILL_INTERVAL;
+        if full_at > now + REFILL_INTERVAL * BURST_LINES {
             bucket.suppressed += 1;
             return None;
         }
@@ -61,8 +61,8 @@ mod tests {
         let (throttle, start) = (Throttle::new(), Instant::now());
         let admitted = |now| (0..1000).filter_map(|_| throttle.admit(now)).collect::<Vec<_>>();
         assert_eq!(admitted(start), [0; 100]);
-        assert_eq!(admitted(start + INTERVAL), [900]);
-        assert_eq!(admitted(start + INTERVAL * 1000).len(), 100);
+        assert_eq!(admitted(start + REFILL_INTERVAL), [900]);
+        assert_eq!(admitted(start + REFILL_INTERVAL * 1000).len(), 100);
         warn_throttled!("remote-addr" = "a", error = %1, "the macro takes {} fields", "tracing's");
     }
 }

@@ -5,7 +5,7 @@ pub(crate) mod heap;
 mod probe;
 
 pub use heap::start;
-pub use probe::Sampled;
+pub use probe::SamplingAllocator;
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,14 @@ pub(crate) type Stack = Vec<usize>;
 /// The sampled values of each call stack, one per sample type.
 pub(crate) type Samples = BTreeMap<Stack, Vec<i64>>;
 
-pub(crate) const ROOT: &str = "/debug/pprof/";
+pub(crate) const PATH_PREFIX: &str = "/debug/pprof/";
 
 /// Whether `api::pprof` serves `path`. Always false before [`start`].
-pub fn serves(path: &str) -> bool {
-    heap::is_on() && path.starts_with(ROOT)
+pub fn serves_path(path: &str) -> bool {
+    heap::is_enabled() && path.starts_with(PATH_PREFIX)
 }
 
 /// Whether profiling is enabled and `path` is `/debug/pprof`, without the trailing slash.
-pub fn is_subtree(path: &str) -> bool {
-    heap::is_on() && ROOT.strip_suffix('/') == Some(path)
+pub fn is_subtree_root(path: &str) -> bool {
+    heap::is_enabled() && PATH_PREFIX.strip_suffix('/') == Some(path)
 }

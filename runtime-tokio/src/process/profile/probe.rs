@@ -5,10 +5,10 @@ use std::alloc::{GlobalAlloc, Layout};
 
 /// A global allocator wrapper that feeds the heap profiler. While profiling is off, it costs one atomic load per
 /// operation.
-pub struct Sampled<A>(pub A);
+pub struct SamplingAllocator<A>(pub A);
 
 // SAFETY: every operation delegates to `A`. The profiler stores addresses but never dereferences them.
-unsafe impl<A: GlobalAlloc> GlobalAlloc for Sampled<A> {
+unsafe impl<A: GlobalAlloc> GlobalAlloc for SamplingAllocator<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`, which is all that `A` requires.
         let memory = unsafe { self.0.alloc(layout) };
@@ -40,7 +40,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Sampled<A> {
 }
 
 /// Calls `frame` with the return addresses of this thread's stack, innermost first, until it returns false.
-pub fn walk(mut frame: impl FnMut(usize) -> bool) {
+pub fn walk_stack(mut frame: impl FnMut(usize) -> bool) {
     // SAFETY: only Windows needs the lock that `backtrace::trace` takes. That lock would block a signal handler.
     unsafe {
         backtrace::trace_unsynchronized(|found| {

@@ -6,8 +6,8 @@ mod files;
 #[cfg(test)]
 mod tests;
 
-use detcd_driver::recorder::{Demand, Recording, Sink, Work};
-use files::Files;
+use detcd_driver::recorder::{DeferredRecords, RecordingOptions, Sink, SinkDemand};
+use files::RecordingFiles;
 use std::{
     io, mem,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -20,27 +20,27 @@ use std::{
     time::Duration,
 };
 
-const THREAD: &str = "recorder";
+const THREAD_NAME: &str = "recorder";
 /// How often the recorder thread polls for records. Waking it for each turn would cost the member more than the records
 /// do.
-const INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum bytes of records queued for the disk. They pile up during the seconds that a large state snapshot takes to
 /// write.
-const WAITING_MAX: usize = 256 << 20;
+const QUEUED_BYTES_MAX: usize = 256 << 20;
 /// Maximum number of state snapshots queued for the disk. Each pins a version of the member's data in memory.
-const STATES_MAX: usize = 8;
+const QUEUED_STATES_MAX: usize = 8;
 /// How long an exiting process waits for the recorder thread's final writes.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    pub folder: PathBuf,
+    pub dir: PathBuf,
     /// The limit on the total size of all files. Beyond it, the oldest files are removed.
     pub bytes_max: u64,
     /// Files whose last record is older than this are removed. Zero sets no limit.
     pub age_max: Duration,
     /// Whether clients' values, passwords and tokens are redacted.
-    pub hides_values: bool,
+    pub is_redacted: bool,
     /// The version and commit of the program.
     pub build: &'static str,
 }
@@ -55,33 +55,33 @@ struct Shared {
     /// Signalled when the recorder thread has finished its final writes.
     done: Condvar,
     demand: AtomicU8,
-    hides_values: bool,
+    is_redacted: bool,
     started_ns_min: u64,
 }
 
 #[derive(Default)]
 struct Queue {
-    items: Vec<Item>,
+    items: Vec<QueueItem>,
     /// The bytes of records that are not written yet.
-    waiting: usize,
-    states: usize,
+    queued_bytes: usize,
+    queued_states: usize,
     /// An emptied buffer, reused for the next records.
-    spare: Vec<u8>,
-    is_ending: bool,
+    spare_buffer: Vec<u8>,
+    is_stopping: bool,
     is_done: bool,
 }
 
-enum Item {
+enum QueueItem {
     Records(Vec<u8>),
-    Work(Work),
+    Deferred(DeferredRecords),
 }
 
-const RECORDS: u8 = 0;
-const GROUP: u8 = 1;
-const NOTHING: u8 = 2;
+const DEMAND_RECORDS: u8 = 0;
+const DEMAND_NEW_GROUP: u8 = 1;
+const DEMAND_STOP: u8 = 2;
 
 /// The active recorders of this process, which [`finish`] flushes at exit.
-static UNDER_WAY: Mutex<Vec<Weak<Shared>>> = Mutex::new(Vec::new());
+static ACTIVE_RECORDERS: Mutex<Vec<Weak<Shared>>> = Mutex::new(Vec::new());
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -90,36 +90,36 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Recorder {
     /// Creates the recording directory if it is missing, and starts the recorder thread.
     pub fn start(settings: Settings) -> io::Result<Recorder> {
-        let files = Files::open(&settings)?;
+        let files = RecordingFiles::open(&settings)?;
         let shared = Arc::new(Shared {
             build: settings.build,
             queue: Mutex::default(),
             done: Condvar::new(),
-            demand: AtomicU8::new(RECORDS),
-            hides_values: settings.hides_values,
+            demand: AtomicU8::new(DEMAND_RECORDS),
+            is_redacted: settings.is_redacted,
             started_ns_min: files.started_ns_min(),
         });
         let mut writer = Writer { shared: shared.clone(), files };
-        thread::Builder::new().name(THREAD.to_string()).spawn(move || {
+        thread::Builder::new().name(THREAD_NAME.to_string()).spawn(move || {
             if catch_unwind(AssertUnwindSafe(|| writer.run())).is_err() {
-                writer.shared.end(format_args!("the recorder has panicked"));
+                writer.shared.abort(format_args!("the recorder has panicked"));
             }
             writer.shared.close();
         })?;
-        lock(&UNDER_WAY).push(Arc::downgrade(&shared));
+        lock(&ACTIVE_RECORDERS).push(Arc::downgrade(&shared));
         Ok(Recorder(shared))
     }
 
     /// The sink that the driver writes to.
-    pub fn recording(&self) -> Recording {
-        let hidden_by = self.0.hides_values.then(|| {
+    pub fn recording(&self) -> RecordingOptions {
+        let redaction_key = self.0.is_redacted.then(|| {
             let mut key = [0; 32];
             if let Err(error) = getrandom::fill(&mut key) {
-                self.0.end(format_args!("cannot read random bytes from the system: {error}"));
+                self.0.abort(format_args!("cannot read random bytes from the system: {error}"));
             }
             key
         });
-        Recording { sink: Box::new(Port(self.0.clone())), hidden_by }
+        RecordingOptions { sink: Box::new(QueueSink(self.0.clone())), redaction_key }
     }
 
     /// Flushes the queued records and stops the recording. The last turns matter most: they explain why a member
@@ -131,32 +131,32 @@ impl Recorder {
 
 /// Whether this is the recorder's thread. A panic in it ends the recording and not the process.
 pub fn is_recording_thread() -> bool {
-    thread::current().name() == Some(THREAD)
+    thread::current().name() == Some(THREAD_NAME)
 }
 
 /// Calls [`Recorder::finish`] on every recorder of a process that is about to exit.
 pub fn finish() {
-    let recordings = mem::take(&mut *lock(&UNDER_WAY));
+    let recordings = mem::take(&mut *lock(&ACTIVE_RECORDERS));
     recordings.iter().filter_map(Weak::upgrade).for_each(|shared| shared.finish());
 }
 
 impl Shared {
     fn finish(&self) {
         let mut queue = lock(&self.queue);
-        queue.is_ending = true;
+        queue.is_stopping = true;
         let done = self.done.wait_timeout_while(queue, LAST_WRITE_TIMEOUT, |queue| !queue.is_done);
         drop(done);
     }
 
-    fn end(&self, why: std::fmt::Arguments<'_>) {
-        if self.demand.swap(NOTHING, Ordering::Relaxed) != NOTHING {
-            tracing::error!(error = why.to_string(), "the recording has ended; the member continues");
+    fn abort(&self, reason: std::fmt::Arguments<'_>) {
+        if self.demand.swap(DEMAND_STOP, Ordering::Relaxed) != DEMAND_STOP {
+            tracing::error!(error = reason.to_string(), "the recording has ended; the member continues");
         }
     }
 
     /// Stops accepting records, discards the queue, and wakes callers of `finish`.
     fn close(&self) {
-        self.demand.store(NOTHING, Ordering::Relaxed);
+        self.demand.store(DEMAND_STOP, Ordering::Relaxed);
         let ended = Queue { is_done: true, ..Queue::default() };
         let rest = mem::replace(&mut *lock(&self.queue), ended);
         self.done.notify_all();
@@ -165,45 +165,50 @@ impl Shared {
     }
 }
 
-struct Port(Arc<Shared>);
+struct QueueSink(Arc<Shared>);
 
-impl Sink for Port {
+impl Sink for QueueSink {
     fn build(&self) -> &'static str {
         self.0.build
     }
 
-    fn records(&mut self, records: &[u8]) {
+    fn append_records(&mut self, records: &[u8]) {
         let mut queue = lock(&self.0.queue);
-        queue.waiting += records.len();
-        if queue.waiting > WAITING_MAX {
+        queue.queued_bytes += records.len();
+        if queue.queued_bytes > QUEUED_BYTES_MAX {
             drop(queue);
-            return self.0.end(format_args!("the disk is too slow: {WAITING_MAX} bytes wait for it"));
+            return self.0.abort(format_args!("the disk is too slow: {QUEUED_BYTES_MAX} bytes wait for it"));
         }
         // Cap the buffer's size: reallocating a large buffer would stall the member.
-        if let Some(Item::Records(last)) = queue.items.last_mut()
-            && last.len() < SPARE
+        if let Some(QueueItem::Records(last)) = queue.items.last_mut()
+            && last.len() < SPARE_BUFFER_BYTES_MAX
         {
             last.extend_from_slice(records);
         } else {
-            let mut buffer = mem::take(&mut queue.spare);
+            let mut buffer = mem::take(&mut queue.spare_buffer);
             buffer.extend_from_slice(records);
-            queue.items.push(Item::Records(buffer));
+            queue.items.push(QueueItem::Records(buffer));
         }
     }
 
-    fn work(&mut self, work: Work) {
+    fn append_deferred(&mut self, work: DeferredRecords) {
         let begins_file = work.file_name().is_some();
         let mut queue = lock(&self.0.queue);
-        queue.states += 1;
-        if queue.states > STATES_MAX {
+        queue.queued_states += 1;
+        if queue.queued_states > QUEUED_STATES_MAX {
             drop(queue);
-            return self.0.end(format_args!("the disk is too slow: {STATES_MAX} states wait for it"));
+            return self
+                .0
+                .abort(format_args!("the disk is too slow: {QUEUED_STATES_MAX} states wait for it"));
         }
-        queue.items.push(Item::Work(work));
+        queue.items.push(QueueItem::Deferred(work));
         drop(queue);
         // The requested rotation is now queued, which keeps the recorder thread from requesting it again.
         if begins_file {
-            self.0.demand.compare_exchange(GROUP, RECORDS, Ordering::Relaxed, Ordering::Relaxed).ok();
+            self.0
+                .demand
+                .compare_exchange(DEMAND_NEW_GROUP, DEMAND_RECORDS, Ordering::Relaxed, Ordering::Relaxed)
+                .ok();
         }
     }
 
@@ -211,63 +216,63 @@ impl Sink for Port {
         self.0.started_ns_min
     }
 
-    fn demand(&self) -> Demand {
+    fn demand(&self) -> SinkDemand {
         match self.0.demand.load(Ordering::Relaxed) {
-            RECORDS => Demand::Records,
-            GROUP => Demand::Group,
-            _ => Demand::Nothing,
+            DEMAND_RECORDS => SinkDemand::Records,
+            DEMAND_NEW_GROUP => SinkDemand::NewGroup,
+            _ => SinkDemand::Stop,
         }
     }
 }
 
 struct Writer {
     shared: Arc<Shared>,
-    files: Files,
+    files: RecordingFiles,
 }
 
 impl Writer {
     /// Writes queued items until the recording stops.
     fn run(&mut self) {
         loop {
-            thread::sleep(INTERVAL);
+            thread::sleep(POLL_INTERVAL);
             // If the member has dropped its handles, the queue already has its last records.
             let is_abandoned = Arc::strong_count(&self.shared) == 1;
             let mut queue = lock(&self.shared.queue);
-            let (items, is_ending) = (mem::take(&mut queue.items), queue.is_ending);
+            let (items, is_stopping) = (mem::take(&mut queue.items), queue.is_stopping);
             drop(queue);
-            let is_last = is_ending || is_abandoned;
+            let is_last = is_stopping || is_abandoned;
             // A recording that has lost records writes nothing after the gap.
-            if self.shared.demand.load(Ordering::Relaxed) != NOTHING {
+            if self.shared.demand.load(Ordering::Relaxed) != DEMAND_STOP {
                 let mut written = self.write(items);
                 if written.is_ok() && is_last {
                     written = self.files.finish();
                 }
                 if let Err(error) = written {
-                    self.shared.end(format_args!("{}: {error}", self.files.folder.display()));
+                    self.shared.abort(format_args!("{}: {error}", self.files.dir.display()));
                 }
             }
-            if is_last || self.shared.demand.load(Ordering::Relaxed) == NOTHING {
+            if is_last || self.shared.demand.load(Ordering::Relaxed) == DEMAND_STOP {
                 return;
             }
         }
     }
 
-    fn write(&mut self, items: Vec<Item>) -> io::Result<()> {
+    fn write(&mut self, items: Vec<QueueItem>) -> io::Result<()> {
         for item in items {
             match item {
-                Item::Records(mut records) => {
+                QueueItem::Records(mut records) => {
                     self.files.append(&records)?;
                     let mut queue = lock(&self.shared.queue);
-                    queue.waiting -= records.len();
-                    if records.capacity() <= SPARE {
+                    queue.queued_bytes -= records.len();
+                    if records.capacity() <= SPARE_BUFFER_BYTES_MAX {
                         records.clear();
-                        queue.spare = records;
+                        queue.spare_buffer = records;
                     }
                 }
-                Item::Work(work) => {
+                QueueItem::Deferred(work) => {
                     if let Some(name) = work.file_name() {
-                        self.files.require_room(work.bytes_min())?;
-                        self.files.begin(&name)?;
+                        self.files.check_state_fits(work.bytes_min())?;
+                        self.files.start_file(&name)?;
                     }
                     let (mut result, files) = (Ok(()), &mut self.files);
                     work.write(&mut |records| {
@@ -276,18 +281,21 @@ impl Writer {
                         }
                     });
                     result?;
-                    self.files.state_written();
-                    lock(&self.shared.queue).states -= 1;
+                    self.files.mark_state_written();
+                    lock(&self.shared.queue).queued_states -= 1;
                 }
             }
         }
         self.files.remove_old()?;
-        if self.files.wants_group() && lock(&self.shared.queue).states == 0 {
-            self.shared.demand.compare_exchange(RECORDS, GROUP, Ordering::Relaxed, Ordering::Relaxed).ok();
+        if self.files.is_rotation_due() && lock(&self.shared.queue).queued_states == 0 {
+            self.shared
+                .demand
+                .compare_exchange(DEMAND_RECORDS, DEMAND_NEW_GROUP, Ordering::Relaxed, Ordering::Relaxed)
+                .ok();
         }
         Ok(())
     }
 }
 
 /// Maximum capacity of a buffer that is reused, in bytes.
-const SPARE: usize = 4 << 20;
+const SPARE_BUFFER_BYTES_MAX: usize = 4 << 20;

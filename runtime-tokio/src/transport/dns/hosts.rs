@@ -9,12 +9,12 @@ pub struct Hosts(Vec<(SocketAddr, String)>);
 
 /// The `hosts` line of `/etc/nsswitch.conf`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Switch {
+pub struct NsSwitch {
     pub has_files: bool,
     pub has_dns: bool,
     pub is_dns_first: bool,
     /// The `hosts` line names a source that only libc can query, such as `myhostname` or `mdns`.
-    pub has_others: bool,
+    pub has_libc_sources: bool,
 }
 
 fn words(line: &str) -> impl Iterator<Item = &str> {
@@ -46,21 +46,21 @@ impl Hosts {
     }
 }
 
-impl Switch {
-    pub fn parse(text: &str) -> Switch {
+impl NsSwitch {
+    pub fn parse(text: &str) -> NsSwitch {
         let line = text.lines().find_map(|line| line.trim_start().strip_prefix("hosts:")).unwrap_or_default();
         let mut sources: Vec<&str> = words(line).filter(|word| !word.contains(['[', '=', ']'])).collect();
         if sources.is_empty() {
             sources = vec!["files", "dns"];
         }
-        let place = |wanted: &str| sources.iter().position(|source| *source == wanted);
-        let has_others = sources.iter().any(|source| !["files", "dns"].contains(source));
-        Switch {
+        let position_of = |wanted: &str| sources.iter().position(|source| *source == wanted);
+        let has_libc_sources = sources.iter().any(|source| !["files", "dns"].contains(source));
+        NsSwitch {
             // systemd's NSS sources also read `/etc/hosts`, and Go queries DNS in their place.
-            has_files: place("files").is_some() || has_others,
-            has_dns: place("dns").is_some() || has_others,
-            is_dns_first: place("dns").is_some_and(|dns| Some(dns) < place("files")),
-            has_others,
+            has_files: position_of("files").is_some() || has_libc_sources,
+            has_dns: position_of("dns").is_some() || has_libc_sources,
+            is_dns_first: position_of("dns").is_some_and(|dns| Some(dns) < position_of("files")),
+            has_libc_sources,
         }
     }
 }

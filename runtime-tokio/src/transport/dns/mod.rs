@@ -10,6 +10,6 @@ mod resolver;
 #[cfg(test)]
 mod tests;
 
-pub use order::Record;
+pub use order::SrvRecord;
 pub use resolv_conf::ResolvConf;
-pub use resolver::{Resolver, Sources};
+pub use resolver::{LookupSources, Resolver};

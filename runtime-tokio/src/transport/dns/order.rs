@@ -7,7 +7,7 @@ use std::{
 
 /// An SRV record: a host that offers a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct SrvRecord {
     pub priority: u16,
     pub weight: u16,
     /// The target's host name, without the final dot.
@@ -16,13 +16,13 @@ pub struct Record {
 }
 
 /// Sorts SRV records by priority. Records of equal priority are shuffled by weight (RFC 2782).
-pub fn by_preference(records: Vec<Record>) -> Vec<Record> {
+pub fn sort_srv_records(records: Vec<SrvRecord>) -> Vec<SrvRecord> {
     let random = RandomState::new();
-    let rank = |at: usize, record: &Record| {
+    let rank = |at: usize, record: &SrvRecord| {
         let chance = (random.hash_one(at) as f64 + 1.0) / (u64::MAX as f64 + 2.0);
         -chance.ln() / (f64::from(record.weight) + 0.01)
     };
-    let mut ranked: Vec<(f64, Record)> =
+    let mut ranked: Vec<(f64, SrvRecord)> =
         records.into_iter().enumerate().map(|(at, record)| (rank(at, &record), record)).collect();
     ranked.sort_by(|(one, first), (other, second)| {
         first.priority.cmp(&second.priority).then(one.total_cmp(other))
@@ -35,8 +35,14 @@ pub fn by_preference(records: Vec<Record>) -> Vec<Record> {
 pub fn sort(addresses: &mut [SocketAddr], source_for: impl Fn(SocketAddr) -> Option<IpAddr>) {
     addresses.sort_by_cached_key(|to| {
         let Some(from) = source_for(*to) else { return (true, false, false, Reverse(0), 0) };
-        let ((precedence, label), to) = (policy(to.ip()), to.ip());
-        (false, scope(from) != scope(to), policy(from).1 != label, Reverse(precedence), scope(to))
+        let ((precedence, label), to) = (precedence_and_label(to.ip()), to.ip());
+        (
+            false,
+            scope(from) != scope(to),
+            precedence_and_label(from).1 != label,
+            Reverse(precedence),
+            scope(to),
+        )
     });
 }
 
@@ -44,18 +50,18 @@ pub fn sort(addresses: &mut [SocketAddr], source_for: impl Fn(SocketAddr) -> Opt
 pub fn source_for(mut to: SocketAddr) -> Option<IpAddr> {
     // Use the discard port, because a socket cannot connect to port 0.
     to.set_port(9);
-    let socket = UdpSocket::bind(any_port_for(to)).ok()?;
+    let socket = UdpSocket::bind(wildcard_address_for(to)).ok()?;
     socket.connect(to).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
 
-pub fn any_port_for(to: SocketAddr) -> SocketAddr {
+pub fn wildcard_address_for(to: SocketAddr) -> SocketAddr {
     if to.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() }
 }
 
 /// The address's precedence and label in the default policy table (RFC 6724, section 2.1), without the deprecated
 /// prefixes.
-fn policy(address: IpAddr) -> (u8, u8) {
+fn precedence_and_label(address: IpAddr) -> (u8, u8) {
     let IpAddr::V6(address) = address else { return (35, 4) };
     match address.segments() {
         _ if address.is_loopback() => (50, 0),

@@ -18,8 +18,8 @@ pub fn split_host_port(authority: &str) -> Option<(&str, &str)> {
 pub(super) fn parse(authority: &str) -> Result<(&str, u16), String> {
     let Some((host, port)) = split_host_port(authority) else {
         let is_bare_ipv6 = !authority.starts_with('[') && authority.contains(':');
-        let why = if is_bare_ipv6 { "too many colons" } else { "missing port" };
-        return Err(format!("address {authority}: {why} in address"));
+        let reason = if is_bare_ipv6 { "too many colons" } else { "missing port" };
+        return Err(format!("address {authority}: {reason} in address"));
     };
     match port.parse() {
         Ok(port) => Ok((host, port)),
@@ -58,7 +58,7 @@ pub fn without_zone(authority: &str) -> Cow<'_, str> {
 }
 
 /// A dual-stack socket reports an IPv4 address as `::ffff:a.b.c.d`. Logs and comparisons need the IPv4 form.
-pub(super) fn canonical(mut address: SocketAddr) -> SocketAddr {
+pub(super) fn to_canonical(mut address: SocketAddr) -> SocketAddr {
     address.set_ip(address.ip().to_canonical());
     address
 }

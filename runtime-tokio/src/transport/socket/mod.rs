@@ -11,13 +11,13 @@ mod seats;
 mod tests;
 
 pub use address::{parse_ip, split_host_port, unescape_zone, without_zone};
-pub use budget::{Budget, RESERVE_MIN, descriptor_limit};
+pub use budget::{ConnectionBudget, RESERVED_FDS_MIN, descriptor_limit};
 pub use dial::{dial, dial_unix};
 pub use listen::{Listener, bind, listen_address};
-pub use options::Options;
-pub use seats::{Port, Seat, SeatHandle};
+pub use options::SocketOptions;
+pub use seats::{ConnectionSlot, PortKind, SlotHandle};
 
-use crate::transport::tls::Greeted;
+use crate::transport::tls::SniFilter;
 use std::{
     io,
     net::{IpAddr, SocketAddr},
@@ -47,7 +47,7 @@ pub fn unix_path(url: &str) -> Option<(PathBuf, bool)> {
 }
 
 /// Formats an OS error as Go does: in lowercase, without the error number.
-pub(crate) fn go_text(error: &io::Error) -> String {
+pub(crate) fn go_error_message(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_lowercase()
 }
@@ -56,45 +56,45 @@ pub(crate) fn go_text(error: &io::Error) -> String {
 pub enum Stream {
     Tcp(TcpStream),
     /// A TCP connection from a [`Listener`].
-    Accepted(TcpStream, Seat),
-    Unix(UnixStream, Option<Seat>),
-    Tls(Box<Secured>),
+    Accepted(TcpStream, ConnectionSlot),
+    Unix(UnixStream, Option<ConnectionSlot>),
+    Tls(Box<TlsConnection>),
 }
 
 /// A connection with TLS.
 #[derive(Debug)]
-pub struct Secured {
-    stream: TlsStream<Greeted<Stream>>,
+pub struct TlsConnection {
+    stream: TlsStream<SniFilter<Stream>>,
     /// The common name in the client's verified certificate.
     common_name: Option<Arc<str>>,
 }
 
 /// A connection that is being moved from one reactor to another.
 #[derive(Debug)]
-pub enum Detached {
-    Tcp(std::net::TcpStream, Seat),
-    Unix(std::os::unix::net::UnixStream, Option<Seat>),
+pub enum DetachedStream {
+    Tcp(std::net::TcpStream, ConnectionSlot),
+    Unix(std::os::unix::net::UnixStream, Option<ConnectionSlot>),
 }
 
 impl Stream {
-    pub fn tls(stream: TlsStream<Greeted<Stream>>, common_name: Option<Arc<str>>) -> Stream {
-        Stream::Tls(Box::new(Secured { stream, common_name }))
+    pub fn tls(stream: TlsStream<SniFilter<Stream>>, common_name: Option<Arc<str>>) -> Stream {
+        Stream::Tls(Box::new(TlsConnection { stream, common_name }))
     }
 
     /// Deregisters a newly accepted connection from its reactor, so that it can move to another reactor.
-    pub fn detach(self) -> io::Result<Detached> {
+    pub fn detach(self) -> io::Result<DetachedStream> {
         match self {
-            Stream::Accepted(stream, seat) => Ok(Detached::Tcp(stream.into_std()?, seat)),
-            Stream::Unix(stream, seat) => Ok(Detached::Unix(stream.into_std()?, seat)),
+            Stream::Accepted(stream, slot) => Ok(DetachedStream::Tcp(stream.into_std()?, slot)),
+            Stream::Unix(stream, slot) => Ok(DetachedStream::Unix(stream.into_std()?, slot)),
             Stream::Tcp(_) | Stream::Tls(_) => Err(io::Error::other("this connection stays on its reactor")),
         }
     }
 
-    pub fn seat(&self) -> SeatHandle {
+    pub fn slot(&self) -> SlotHandle {
         match self {
-            Stream::Accepted(_, seat) | Stream::Unix(_, Some(seat)) => seat.handle(),
-            Stream::Tcp(_) | Stream::Unix(_, None) => SeatHandle::default(),
-            Stream::Tls(secured) => secured.stream.get_ref().0.stream.seat(),
+            Stream::Accepted(_, slot) | Stream::Unix(_, Some(slot)) => slot.handle(),
+            Stream::Tcp(_) | Stream::Unix(_, None) => SlotHandle::default(),
+            Stream::Tls(secured) => secured.stream.get_ref().0.stream.slot(),
         }
     }
 
@@ -102,7 +102,7 @@ impl Stream {
     pub fn client_address(&self) -> Option<SocketAddr> {
         match self {
             Stream::Tcp(stream) | Stream::Accepted(stream, _) => {
-                stream.peer_addr().ok().map(address::canonical)
+                stream.peer_addr().ok().map(address::to_canonical)
             }
             Stream::Unix(..) => None,
             Stream::Tls(secured) => secured.stream.get_ref().0.stream.client_address(),
@@ -113,7 +113,7 @@ impl Stream {
     pub fn server_address(&self) -> Option<SocketAddr> {
         match self {
             Stream::Tcp(stream) | Stream::Accepted(stream, _) => {
-                stream.local_addr().ok().map(address::canonical)
+                stream.local_addr().ok().map(address::to_canonical)
             }
             Stream::Unix(..) => None,
             Stream::Tls(secured) => secured.stream.get_ref().0.stream.server_address(),
@@ -148,17 +148,17 @@ impl Stream {
     }
 }
 
-impl Detached {
+impl DetachedStream {
     /// Registers the connection with the current reactor.
     pub fn attach(self) -> io::Result<Stream> {
         Ok(match self {
-            Detached::Tcp(stream, seat) => Stream::Accepted(TcpStream::from_std(stream)?, seat),
-            Detached::Unix(stream, seat) => Stream::Unix(UnixStream::from_std(stream)?, seat),
+            DetachedStream::Tcp(stream, slot) => Stream::Accepted(TcpStream::from_std(stream)?, slot),
+            DetachedStream::Unix(stream, slot) => Stream::Unix(UnixStream::from_std(stream)?, slot),
         })
     }
 }
 
-macro_rules! pass_on {
+macro_rules! delegate {
     ($stream:expr, $call:ident $(, $argument:expr)*) => {
         match $stream.get_mut() {
             Stream::Tcp(stream) | Stream::Accepted(stream, _) => Pin::new(stream).$call($($argument),*),
@@ -174,36 +174,36 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let read = ready!(pass_on!(self.as_mut(), poll_read, context, buffer));
-        if let Stream::Accepted(_, seat) | Stream::Unix(_, Some(seat)) = self.get_mut() {
-            seat.note_read();
+        let read = ready!(delegate!(self.as_mut(), poll_read, context, buffer));
+        if let Stream::Accepted(_, slot) | Stream::Unix(_, Some(slot)) = self.get_mut() {
+            slot.note_read();
         }
         Poll::Ready(read)
     }
 }
 
 /// A connection that can coalesce several consecutive writes into full packets (`MSG_MORE`).
-pub trait SendParts: AsyncWrite {
+pub trait CoalescingWrite: AsyncWrite {
     /// Whether the kernel coalesces this connection's writes into full packets.
-    fn joins_parts(&self) -> bool;
+    fn can_coalesce(&self) -> bool;
 
     /// Writes bytes with a hint that more follow. The kernel sends full packets and holds back the remainder.
-    fn poll_send_part(
+    fn poll_send_more(
         &mut self,
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>>;
 
     /// Flushes the partial packet that the kernel holds back.
-    fn send_rest(&mut self) -> io::Result<()>;
+    fn flush_coalesced(&mut self) -> io::Result<()>;
 }
 
-impl SendParts for Stream {
-    fn joins_parts(&self) -> bool {
+impl CoalescingWrite for Stream {
+    fn can_coalesce(&self) -> bool {
         detcd_platform::COALESCES_SENDS && matches!(self, Stream::Tcp(_) | Stream::Accepted(..))
     }
 
-    fn poll_send_part(
+    fn poll_send_more(
         &mut self,
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
@@ -222,7 +222,7 @@ impl SendParts for Stream {
         }
     }
 
-    fn send_rest(&mut self) -> io::Result<()> {
+    fn flush_coalesced(&mut self) -> io::Result<()> {
         match self {
             // Setting `TCP_NODELAY` makes Linux flush pending data, even if the option was already set.
             Stream::Tcp(stream) | Stream::Accepted(stream, _) => stream.set_nodelay(true),
@@ -233,7 +233,7 @@ impl SendParts for Stream {
 
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        pass_on!(self, poll_write, context, bytes)
+        delegate!(self, poll_write, context, bytes)
     }
 
     fn poll_write_vectored(
@@ -241,7 +241,7 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        pass_on!(self, poll_write_vectored, context, slices)
+        delegate!(self, poll_write_vectored, context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -249,10 +249,10 @@ impl AsyncWrite for Stream {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        pass_on!(self, poll_flush, context)
+        delegate!(self, poll_flush, context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        pass_on!(self, poll_shutdown, context)
+        delegate!(self, poll_shutdown, context)
     }
 }

@@ -7,7 +7,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const KEEPALIVE_PROBES: u32 = 9;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Options {
+pub struct SocketOptions {
     /// Idle time before the first TCP keepalive probe.
     pub keepalive_idle: Duration,
     /// `TCP_USER_TIMEOUT`: maximum time for sent data to stay unacknowledged.
@@ -18,16 +18,17 @@ pub struct Options {
     pub reuse_port: bool,
 }
 
-impl Options {
+impl SocketOptions {
     /// The options of etcd's `transport` package.
-    pub const DEFAULT: Options = Options {
+    pub const DEFAULT: SocketOptions = SocketOptions {
         keepalive_idle: Duration::from_secs(30),
         user_timeout: None,
         source: None,
         reuse_port: false,
     };
     /// The options of `etcd gateway`, which uses Go's default keepalive idle time.
-    pub const GATEWAY: Options = Options { keepalive_idle: Duration::from_secs(15), ..Options::DEFAULT };
+    pub const GATEWAY: SocketOptions =
+        SocketOptions { keepalive_idle: Duration::from_secs(15), ..SocketOptions::DEFAULT };
 
     /// Applies the options to a socket. On Linux, accepted connections inherit their listener's options.
     pub fn apply(&self, socket: &impl AsFd) -> io::Result<()> {

@@ -1,10 +1,10 @@
 //! The client side of a TLS connection.
 use super::{
     certified_key,
-    ciphers::{Suites, Versions},
+    ciphers::{CipherSuites, TlsVersions},
     files,
-    hello::Greeted,
-    verify::{Allowed, Verifier, handshake},
+    hello::SniFilter,
+    verify::{AllowedNames, Verifier, handshake},
 };
 use crate::transport::socket::Stream;
 use detcd_go_x509::{Purpose, Roots};
@@ -21,14 +21,14 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 /// Maximum wait for the server's first record after a TLS 1.3 handshake. A server without session tickets may send
 /// none.
-const ACCEPTED_MAX: Duration = Duration::from_secs(1);
+const ACCEPTANCE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How a client verifies server certificates.
-pub enum Verify {
-    Nothing,
+pub enum ServerVerification {
+    Skip,
     /// Trust the operating system's CAs.
-    System,
-    Against(Arc<Roots>),
+    SystemRoots,
+    CustomRoots(Arc<Roots>),
 }
 
 /// The paths of a client's TLS files. An empty path means unset.
@@ -53,8 +53,8 @@ impl Client {
 
     /// Loads the TLS files. Error messages match etcd's client.
     pub fn open(files: &ClientFiles) -> Result<Client, String> {
-        let provider = Arc::new(Suites::default().provider());
-        let own = match (files.cert.as_str(), files.key.as_str()) {
+        let provider = Arc::new(CipherSuites::default().provider());
+        let client_cert = match (files.cert.as_str(), files.key.as_str()) {
             ("", "") => None,
             (cert, key) if cert.is_empty() || key.is_empty() => {
                 return Err(format!("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]"));
@@ -62,11 +62,17 @@ impl Client {
             (cert, key) => Some(certified_key(&provider, cert, key)?),
         };
         let verify = match files.cacert.as_str() {
-            _ if files.skip_verify => Verify::Nothing,
-            "" => Verify::System,
-            file => Verify::Against(Arc::new(files::authorities(file)?)),
+            _ if files.skip_verify => ServerVerification::Skip,
+            "" => ServerVerification::SystemRoots,
+            file => ServerVerification::CustomRoots(Arc::new(files::read_ca_bundle(file)?)),
         };
-        Ok(Client(Arc::new(config(&provider, Versions::All, verify, Arc::new(Allowed::All), own)?)))
+        Ok(Client(Arc::new(config(
+            &provider,
+            TlsVersions::All,
+            verify,
+            Arc::new(AllowedNames::All),
+            client_cert,
+        )?)))
     }
 
     /// Performs the TLS handshake with `authority`, a host with an optional port. `protocols` is the ALPN list, in
@@ -77,8 +83,8 @@ impl Client {
         let connector = TlsConnector::from(self.0.clone());
         let connected = async {
             let connector = connector.with_alpn(protocols);
-            let mut stream = connector.connect(sent_name(name), Greeted::by_server(stream)).await?;
-            wait_accepted(&mut stream).await?;
+            let mut stream = connector.connect(sni_name(name), SniFilter::outgoing(stream)).await?;
+            wait_for_server_acceptance(&mut stream).await?;
             Ok(Stream::tls(stream.into(), None))
         };
         handshake(Some(name), connected).await
@@ -87,14 +93,14 @@ impl Client {
 
 /// Waits until the server has verified this client, which in TLS 1.3 happens after the client's handshake completes.
 /// Otherwise a rejection would surface in the first request, with a timing-dependent error.
-async fn wait_accepted(stream: &mut TlsStream<Greeted<Stream>>) -> io::Result<()> {
+async fn wait_for_server_acceptance(stream: &mut TlsStream<SniFilter<Stream>>) -> io::Result<()> {
     let (socket, session) = stream.get_mut();
     if session.protocol_version() != Some(ProtocolVersion::TLSv1_3) {
         return Ok(());
     }
     let mut record = [0; 1024];
     // A server sends session tickets if it accepts the client, and an alert if not.
-    let count = match timeout(ACCEPTED_MAX, socket.read(&mut record)).await {
+    let count = match timeout(ACCEPTANCE_TIMEOUT, socket.read(&mut record)).await {
         Ok(count) => count?,
         Err(_) => return Ok(()),
     };
@@ -121,22 +127,22 @@ fn server_name(authority: &str) -> &str {
 }
 
 /// The server name for SNI. IP addresses and invalid host names are not sent.
-fn sent_name(name: &str) -> ServerName<'static> {
-    let none = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0; 4])));
-    ServerName::try_from(name.to_string()).unwrap_or(none)
+fn sni_name(name: &str) -> ServerName<'static> {
+    let no_sni = ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0; 4])));
+    ServerName::try_from(name.to_string()).unwrap_or(no_sni)
 }
 
 pub fn config(
     provider: &Arc<CryptoProvider>,
-    versions: Versions,
-    verify: Verify,
-    allowed: Arc<Allowed>,
-    own: Option<Arc<CertifiedKey>>,
+    versions: TlsVersions,
+    verify: ServerVerification,
+    allowed: Arc<AllowedNames>,
+    client_cert: Option<Arc<CertifiedKey>>,
 ) -> Result<ClientConfig, String> {
     let roots = match verify {
-        Verify::Nothing => None,
-        Verify::System => Some(files::system_authorities()?),
-        Verify::Against(roots) => Some(roots),
+        ServerVerification::Skip => None,
+        ServerVerification::SystemRoots => Some(files::load_system_cas()?),
+        ServerVerification::CustomRoots(roots) => Some(roots),
     };
     if roots.as_ref().is_some_and(|roots| roots.certificates().is_empty()) {
         return Err("x509: the system has no certificate authorities; name a file with them".to_string());
@@ -147,9 +153,9 @@ pub fn config(
         .map_err(|error| error.to_string())?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match own {
+    let mut config = match client_cert {
         None => config.with_no_client_auth(),
-        Some(own) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+        Some(client_cert) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(client_cert))),
     };
     // Disable resumption, like Go's client: a resumed session would not verify the server again.
     config.resumption = Resumption::disabled();

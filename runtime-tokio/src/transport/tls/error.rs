@@ -3,19 +3,19 @@ use rustls::{AlertDescription, Error};
 use std::io;
 
 /// Go's error message for a failed TLS handshake or connection.
-pub fn go_text(error: &io::Error) -> String {
+pub fn go_error_message(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-        Some(error) => of_rustls(error),
+        Some(error) => rustls_error_message(error),
         None if error.kind() == io::ErrorKind::UnexpectedEof => "EOF".to_string(),
         // An error from the verifier already says why the certificate was rejected.
         None if error.get_ref().is_some() => error.to_string(),
-        None => crate::transport::socket::go_text(error),
+        None => crate::transport::socket::go_error_message(error),
     }
 }
 
-fn of_rustls(error: &Error) -> String {
+fn rustls_error_message(error: &Error) -> String {
     match error {
-        Error::AlertReceived(alert) => format!("remote error: tls: {}", alert_text(*alert)),
+        Error::AlertReceived(alert) => format!("remote error: tls: {}", alert_message(*alert)),
         Error::InvalidMessage(_) => "tls: first record does not look like a TLS handshake".to_string(),
         Error::NoCertificatesPresented => "tls: client didn't provide a certificate".to_string(),
         Error::PeerIncompatible(_) => format!("tls: {error}"),
@@ -23,8 +23,8 @@ fn of_rustls(error: &Error) -> String {
     }
 }
 
-fn alert_text(alert: AlertDescription) -> String {
-    let known = match alert {
+fn alert_message(alert: AlertDescription) -> String {
+    let message = match alert {
         AlertDescription::CloseNotify => "close notify",
         AlertDescription::UnexpectedMessage => "unexpected message",
         AlertDescription::BadRecordMac => "bad record MAC",
@@ -46,5 +46,5 @@ fn alert_text(alert: AlertDescription) -> String {
         AlertDescription::NoApplicationProtocol => "no application protocol",
         other => return format!("alert({})", u8::from(other)),
     };
-    known.to_string()
+    message.to_string()
 }

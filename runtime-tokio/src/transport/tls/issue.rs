@@ -1,7 +1,7 @@
 //! The generated certificates of `--auto-tls` and `--peer-auto-tls`.
 use crate::{
     process::{clock, log::log},
-    transport::socket::go_text,
+    transport::socket::go_error_message,
 };
 use detcd_driver::Level;
 use rcgen::{
@@ -20,17 +20,21 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// The files of a generated certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SelfSigned {
+pub struct SelfSignedFiles {
     pub cert: PathBuf,
     pub key: PathBuf,
 }
 
 /// Generates a self-signed certificate for `hosts` in `dir`. Like etcd, reuses an existing certificate.
-pub fn self_signed(folder: &Path, hosts: &[String], validity_years: u32) -> Result<SelfSigned, String> {
+pub fn ensure_self_signed(
+    dir: &Path,
+    hosts: &[String],
+    validity_years: u32,
+) -> Result<SelfSignedFiles, String> {
     if validity_years == 0 {
         return Err("selfSignedCertValidity is invalid,it should be greater than 0".to_string());
     }
-    let files = SelfSigned { cert: folder.join("cert.pem"), key: folder.join("key.pem") };
+    let files = SelfSignedFiles { cert: dir.join("cert.pem"), key: dir.join("key.pem") };
     if files.cert.exists() && files.key.exists() {
         return Ok(files);
     }
@@ -39,11 +43,11 @@ pub fn self_signed(folder: &Path, hosts: &[String], validity_years: u32) -> Resu
         let mut options = fs::OpenOptions::new();
         let file = options.write(true).create(true).truncate(true).mode(mode).open(path);
         let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-        written.map_err(|error| format!("open {}: {}", path.display(), go_text(&error)))
+        written.map_err(|error| format!("open {}: {}", path.display(), go_error_message(&error)))
     };
     // This may create the data directory as a parent, so all new directories get its mode, 0700.
-    let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    made.map_err(|error| format!("mkdir {}: {}", folder.display(), go_text(&error)))?;
+    let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    created.map_err(|error| format!("mkdir {}: {}", dir.display(), go_error_message(&error)))?;
     write(&files.key, &key, 0o600)?;
     write(&files.cert, &cert, 0o644)?;
     log(

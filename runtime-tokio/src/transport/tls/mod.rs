@@ -15,12 +15,12 @@ mod tests;
 mod verify;
 
 pub use accept::Security;
-pub use ciphers::{Suites, Versions, is_suite};
+pub use ciphers::{CipherSuites, TlsVersions, is_known_suite};
 pub use client::{Client, ClientFiles};
-pub use error::go_text;
-pub use issue::{SelfSigned, self_signed};
+pub use error::go_error_message;
+pub use issue::{SelfSignedFiles, ensure_self_signed};
 
-use crate::process::reload::{Expiry, FromFiles, Reload};
+use crate::process::reload::{Expiry, Reload, Reloadable};
 use detcd_go_x509::{Certificate, Purpose};
 use rustls::{
     ClientConfig, ServerConfig,
@@ -30,9 +30,9 @@ use rustls::{
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
-use verify::{Allowed, Verifier};
+use verify::{AllowedNames, Verifier};
 
-pub(crate) use hello::Greeted;
+pub(crate) use hello::SniFilter;
 
 /// The labels of peer and client traffic in log messages.
 pub const PEER: &str = "peer";
@@ -56,8 +56,8 @@ pub struct Settings {
     pub checks_client_address: bool,
     /// Whether the certificate comes from auto-TLS. If so, other members' certificates cannot be verified.
     pub is_self_signed: bool,
-    pub suites: Suites,
-    pub versions: Versions,
+    pub suites: CipherSuites,
+    pub versions: TlsVersions,
 }
 
 /// The reloadable TLS configuration for either client or peer traffic.
@@ -66,25 +66,25 @@ pub struct Tls {
     side: &'static str,
     /// A copy of [`Settings::checks_client_address`].
     checks_client_address: bool,
-    current: FromFiles<Loaded, String>,
+    current: Reloadable<LoadedConfig, String>,
 }
 
-struct Loaded {
+struct LoadedConfig {
     server: Arc<ServerConfig>,
     /// Verifies clients. `None` if they need no certificate.
-    clients: Option<Arc<Verifier>>,
+    client_verifier: Option<Arc<Verifier>>,
     /// The configuration for outgoing connections. An error if servers cannot be verified because the OS has no trusted
     /// CAs.
     client: Result<Arc<ClientConfig>, String>,
     /// The serial numbers of revoked certificates.
-    revoked: BTreeSet<Vec<u8>>,
+    revoked_serials: BTreeSet<Vec<u8>>,
     expiries: Vec<Expiry>,
 }
 
 impl Tls {
     /// Loads the TLS files for `side`, which is [`PEER`] or [`CLIENT`]. Error messages are meant for the operator.
     pub fn open(side: &'static str, settings: Settings) -> Result<Arc<Tls>, String> {
-        let given = [
+        let configured = [
             &settings.cert_file,
             &settings.key_file,
             &settings.client_cert_file,
@@ -92,9 +92,9 @@ impl Tls {
             &settings.trusted_ca_file,
             &settings.crl_file,
         ];
-        let files = given.into_iter().filter(|name| !name.is_empty()).map(PathBuf::from).collect();
+        let files = configured.into_iter().filter(|name| !name.is_empty()).map(PathBuf::from).collect();
         let checks_client_address = settings.checks_client_address;
-        let current = FromFiles::open(files, move || Loaded::read(side, &settings))?;
+        let current = Reloadable::open(files, move || LoadedConfig::read(side, &settings))?;
         Ok(Arc::new(Tls { side, checks_client_address, current }))
     }
 
@@ -114,8 +114,8 @@ impl Reload for Tls {
     }
 }
 
-impl Loaded {
-    fn read(side: &str, settings: &Settings) -> Result<Loaded, String> {
+impl LoadedConfig {
+    fn read(side: &str, settings: &Settings) -> Result<LoadedConfig, String> {
         let Settings { cert_file, key_file, client_cert_file, client_key_file, .. } = settings;
         if cert_file.is_empty() || key_file.is_empty() {
             return Err(format!(
@@ -128,55 +128,58 @@ impl Loaded {
             ));
         }
         let provider = Arc::new(settings.suites.provider());
-        let own = certified_key(&provider, cert_file, key_file)?;
-        let as_client = match client_cert_file.is_empty() {
-            true => own.clone(),
+        let own_cert = certified_key(&provider, cert_file, key_file)?;
+        let client_cert = match client_cert_file.is_empty() {
+            true => own_cert.clone(),
             false => certified_key(&provider, client_cert_file, client_key_file)?,
         };
         let trust = match settings.trusted_ca_file.as_str() {
             "" => None,
-            file => Some(Arc::new(files::authorities(file)?)),
+            file => Some(Arc::new(files::read_ca_bundle(file)?)),
         };
-        let revoked = match settings.crl_file.as_str() {
+        let revoked_serials = match settings.crl_file.as_str() {
             "" => BTreeSet::new(),
-            file => files::revoked(file)?,
+            file => files::read_revoked_serials(file)?,
         };
-        let mut expiries = vec![Expiry { file: cert_file.clone(), at_secs: expiry(&parsed(&own.cert)) }];
+        let mut expiries =
+            vec![Expiry { file: cert_file.clone(), at_secs: earliest_expiry(&parse_chain(&own_cert.cert)) }];
         if !client_cert_file.is_empty() {
-            let at_secs = expiry(&parsed(&as_client.cert));
+            let at_secs = earliest_expiry(&parse_chain(&client_cert.cert));
             expiries.push(Expiry { file: client_cert_file.clone(), at_secs });
         }
         if let Some(trust) = &trust {
-            let at_secs = expiry(trust.certificates());
+            let at_secs = earliest_expiry(trust.certificates());
             expiries.push(Expiry { file: settings.trusted_ca_file.clone(), at_secs });
         }
-        let allowed = Arc::new(Allowed::new(&settings.allowed_cns, &settings.allowed_hostnames)?);
-        let clients = match &trust {
-            None if settings.client_cert_auth => Some(files::system_authorities()?),
-            given => given.clone(),
+        let allowed = Arc::new(AllowedNames::new(&settings.allowed_cns, &settings.allowed_hostnames)?);
+        let client_verifier = match &trust {
+            None if settings.client_cert_auth => Some(files::load_system_cas()?),
+            configured => configured.clone(),
         };
-        let clients = clients
+        let client_verifier = client_verifier
             .map(|roots| Arc::new(Verifier::new(Purpose::Client, Some(roots), allowed.clone(), &provider)));
-        let mut server = server_config(settings, &provider, own, clients.clone())?;
+        let mut server = server_config(settings, &provider, own_cert, client_verifier.clone())?;
         // Members talk HTTP/1.1; gRPC clients require h2.
         let protocols: &[&str] = if side == PEER { &["http/1.1"] } else { &["h2", "http/1.1"] };
         server.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         let trust = match settings.is_self_signed {
-            true => client::Verify::Nothing,
-            false => trust.map_or(client::Verify::System, client::Verify::Against),
+            true => client::ServerVerification::Skip,
+            false => {
+                trust.map_or(client::ServerVerification::SystemRoots, client::ServerVerification::CustomRoots)
+            }
         };
         let client =
-            client::config(&provider, settings.versions, trust, allowed, Some(as_client)).map(Arc::new);
-        Ok(Loaded { server: Arc::new(server), clients, client, revoked, expiries })
+            client::config(&provider, settings.versions, trust, allowed, Some(client_cert)).map(Arc::new);
+        Ok(LoadedConfig { server: Arc::new(server), client_verifier, client, revoked_serials, expiries })
     }
 }
 
-fn parsed(chain: &[CertificateDer<'_>]) -> Vec<Certificate> {
+fn parse_chain(chain: &[CertificateDer<'_>]) -> Vec<Certificate> {
     chain.iter().filter_map(|der| Certificate::parse(der).ok()).collect()
 }
 
 /// The earliest expiry of `certificates`, in seconds since the Unix epoch; 0 if there are none.
-fn expiry(certificates: &[Certificate]) -> u64 {
+fn earliest_expiry(certificates: &[Certificate]) -> u64 {
     let ends =
         certificates.iter().map(|certificate| u64::try_from(certificate.not_after).unwrap_or_default());
     ends.min().unwrap_or_default()
@@ -185,7 +188,7 @@ fn expiry(certificates: &[Certificate]) -> u64 {
 fn server_config(
     settings: &Settings,
     provider: &Arc<CryptoProvider>,
-    own: Arc<CertifiedKey>,
+    own_cert: Arc<CertifiedKey>,
     clients: Option<Arc<Verifier>>,
 ) -> Result<ServerConfig, String> {
     let text = |error: rustls::Error| error.to_string();
@@ -196,22 +199,22 @@ fn server_config(
         None => builder.with_client_cert_verifier(WebPkiClientVerifier::no_client_auth()),
         Some(verifier) => builder.with_client_cert_verifier(verifier),
     };
-    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own_cert)));
     config.ticketer = aws_lc_rs::Ticketer::new().map_err(text)?;
     Ok(config)
 }
 
 /// The common name in the first certificate of a file; empty if it has none.
 pub fn common_name(file: &str) -> Result<String, String> {
-    let own = Certificate::parse(&files::chain(file)?[0]).map_err(|error| error.to_string())?;
-    Ok(own.common_name)
+    let own_cert = Certificate::parse(&files::cert_chain(file)?[0]).map_err(|error| error.to_string())?;
+    Ok(own_cert.common_name)
 }
 
 fn certified_key(provider: &CryptoProvider, cert: &str, key: &str) -> Result<Arc<CertifiedKey>, String> {
-    let chain = files::chain(cert)?;
-    let own = Certificate::parse(&chain[0]).map_err(|error| format!("{cert}: {error}"))?;
-    let signing = files::private_key(provider, key)?;
-    match signing.public_key().is_none_or(|info| *info == *own.public_key_info) {
+    let chain = files::cert_chain(cert)?;
+    let own_cert = Certificate::parse(&chain[0]).map_err(|error| format!("{cert}: {error}"))?;
+    let signing = files::read_private_key(provider, key)?;
+    match signing.public_key().is_none_or(|info| *info == *own_cert.public_key_info) {
         true => Ok(Arc::new(CertifiedKey::new(chain, signing))),
         false => Err("tls: private key does not match public key".to_string()),
     }

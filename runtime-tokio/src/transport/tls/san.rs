@@ -16,7 +16,7 @@ pub async fn check(certificate: &Certificate, address: IpAddr) -> Result<(), Str
         let valid: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         return Err(format!("x509: certificate is valid for {}, not {address}", valid.join(", ")));
     }
-    let resolver = Resolver::of_system();
+    let resolver = Resolver::from_system();
     let names = resolver.names(address).await.unwrap_or_default();
     if names.iter().any(|name| dns_names.iter().any(|pattern| matches(pattern, name))) {
         return Ok(());
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wildcard_covers_the_names_below_it() {
+    fn a_wildcard_matches_subdomains_at_any_depth() {
         for (pattern, name, is_match) in [
             ("*.etcd.svc", "etcd-0.etcd.svc.", true),
             ("*.etcd.svc", "a.etcd-0.etcd.svc", true),

@@ -13,18 +13,18 @@ use std::{cell::RefCell, io, sync::Arc};
 
 /// The names that a certificate must have: `--client-cert-allowed-hostname` and the similar flags.
 #[derive(Debug)]
-pub enum Allowed {
+pub enum AllowedNames {
     All,
     CommonNames(Vec<String>),
     Hostnames(Vec<String>),
 }
 
-impl Allowed {
-    pub fn new(common_names: &[String], hostnames: &[String]) -> Result<Allowed, String> {
+impl AllowedNames {
+    pub fn new(common_names: &[String], hostnames: &[String]) -> Result<AllowedNames, String> {
         match (common_names, hostnames) {
-            ([], []) => Ok(Allowed::All),
-            (names, []) => Ok(Allowed::CommonNames(names.to_vec())),
-            ([], names) => Ok(Allowed::Hostnames(names.to_vec())),
+            ([], []) => Ok(AllowedNames::All),
+            (names, []) => Ok(AllowedNames::CommonNames(names.to_vec())),
+            ([], names) => Ok(AllowedNames::Hostnames(names.to_vec())),
             (cns, names) => Err(format!(
                 "AllowedCNs and AllowedHostnames are mutually exclusive (cns={cns:?}, hostnames={names:?})"
             )),
@@ -34,9 +34,11 @@ impl Allowed {
     fn permits(&self, certificate: &Certificate) -> bool {
         match self {
             _ if seeded_bugs::allows_every_name() => true,
-            Allowed::All => true,
-            Allowed::CommonNames(names) => names.contains(&certificate.common_name),
-            Allowed::Hostnames(names) => names.iter().any(|name| certificate.verify_hostname(name).is_ok()),
+            AllowedNames::All => true,
+            AllowedNames::CommonNames(names) => names.contains(&certificate.common_name),
+            AllowedNames::Hostnames(names) => {
+                names.iter().any(|name| certificate.verify_hostname(name).is_ok())
+            }
         }
     }
 }
@@ -44,31 +46,31 @@ impl Allowed {
 /// Per-handshake state that rustls cannot carry: the dialled name, which need not be a valid host name, and the reason
 /// why a certificate was rejected.
 #[derive(Default)]
-struct Handshake {
+struct HandshakeContext {
     name: Option<String>,
-    refusal: Option<String>,
+    rejection_reason: Option<String>,
 }
 
 tokio::task_local! {
-    static HANDSHAKE: RefCell<Handshake>;
+    static HANDSHAKE: RefCell<HandshakeContext>;
 }
 
 /// Runs a handshake. If it fails because of the other side's certificate, its error says why. `name`: the host that a client
 /// has dialled.
 pub async fn handshake<T>(name: Option<&str>, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let handshake = Handshake { name: name.map(str::to_string), refusal: None };
+    let handshake = HandshakeContext { name: name.map(str::to_string), rejection_reason: None };
     let work = async {
         let done = work.await;
-        let refusal = HANDSHAKE.with(|handshake| handshake.borrow_mut().refusal.take());
-        done.map_err(|error| refusal.map_or(error, io::Error::other))
+        let rejection_reason = HANDSHAKE.with(|handshake| handshake.borrow_mut().rejection_reason.take());
+        done.map_err(|error| rejection_reason.map_or(error, io::Error::other))
     };
     HANDSHAKE.scope(RefCell::new(handshake), work).await
 }
 
 /// Stores the rejection reason for the current handshake, and returns the rustls error that selects the TLS alert.
-fn refused(reason: String, alert: CertificateError) -> Error {
+fn record_rejection(reason: String, alert: CertificateError) -> Error {
     // Tests may call the verifier outside a `HANDSHAKE` scope.
-    HANDSHAKE.try_with(|handshake| handshake.borrow_mut().refusal = Some(reason)).ok();
+    HANDSHAKE.try_with(|handshake| handshake.borrow_mut().rejection_reason = Some(reason)).ok();
     Error::InvalidCertificate(alert)
 }
 
@@ -77,47 +79,49 @@ pub struct Verifier {
     purpose: Purpose,
     /// The trusted CAs; `None` accepts every certificate.
     roots: Option<Arc<Roots>>,
-    allowed: Arc<Allowed>,
+    allowed_names: Arc<AllowedNames>,
     schemes: Vec<SignatureScheme>,
     /// The subjects of the trusted CAs, sent so that a client with several certificates can choose.
-    hints: Vec<DistinguishedName>,
+    ca_subjects: Vec<DistinguishedName>,
 }
 
 impl Verifier {
     pub fn new(
         purpose: Purpose,
         roots: Option<Arc<Roots>>,
-        allowed: Arc<Allowed>,
+        allowed_names: Arc<AllowedNames>,
         provider: &CryptoProvider,
     ) -> Verifier {
         let schemes = provider.signature_verification_algorithms.supported_schemes();
-        let authorities = roots.iter().flat_map(|roots| roots.certificates());
-        let hints = authorities.map(|authority| authority.subject.clone().into()).collect();
-        Verifier { purpose, roots, allowed, schemes, hints }
+        let cas = roots.iter().flat_map(|roots| roots.certificates());
+        let ca_subjects = cas.map(|ca| ca.subject.clone().into()).collect();
+        Verifier { purpose, roots, allowed_names, schemes, ca_subjects }
     }
 
     /// Verifies a certificate chain, leaf first, and returns the leaf. `now` is in seconds since the Unix epoch.
-    pub fn check(&self, shown: &[&[u8]], name: Option<&str>, now: i64) -> Result<Certificate, Error> {
+    pub fn check(&self, chain: &[&[u8]], name: Option<&str>, now: i64) -> Result<Certificate, Error> {
         let refuse = |error: detcd_go_x509::Error| {
             let alert = match self.purpose {
                 Purpose::Client if error.is_unknown_issuer() => CertificateError::UnknownIssuer,
                 Purpose::Client if error.is_expired() => CertificateError::Expired,
                 _ => CertificateError::BadEncoding,
             };
-            refused(error.0, alert)
+            record_rejection(error.0, alert)
         };
         let (leaf, is_verified) = match &self.roots {
             Some(roots) => {
-                (detcd_go_x509::verify(shown, roots, self.purpose, name, now).map_err(refuse)?, true)
+                (detcd_go_x509::verify(chain, roots, self.purpose, name, now).map_err(refuse)?, true)
             }
-            None => (Certificate::parse(shown.first().unwrap_or(&&[][..])).map_err(refuse)?, false),
+            None => (Certificate::parse(chain.first().unwrap_or(&&[][..])).map_err(refuse)?, false),
         };
         // As in etcd, only a verified certificate can match the allowed names.
-        match matches!(*self.allowed, Allowed::All) || is_verified && self.allowed.permits(&leaf) {
+        match matches!(*self.allowed_names, AllowedNames::All)
+            || is_verified && self.allowed_names.permits(&leaf)
+        {
             true => Ok(leaf),
             false => {
                 let reason = "client certificate authentication failed".to_string();
-                Err(refused(reason, CertificateError::NotValidForName))
+                Err(record_rejection(reason, CertificateError::NotValidForName))
             }
         }
     }
@@ -125,12 +129,12 @@ impl Verifier {
     fn check_chain(
         &self,
         leaf: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
-        let shown: Vec<&[u8]> = [leaf].into_iter().chain(others).map(AsRef::as_ref).collect();
+        let chain: Vec<&[u8]> = [leaf].into_iter().chain(intermediates).map(AsRef::as_ref).collect();
         let name = HANDSHAKE.try_with(|handshake| handshake.borrow().name.clone()).ok().flatten();
-        self.check(&shown, name.as_deref(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX)).map(drop)
+        self.check(&chain, name.as_deref(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX)).map(drop)
     }
 
     fn check_signature(
@@ -158,16 +162,16 @@ impl Verifier {
             Purpose::Server => "server",
         };
         let verified = Certificate::parse(certificate).and_then(|certificate| {
-            certificate.verify_signature(scheme, &hello::restored(message), signed.signature())
+            certificate.verify_signature(scheme, &hello::with_original_sni(message), signed.signature())
         });
         verified.map(|()| HandshakeSignatureValid::assertion()).map_err(|error| {
             let reason = format!("tls: invalid signature by the {side} certificate: {error}");
-            refused(reason, CertificateError::BadSignature)
+            record_rejection(reason, CertificateError::BadSignature)
         })
     }
 }
 
-macro_rules! signatures {
+macro_rules! impl_signature_methods {
     () => {
         fn verify_tls12_signature(
             &self,
@@ -195,34 +199,34 @@ macro_rules! signatures {
 
 impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &self.hints
+        &self.ca_subjects
     }
 
     fn verify_client_cert(
         &self,
         leaf: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check_chain(leaf, others, now).map(|()| ClientCertVerified::assertion())
+        self.check_chain(leaf, intermediates, now).map(|()| ClientCertVerified::assertion())
     }
 
-    signatures!();
+    impl_signature_methods!();
 }
 
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         _usable_name: &ServerName<'_>,
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check_chain(leaf, others, now).map(|()| ServerCertVerified::assertion())
+        self.check_chain(leaf, intermediates, now).map(|()| ServerCertVerified::assertion())
     }
 
-    signatures!();
+    impl_signature_methods!();
 }
 
 #[cfg(test)]

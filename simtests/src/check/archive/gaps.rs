@@ -110,7 +110,7 @@ impl Gaps {
 observer! {
     impl Observer for Gaps (&mut self, _) {
         Booting { member } => { self.seen.lock().has_from.remove(&member); }
-        Reached { member, milestone, replica } if matches!(milestone, Milestone::Configured) => {
+        Reached { member, milestone, replica } if matches!(milestone, Milestone::MembershipApplied) => {
             self.configured(member, replica)
         }
     }

@@ -95,8 +95,8 @@ impl ArchiveCheck {
         let restorable = self.restorable(&self.store.ever);
         (0..cluster.len()).find_map(|slot: Slot| {
             let (node, _) = cluster.node(slot)?;
-            let (status, _) = node.archive()?;
-            let (member, archived, buffered) = (slot + 1, status.archived, status.buffer_bytes);
+            let (status, _) = node.archive_status()?;
+            let (member, archived, buffered) = (slot + 1, status.archived_index, status.buffer_bytes);
             if archived > restorable {
                 return Some(format!(
                     "m{member} reports entry {archived} as archived, and only {restorable} is"
@@ -119,13 +119,14 @@ impl ArchiveCheck {
             + cluster.config(0).request_timeout().as_nanos()
             + 2_000_000_000;
         loop {
-            let status = |slot| Some((slot, cluster.node(slot)?.0.archive()?.0));
+            let status = |slot| Some((slot, cluster.node(slot)?.0.archive_status()?.0));
             let statuses: Vec<_> = cluster.living().into_iter().filter_map(status).collect();
-            let lagging = statuses.iter().find(|(_, status)| status.is_uploader && status.archived < applied);
+            let lagging =
+                statuses.iter().find(|(_, status)| status.is_uploader && status.archived_index < applied);
             let is_over = cluster.handle().now() >= deadline || cluster.has_violation();
             match lagging {
                 Some((slot, status)) if is_over => {
-                    let (member, archived) = (slot + 1, status.archived);
+                    let (member, archived) = (slot + 1, status.archived_index);
                     return Some(format!(
                         "m{member} has archived entry {archived} of {applied}, long after everything healed"
                     ));

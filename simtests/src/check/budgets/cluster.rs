@@ -43,7 +43,7 @@ impl Observer for WithinLimits {
         let counted = self
             .0
             .running(world, member)
-            .map_or(0, |node| node.meters().memory_counted.get() + node.unread().bytes());
+            .map_or(0, |node| node.meters().memory_accounted.get() + node.unread_budget().used_bytes());
         if self.1.memory.is_some_and(|limit| counted > limit) {
             world.report_violation(CHECKER, format!("member {member} takes {counted} bytes of memory"));
         }

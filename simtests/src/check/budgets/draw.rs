@@ -60,8 +60,9 @@ impl Draw {
 
     pub fn config(&self, slot: Slot) -> Config {
         // A simulated process has no memory beside what it counts.
-        let memory =
-            self.memory.map(|limit| MemoryBudget { state: limit / 10 * 7, ..MemoryBudget::of_limit(limit) });
+        let memory = self
+            .memory
+            .map(|limit| MemoryBudget { state: limit / 10 * 7, ..MemoryBudget::from_limit(limit) });
         let slice = 4096;
         Config {
             heartbeat_interval: Span::millis(30),

@@ -163,7 +163,8 @@ impl Access {
             logins.filter(|login| !model.auth.tokens.contains_key(&login.token)).collect();
         for (slot, _) in cluster.updates().filter(|(_, update)| update.raft_status.applied >= end) {
             let Some((node, _)) = cluster.node(slot) else { continue };
-            let is_known = |login: &&&Login| node.asked_by(Caller::with_token(&login.token)).user().is_some();
+            let is_known =
+                |login: &&&Login| node.with_caller(Caller::with_token(&login.token)).user_name().is_some();
             if let Some(Login { user, token, .. }) = ended.iter().find(is_known) {
                 return Err(format!("m{} still knows the ended token {token:?} of {user}", slot + 1));
             }

@@ -43,7 +43,7 @@ impl Backlogs {
         let foreign = keyspace.revision() - made;
         let known = self.0.get_mut(&slot).filter(|known| known.life == life && known.foreign >= foreign);
         if let Some(Backlog { bound, puts_max, foreign: before, puts_before, .. }) = known
-            && keyspace.compacted_physically() < *bound
+            && keyspace.physical_compact_revision() < *bound
         {
             *before = foreign;
             let puts = std::mem::replace(puts_before, puts);
@@ -56,7 +56,7 @@ impl Backlogs {
         }
         // One walk over the records for the compaction under way, and more for those that wait.
         let walks = 1 + keyspace.pending_compactions().div_ceil(joined_max) as u64;
-        let visits = keyspace.records() as u64 + keyspace.bytes_total() / BYTES_PER_VISIT;
+        let visits = keyspace.record_count() as u64 + keyspace.bytes_total() / BYTES_PER_VISIT;
         let puts_max = puts + walks * visits / earned_min();
         self.0.insert(
             slot,

@@ -8,14 +8,14 @@ pub async fn all_removed(cluster: &Cluster) -> Option<String> {
     let (handle, settings) = (cluster.handle(), cluster.settings());
     let surplus = |slot| {
         let keyspace = cluster.update(slot)?.view.keyspace.clone();
-        let surplus = keyspace.records().saturating_sub(readable(&keyspace));
+        let surplus = keyspace.record_count().saturating_sub(readable(&keyspace));
         (surplus > 0).then_some((surplus, keyspace.compact_revision()))
     };
     // Each pending compaction visits every record, and a slice may visit only one. Another may begin meanwhile.
     let visits = |slot| {
         let update = cluster.update(slot)?;
         let keyspace = &update.view.keyspace;
-        Some(keyspace.records() * (keyspace.pending_compactions() + 1))
+        Some(keyspace.record_count() * (keyspace.pending_compactions() + 1))
     };
     let slices = cluster.living().into_iter().filter_map(visits).max().unwrap_or(0) as u64;
     let deadline = handle.now() + settings.compaction_pause.times(2 * slices).as_nanos() + 1_000_000_000;
@@ -37,7 +37,7 @@ pub async fn all_removed(cluster: &Cluster) -> Option<String> {
 fn readable(keyspace: &Keyspace) -> usize {
     let bound = keyspace.compact_revision();
     if bound <= 0 {
-        return keyspace.records();
+        return keyspace.record_count();
     }
     let everything = KeyRange::all();
     let before = keyspace.range(&everything, bound).filter(|record| record.mod_revision() < bound);

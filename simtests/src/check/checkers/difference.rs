@@ -65,7 +65,11 @@ pub fn difference((one, name): (&View, &str), (other, other_name): (&View, &str)
 pub fn is_equal(one: &View, other: &View) -> bool {
     fn fields(record: &Record) -> (&[u8], &[u8], [i64; 5]) {
         let (made, created) = (record.mod_revision(), record.create_revision());
-        (record.key(), record.value(), [made, record.sub(), created, record.version(), record.lease()])
+        (
+            record.key(),
+            record.value(),
+            [made, record.sub_revision(), created, record.version(), record.lease()],
+        )
     }
     let rest = |view: &View| {
         let View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade } = view;
@@ -106,7 +110,7 @@ fn parts(view: &View) -> BTreeMap<StatePart, String> {
         (StatePart::Authentication, authentication(view)),
     ]);
     for record in keyspace.changes(0) {
-        parts.insert(StatePart::Change(record.mod_revision(), record.sub()), change(record));
+        parts.insert(StatePart::Change(record.mod_revision(), record.sub_revision()), change(record));
     }
     if bound > 0 {
         for record in keyspace.range(&KeyRange::all(), bound) {

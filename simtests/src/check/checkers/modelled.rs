@@ -181,7 +181,7 @@ fn last_states(cluster: &Cluster) -> Vec<Sample> {
 /// The content of a view's file; None if it cannot be read.
 fn stored(view: &View, log_position: &LogPosition) -> Option<Box<Backend>> {
     let (mut image, mut file) = (Image::new(view.clone(), log_position), Vec::new());
-    while image.next(1 << 20, &mut file) {}
+    while image.write_next(1 << 20, &mut file) {}
     Backend::read(&file).map(Box::new)
 }
 
@@ -302,7 +302,7 @@ fn compare_pairs(model: &Model, view: &View, at: i64) -> Compared {
 }
 
 fn compare_hash(model: &Model, view: &View, at: i64) -> Compared {
-    let answer = query::Hashing::new(view, at).map(|mut hashing| hashing.step(usize::MAX));
+    let answer = query::HashKvJob::new(view, at).map(|mut hashing| hashing.step(usize::MAX));
     let answer = match answer {
         Ok(answer) => answer.expect("the budget covers every change"),
         // Members forget the hashes of older compactions.

@@ -194,7 +194,7 @@ mod tests {
             view,
             changes: Vec::new(),
             entries: Vec::new(),
-            is_jump: false,
+            is_from_snapshot: false,
             raft_status: RaftStatus::default(),
             log_position: Default::default(),
             tally: Default::default(),

@@ -51,14 +51,17 @@ impl Queues {
         while !stopped() {
             for slot in 0..cluster.len() {
                 let Some((node, life)) = cluster.node(slot) else { continue };
-                let (loads, update) = (node.loads(), node.latest());
+                let (loads, update) = (node.queue_lengths(), node.latest());
                 drop(node);
                 if let Some(text) = backlogs.check(slot, life, &update, joined_max) {
                     handle.enter(|world| world.report_violation("compaction", text));
                 }
                 self.0.fetch_add(1, Ordering::Relaxed);
-                let queues =
-                    [("inbox", loads.inbox), ("gate", loads.pending), ("hubs' post", loads.hub_inbox)];
+                let queues = [
+                    ("inbox", loads.inbox),
+                    ("gate", loads.pending_requests_peak),
+                    ("hubs' post", loads.hub_inbox),
+                ];
                 for (name, waiting) in queues {
                     if let Some(text) = fault(name, waiting) {
                         let text = format!("m{}: {text}", slot + 1);

@@ -123,7 +123,7 @@ impl Inner {
                 sums.push((at, StableHasher::default()));
             }
             let Some((_, sum)) = sums.last_mut() else { continue };
-            sum.write_i64(record.sub());
+            sum.write_i64(record.sub_revision());
             sum.write_i64(record.create_revision());
             sum.write_i64(record.version());
             sum.write_i64(record.lease());

@@ -4,7 +4,7 @@ use super::images::Images;
 use crate::world::wal::{CHECKPOINTS, FOLDER, Record, has_entry, is_log, outline, read, records};
 use detcd_core::{
     checkpoint::snap,
-    wal::{Replayed, Start},
+    wal::{CheckpointPosition, ReplayedWal},
 };
 use detcd_runtime_sim::{Slot, World, disk::DiskContents, observer};
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,13 +83,13 @@ impl Checkpoints {
     }
 
     /// The checkpoints that the member can start from with this log, if they do not suffice.
-    fn too_few_starts(&self, member: Slot, log: &Replayed, disk: &DiskContents) -> Option<Vec<u64>> {
-        if log.check(Start::default()).is_ok() {
+    fn too_few_starts(&self, member: Slot, log: &ReplayedWal, disk: &DiskContents) -> Option<Vec<u64>> {
+        if log.check_continues_from(CheckpointPosition::default()).is_ok() {
             return None;
         }
-        let usable = log.starts().filter(|start| {
+        let usable = log.committed_checkpoints().filter(|start| {
             let image = format!("{CHECKPOINTS}/{}", snap::image_name(start.index));
-            start.index > 0 && disk.exists(&image) && log.check(*start).is_ok()
+            start.index > 0 && disk.exists(&image) && log.check_continues_from(*start).is_ok()
         });
         let mut indexes: Vec<u64> = usable.map(|start| start.index).collect();
         indexes.sort_unstable();

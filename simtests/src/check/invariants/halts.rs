@@ -5,7 +5,7 @@ use crate::{
     world::nemesis::{BOOTED, names_damage, names_flip},
     world::wal::is_log,
 };
-use detcd_core::store::CHANGED_VALUE;
+use detcd_core::store::CORRUPT_VALUE_MESSAGE;
 use detcd_runtime_sim::{Slot, World, observer};
 
 /// The error text of a failed disk. A full disk has another one, and is no reason to halt.
@@ -53,7 +53,7 @@ impl HaltsWithReason {
 }
 
 fn halted(member: Slot, why: &str, world: &mut World) {
-    let has_changed_value = why == CHANGED_VALUE && world.disk(member).has_changed_pages();
+    let has_changed_value = why == CORRUPT_VALUE_MESSAGE && world.disk(member).has_changed_pages();
     let names_file = names_damage(world, member, why) || names_flip(world, member, why);
     if !why.contains(EXCUSE) && !names_file && !has_changed_value {
         world.report_violation("recovery", format!("m{} gives up: {why}", member + 1));

@@ -1,7 +1,7 @@
 //! Reads the images of checkpoints completely, but loads no row of the keyspace twice: the images of a run share most.
 use detcd_core::{
     SeededBugs,
-    checkpoint::{Damage, Loading, LogPosition, Sink, Sums, Walk, snap},
+    checkpoint::{Checksums, Damage, LogPosition, PageWalker, RowSink, StateBuilder, snap},
     store::parse_revision,
 };
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub struct Images {
     /// The newest image that was read at each index, by its checksums, and its log position. Members write equal images
     /// of equal states, so most need not be read.
-    read: BTreeMap<u64, (Sums, LogPosition)>,
+    read: BTreeMap<u64, (Checksums, LogPosition)>,
     sound: SoundRows,
 }
 
@@ -21,28 +21,28 @@ impl Images {
     /// The log position in an image, if the image is complete.
     pub fn position(&mut self, files: &BTreeMap<&str, &[u8]>, index: u64) -> Result<LogPosition, String> {
         let image = files.get(snap::image_name(index).as_str()).ok_or("its image is not safe")?;
-        let sums = files.get(snap::sums_name(index).as_str()).ok_or("its sums are not safe")?;
-        let sums = Sums::decode(sums).ok_or("its sums are damaged")?;
+        let sums = files.get(snap::checksums_name(index).as_str()).ok_or("its sums are not safe")?;
+        let sums = Checksums::decode(sums).ok_or("its sums are damaged")?;
         let part = |offset: u64, len: usize| {
             let at = usize::try_from(offset).unwrap_or(usize::MAX).min(image.len());
             &image[at..at.saturating_add(len).min(image.len())]
         };
         for block in 0..sums.blocks() {
-            let (offset, len) = sums.place(block);
-            if !sums.is_sound(block, part(offset, len)) {
+            let (offset, len) = sums.block_extent(block);
+            if !sums.is_block_valid(block, part(offset, len)) {
                 return Err(format!("its image is damaged at byte {offset}"));
             }
         }
         if let Some((_, log_position)) = self.read.get(&index).filter(|(known, _)| *known == sums) {
             return Ok(log_position.clone());
         }
-        let loading = Loading::new(0, SeededBugs::NONE);
+        let loading = StateBuilder::new(0, SeededBugs::NONE);
         let rows = Rows { loading, sound: &mut self.sound, in_keyspace: false, revision: None };
-        let mut walk = Walk::through(image.len() as u64, rows);
-        while let Some((offset, len)) = walk.wants() {
-            walk.give(part(offset, len)).map_err(|damage| damage.to_string())?;
+        let mut walk = PageWalker::with_sink(image.len() as u64, rows);
+        while let Some((offset, len)) = walk.next_read() {
+            walk.feed(part(offset, len)).map_err(|damage| damage.to_string())?;
         }
-        let finish = |rows: Rows<'_>| rows.loading.finish().map_err(|why| Damage { page: 0, why });
+        let finish = |rows: Rows<'_>| rows.loading.finish().map_err(|reason| Damage { page: 0, reason });
         let loaded = walk.into_sink().and_then(finish).map_err(|damage| damage.to_string())?;
         self.read.insert(index, (sums, loaded.log_position.clone()));
         Ok(loaded.log_position)
@@ -51,28 +51,28 @@ impl Images {
 
 /// Loads an image without the rows of the keyspace that are known to be sound.
 struct Rows<'a> {
-    loading: Loading,
+    loading: StateBuilder,
     sound: &'a mut SoundRows,
     in_keyspace: bool,
     /// The revision of the last row of the keyspace that was read.
     revision: Option<(i64, i64)>,
 }
 
-impl Sink for Rows<'_> {
-    fn enter(&mut self, bucket: &[u8]) -> bool {
+impl RowSink for Rows<'_> {
+    fn enter_bucket(&mut self, bucket: &[u8]) -> bool {
         self.in_keyspace = bucket == b"key";
-        self.loading.enter(bucket)
+        self.loading.enter_bucket(bucket)
     }
 
-    fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
+    fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
         let row = if self.in_keyspace { parse_revision(key) } else { None };
-        let Some(row) = row else { return self.loading.row(key, value) };
+        let Some(row) = row else { return self.loading.visit_row(key, value) };
         // The walk compares keys, which can differ in the mark of a tombstone alone.
         if self.revision.replace(row.0) == Some(row.0) {
             return Err("revisions out of order");
         }
         if self.sound.get(&row).is_none_or(|known| known != value) {
-            self.loading.row(key, value)?;
+            self.loading.visit_row(key, value)?;
             self.sound.insert(row, value.to_vec());
         }
         Ok(())

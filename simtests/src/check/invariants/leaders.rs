@@ -134,7 +134,7 @@ observer! {
         Booting { member } => { self.members[member] = Member { id: world.id_of(member), ..Member::default() }; }
         Sending { from, message, .. } => { self.sending(from, message, world) }
         Delivering { to, message, .. } => { self.members[to].delivering(message) }
-        Reached { member, milestone: Milestone::Configured, replica } => {
+        Reached { member, milestone: Milestone::MembershipApplied, replica } => {
             let member = &mut self.members[member];
             member.voters = replica.raft().voters().to_vec();
             // A new voter counts as heard at first.

@@ -170,13 +170,13 @@ impl ConfirmedReads {
                 let read = member.arrive(raft.term(), raft.commit());
                 member.reads.insert(ticket, read);
             }
-            Milestone::ReadIndexAsked(message) => {
+            Milestone::ReadIndexRequested(message) => {
                 let request = member.arrive(raft.term(), raft.commit());
                 if let Some(context) = read_context(message) {
                     member.requests.entry((message.from, context)).or_insert(request);
                 }
             }
-            Milestone::ReadIndexTold(message) => {
+            Milestone::ReadIndexResponded(message) => {
                 world.count("judged: read indexes");
                 if let Err(text) = member.tell(message, raft.entry_term(message.index)) {
                     let to = world.slot_of(MemberId(message.to));

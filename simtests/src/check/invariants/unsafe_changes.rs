@@ -126,14 +126,14 @@ impl UnsafeChanges {
 
     fn reached(&mut self, slot: Slot, milestone: Milestone<'_>, replica: &Replica, world: &mut World) {
         match milestone {
-            Milestone::Linked(peer, now) => {
+            Milestone::PeerConnected(peer, now) => {
                 self.links[slot].entry(peer).or_insert(now);
             }
-            Milestone::Lost(peer) => {
+            Milestone::PeerDisconnected(peer) => {
                 self.links[slot].remove(&peer);
             }
-            Milestone::ChangeAsked(ticket, change, now) => {
-                let (raft, update) = (replica.raft(), replica.update());
+            Milestone::MemberChangeRequested(ticket, change, now) => {
+                let (raft, update) = (replica.raft(), replica.last_update());
                 let durable = raft.is_leader().then(|| raft.status().durable);
                 let asked = Asked { slot, id: raft.id(), now, members: &update.view.members, durable };
                 let danger = self.danger(&asked, change);
@@ -144,7 +144,7 @@ impl UnsafeChanges {
                     self.unstarted.insert(id);
                 }
             }
-            Milestone::ChangeChecked(ticket, error) => {
+            Milestone::MemberChangeChecked(ticket, error) => {
                 let Some(at) = self.due.iter().position(|(due, _)| *due == ticket) else { return };
                 let (_, danger) = self.due.swap_remove(at);
                 if error.is_some_and(ClientError::is_refusal) {

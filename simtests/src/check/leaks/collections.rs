@@ -4,10 +4,11 @@
 //! collection that is added to the core is checked without a change.
 use super::Surplus;
 use crate::world::cluster::Cluster;
-use detcd_core::{Limits, View, saved::Sizes};
+use detcd_core::{Limits, View, saved::CollectionSizes};
 
 /// Collections whose items may wait for a timeout.
-const WITH_TIMEOUT: [&str; 5] = ["proposals.", "reads.", "transfer.", "pending_requests", "compactor.seen"];
+const WITH_TIMEOUT: [&str; 5] =
+    ["proposals.", "reads.", "transfer.", "pending_requests", "compactor.revision_samples"];
 
 /// The head of the next segment waits for the first write to it, and is shorter than this.
 const SEGMENT_HEAD_BYTES: usize = 512;
@@ -16,7 +17,7 @@ const SEGMENT_HEAD_BYTES: usize = 512;
 #[derive(Default)]
 pub struct Bounds<'a> {
     /// The sizes of the replicated state after a fresh start from the log. None if the log is not known.
-    fresh: Option<&'a Sizes>,
+    fresh: Option<&'a CollectionSizes>,
     members: usize,
     removed: usize,
     /// Members that do not run or hear nothing.
@@ -28,7 +29,7 @@ pub struct Bounds<'a> {
 }
 
 impl<'a> Bounds<'a> {
-    pub fn of(cluster: &Cluster, view: &View, fresh: Option<&'a Sizes>) -> Bounds<'a> {
+    pub fn of(cluster: &Cluster, view: &View, fresh: Option<&'a CollectionSizes>) -> Bounds<'a> {
         let (settings, members) = (cluster.settings(), view.members.len());
         Bounds {
             fresh,
@@ -42,7 +43,7 @@ impl<'a> Bounds<'a> {
         }
     }
 
-    pub(super) fn surplus(&self, sizes: &Sizes) -> Vec<Surplus> {
+    pub(super) fn surplus(&self, sizes: &CollectionSizes) -> Vec<Surplus> {
         let surplus = |(name, &len): (&String, &usize)| {
             let most = self.most(name, sizes).filter(|&most| len > most)?;
             let text = format!("{name} at a length of {len}, and {most} is enough");
@@ -53,14 +54,14 @@ impl<'a> Bounds<'a> {
     }
 
     /// The most items that a collection may have. None if it is not judged.
-    fn most(&self, name: &str, sizes: &Sizes) -> Option<usize> {
+    fn most(&self, name: &str, sizes: &CollectionSizes) -> Option<usize> {
         let len = |name: &str| sizes.get(name).copied().unwrap_or(0);
         let is_under = |start: &str| name.starts_with(start);
         let is_compacting = len("state.store.keyspace.compactions.pending") > 0;
         Some(match name {
             // Settings and counters do not grow.
             _ if is_under("config.") || is_under("state.tally.") => return None,
-            "deadlines.limits" | "persist.metadata" | "state.members.earlier_limits" => return None,
+            "lease_deadlines.limits" | "wal_writes.metadata" | "state.members.earlier_limits" => return None,
             // A compaction has checkers of its own, and may take long.
             _ if is_compacting && (name == "compactions" || is_under("state.store.")) => return None,
             "state.store.keyspace.compactions.hashes" => self.limits.compaction_hashes,
@@ -71,16 +72,16 @@ impl<'a> Bounds<'a> {
             _ if is_under("raft.membership.") => self.members,
             "raft.role.leader.progress" => self.members.saturating_sub(1),
             // A removed member may connect before it learns of its removal.
-            "linked" => self.members.saturating_sub(1) + self.removed,
+            "peers_connected_since" => self.members.saturating_sub(1) + self.removed,
             "raft.role.leader.progress.inflight" => self.absent * self.window,
-            "reconfig.told_by" => self.machines,
+            "reconfig.removal_reported_by" => self.machines,
             // A membership change has no timeout. The oldest makes room.
             "reconfig.changes.waiting" | "reconfig.changes.arrivals" => self.limits.member_changes_waiting,
             "pending_requests" => len("reconfig.changes.waiting") + len("compactions"),
-            _ if is_under("deadlines.") => self.leases,
-            "persist.buffer" => SEGMENT_HEAD_BYTES,
-            "checkpoints.kept" => 2,
-            "compactor.seen" => 1,
+            _ if is_under("lease_deadlines.") => self.leases,
+            "wal_writes.buffer" => SEGMENT_HEAD_BYTES,
+            "checkpoints.retained_indexes" => 2,
+            "compactor.revision_samples" => 1,
             _ => 0,
         })
     }
@@ -90,7 +91,7 @@ impl<'a> Bounds<'a> {
 mod tests {
     use super::*;
 
-    fn sizes(sizes: &[(&str, usize)]) -> Sizes {
+    fn sizes(sizes: &[(&str, usize)]) -> CollectionSizes {
         sizes.iter().map(|&(name, len)| (name.to_owned(), len)).collect()
     }
 
@@ -118,7 +119,7 @@ mod tests {
     #[test]
     fn a_leader_knows_only_members_and_leases_that_exist() {
         let bounds = Bounds { members: 3, leases: 1, ..Bounds::default() };
-        assert_eq!(names(&bounds, &[("raft.role.leader.progress", 2), ("deadlines.ends", 1)]), []);
-        assert_eq!(names(&bounds, &[("raft.role.leader.progress", 3), ("deadlines.ends", 2)]).len(), 2);
+        assert_eq!(names(&bounds, &[("raft.role.leader.progress", 2), ("lease_deadlines.ends", 1)]), []);
+        assert_eq!(names(&bounds, &[("raft.role.leader.progress", 3), ("lease_deadlines.ends", 2)]).len(), 2);
     }
 }

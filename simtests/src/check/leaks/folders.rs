@@ -48,7 +48,7 @@ impl Life {
         let of_checkpoints = checkpoints.iter().filter_map(|name| {
             let what = self.fault_of_checkpoint(name, checkpoints)?;
             // The part that a broken transfer left is kept, so that the next one can continue it.
-            Some((snap::FOLDER, name, what, name.contains("received")))
+            Some((snap::SNAP_DIR, name, what, name.contains("received")))
         });
         let of_log = segments.iter().filter_map(|name| {
             Some((wal::FOLDER, name, self.fault_of_segment(name, segments, catchup_entries)?, false))
@@ -61,7 +61,7 @@ impl Life {
     }
 
     fn fault_of_checkpoint(&self, name: &str, all: &[String]) -> Option<&'static str> {
-        if name.starts_with(snap::DRAFT) {
+        if name.starts_with(snap::TEMP_PREFIX) {
             return Some("a temporary file");
         }
         let index = checkpoint_of(name)?;
@@ -93,7 +93,7 @@ impl Life {
 
 impl Folders {
     pub(super) fn surplus(&self, member: Slot, disk: &DiskContents, catchup_entries: u64) -> Vec<Surplus> {
-        let (checkpoints, segments) = (disk.list(snap::FOLDER), disk.list(wal::FOLDER));
+        let (checkpoints, segments) = (disk.list(snap::SNAP_DIR), disk.list(wal::FOLDER));
         self.edit(member, |life| life.surplus(&checkpoints, &segments, catchup_entries))
     }
 
@@ -139,7 +139,8 @@ mod tests {
     use super::*;
 
     fn files(indexes: &[u64]) -> Vec<String> {
-        let of = |&index: &u64| [snap::image_name(index), snap::sums_name(index), snap::file_name(1, index)];
+        let of =
+            |&index: &u64| [snap::image_name(index), snap::checksums_name(index), snap::file_name(1, index)];
         indexes.iter().flat_map(of).collect()
     }
 

@@ -11,7 +11,7 @@ pub use folders::Folders;
 use super::checkers::WrittenLogs;
 use crate::world::cluster::Cluster;
 use collections::Bounds;
-use detcd_core::saved::{Sizes, sizes_of};
+use detcd_core::saved::{CollectionSizes, collection_sizes};
 use detcd_runtime_sim::{Event, Slot};
 use std::collections::BTreeMap;
 
@@ -63,7 +63,7 @@ pub struct Leaks<'a> {
     folders: &'a Folders,
     suspects: Suspects,
     /// The applied index, and the sizes of the state that the log makes up to there, if the whole log is known.
-    fresh: Option<(u64, Option<Sizes>)>,
+    fresh: Option<(u64, Option<CollectionSizes>)>,
 }
 
 impl<'a> Leaks<'a> {
@@ -118,14 +118,14 @@ impl<'a> Leaks<'a> {
         self.suspects.0.retain(|&member, _| living.contains(&member) && cluster.node(member).is_some());
         let members: Vec<Slot> = living.into_iter().filter(|&it| !self.suspects.is_cleared(it)).collect();
         for (node, _) in members.iter().filter_map(|&member| cluster.node(member)) {
-            node.ask_for_sizes();
+            node.request_sizes();
         }
         // A member takes a turn for each heartbeat. One that has missed it is left out of this sample.
         cluster.handle().sleep(2 * cluster.settings().heartbeat.as_nanos()).await;
         self.replay();
         for member in members {
             let Some((node, _)) = cluster.node(member) else { continue };
-            let Some(sizes) = node.sizes() else { continue };
+            let Some(sizes) = node.collection_sizes() else { continue };
             let fresh = self.fresh.as_ref().and_then(|(_, sizes)| sizes.as_ref());
             let mut surplus = Bounds::of(cluster, &node.latest().view, fresh).surplus(&sizes);
             let catchup_entries = node.config().snapshot_catchup_entries;
@@ -148,7 +148,7 @@ impl<'a> Leaks<'a> {
             let sizes = self.logs.log(self.cluster).map(|log| {
                 let mut state = self.logs.replay(self.cluster, &log);
                 while !state.store.compact_step(usize::MAX) {}
-                sizes_of(&state)
+                collection_sizes(&state)
             });
             self.fresh = Some((applied, sizes));
         }

@@ -83,7 +83,7 @@ impl Disks {
                 drafts += 1;
             }
         }
-        let unfinished = disk.list(CHECKPOINTS).iter().any(|name| name.starts_with(snap::DRAFT));
+        let unfinished = disk.list(CHECKPOINTS).iter().any(|name| name.starts_with(snap::TEMP_PREFIX));
         let dirty = disk.has_dirt();
         let up = (0..world.len()).filter(|&other| other != slot && world.is_up(other)).count();
         let others = world.len() - 1;

@@ -138,7 +138,7 @@ impl Member<'_> {
 
     fn mark(&mut self, index: u64) {
         let conf_state = Some(ConfState { voters: self.members.to_vec(), ..Default::default() });
-        self.writer.mark(&walpb::Snapshot { index, term: self.terms[index as usize], conf_state });
+        self.writer.mark_checkpoint(&walpb::Snapshot { index, term: self.terms[index as usize], conf_state });
         self.write(&[], true);
     }
 
@@ -150,7 +150,7 @@ impl Member<'_> {
         self.tail.extend_from_slice(entries);
         self.tail.retain(|entry| entry.index > self.state.commit);
         self.writer.save(entries, has_state.then_some(&self.state));
-        let (name, bytes) = self.writer.take().expect("something was saved");
+        let (name, bytes) = self.writer.take_write().expect("something was saved");
         match self.segments.last_mut() {
             Some((open, content)) if *open == name => content.extend_from_slice(&bytes),
             _ => self.segments.push((name, bytes.to_vec())),

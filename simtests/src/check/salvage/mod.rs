@@ -16,8 +16,8 @@ use crate::world::{
 use bytes::Bytes;
 use detcd_core::{
     Rng, SeededBugs,
-    checkpoint::{Loaded, SalvageOptions, salvage, snap},
-    wal::{Account, Replayed, Start},
+    checkpoint::{LoadedState, SalvageOptions, salvage, snap},
+    wal::{CheckpointPosition, ReplayedWal, SalvageAnalysis},
 };
 use detcd_runtime_sim::{Slot, disk::DiskContents, transcript::StableHasher};
 
@@ -65,7 +65,7 @@ fn check_disk(
     if last < account.commit {
         return Err(format!("salvage does not account for the committed index {}", account.commit));
     }
-    for entry in account.kept.iter().filter(|entry| entry.index <= account.commit) {
+    for entry in account.kept_entries.iter().filter(|entry| entry.index <= account.commit) {
         if logs.entry(member, entry.index).is_some_and(|written| written != *entry) {
             return Err(format!(
                 "salvage keeps an entry at the committed index {} that was replaced",
@@ -78,25 +78,27 @@ fn check_disk(
 
 /// Returns the number of copies.
 fn check_copies(disk: &DiskContents, rng: &mut Rng, bugs: SeededBugs) -> Result<u64, String> {
-    let Some(Some(Replayed { tail, .. })) = wal::read(disk.durable(FOLDER)) else { return Ok(0) };
+    let Some(Some(ReplayedWal { tail, .. })) = wal::read(disk.durable(FOLDER)) else { return Ok(0) };
     let mut segments = segments(disk);
-    segments.last_mut().expect("the WAL was read").1.truncate(tail.good_bytes as usize);
+    segments.last_mut().expect("the WAL was read").1.truncate(tail.valid_bytes as usize);
     let copies =
         (COPIED_BYTES / segments.iter().map(|(_, bytes)| bytes.len()).sum::<usize>()).clamp(1, COPIES_MAX);
     let Some(written) = Written::read(segments) else { return Ok(0) };
     // The oldest checkpoint leaves the most to the WAL.
     let oldest = written.marks().filter_map(|mark| Some((mark, load(disk, mark.index)?))).next();
-    let start =
-        oldest.as_ref().map_or(Start::default(), |(mark, _)| Start { index: mark.index, term: mark.term });
+    let start = oldest.as_ref().map_or(CheckpointPosition::default(), |(mark, _)| CheckpointPosition {
+        index: mark.index,
+        term: mark.term,
+    });
     let loaded = oldest.map(|(_, loaded)| loaded);
     for _ in 0..copies {
         let loaded = loaded.clone().filter(|_| rng.below(3) > 0);
-        let start = if loaded.is_some() { start } else { Start::default() };
+        let start = if loaded.is_some() { start } else { CheckpointPosition::default() };
         let has_members = loaded.as_ref().is_some_and(|loaded| !loaded.view.members.is_empty());
         let (damaged, story) = damage::damage(rng, &written, has_members);
         let judged = run(loaded, &damaged, bugs).and_then(|account| match account {
             // Once in 2^32 / bits, other damage has the checksum of one flipped bit.
-            Some(account) if account.mended.is_empty() || story.contains("FlippedBit") => {
+            Some(account) if account.corrected_bit_flips.is_empty() || story.contains("FlippedBit") => {
                 written.judge(&damaged, start, &account)
             }
             Some(_) | None => Ok(()),
@@ -106,10 +108,14 @@ fn check_copies(disk: &DiskContents, rng: &mut Rng, bugs: SeededBugs) -> Result<
     Ok(copies as u64)
 }
 
-fn run(loaded: Option<Loaded>, segments: &Segments, bugs: SeededBugs) -> Result<Option<Account>, String> {
+fn run(
+    loaded: Option<LoadedState>,
+    segments: &Segments,
+    bugs: SeededBugs,
+) -> Result<Option<SalvageAnalysis>, String> {
     let segments: Vec<_> = segments.iter().map(|(name, bytes)| (*name, Bytes::from(bytes.clone()))).collect();
     let saved = salvage(loaded, &segments, SalvageOptions { bugs, ..SalvageOptions::default() });
-    saved.map(|saved| saved.map(|saved| saved.account)).map_err(|why| format!("salvage fails: {why}"))
+    saved.map(|saved| saved.map(|saved| saved.report)).map_err(|why| format!("salvage fails: {why}"))
 }
 
 fn segments(disk: &DiskContents) -> Segments {
@@ -117,7 +123,7 @@ fn segments(disk: &DiskContents) -> Segments {
 }
 
 /// The checkpoint at this index, unless it is missing or damaged.
-fn load(disk: &DiskContents, index: u64) -> Option<Loaded> {
+fn load(disk: &DiskContents, index: u64) -> Option<LoadedState> {
     let path = format!("{CHECKPOINTS}/{}", snap::image_name(index));
     let (_, image) = disk.durable(CHECKPOINTS).find(|(name, _)| *name == path)?;
     if disk.damaged().any(|name| name == path) {

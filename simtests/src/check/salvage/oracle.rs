@@ -1,7 +1,7 @@
 //! Judges the account that salvage gives of a damaged WAL. It knows the WAL as it was written, and shares no code with
 //! salvage.
 use super::history::Segments;
-use detcd_core::wal::{Account, End, Start, StrayKind};
+use detcd_core::wal::{CheckpointPosition, SalvageAnalysis, UnusedReason, WalEnd};
 use detcd_proto::{
     Message as _,
     etcdserverpb::{InternalRaftRequest, Metadata},
@@ -128,7 +128,12 @@ impl Written {
     }
 
     /// Checks the account of `damaged`, given a checkpoint at `start`.
-    pub fn judge(&self, damaged: &Segments, start: Start, account: &Account) -> Result<(), String> {
+    pub fn judge(
+        &self,
+        damaged: &Segments,
+        start: CheckpointPosition,
+        account: &SalvageAnalysis,
+    ) -> Result<(), String> {
         let case = Case::new(self, damaged, start, account);
         let last = check_ranges(account)?;
         let times = case.times();
@@ -138,9 +143,9 @@ impl Written {
             "salvage keeps {}, which were never in the log together after its record {earliest}",
             case.kept()
         );
-        let has_unverified = account.strays.iter().any(|stray| stray.kind == StrayKind::Unverified);
+        let has_unverified = account.unused_runs.iter().any(|stray| stray.kind == UnusedReason::Unverified);
         require!(
-            account.end != End::Whole
+            account.end != WalEnd::Intact
                 || has_unverified
                 || times.iter().any(|&(time, last_index)| last_index <= last && case.may_end_at(time)),
             "salvage keeps {} and says that the log ends at index {last}, and it went on",
@@ -152,11 +157,11 @@ impl Written {
 }
 
 /// Each index is in the checkpoint, kept or lost, exactly once. Returns the last.
-pub fn check_ranges(account: &Account) -> Result<u64, String> {
-    let mut ranges: Vec<_> = account.kept.iter().map(|entry| entry.index..=entry.index).collect();
-    ranges.extend(account.lost.iter().cloned());
+pub fn check_ranges(account: &SalvageAnalysis) -> Result<u64, String> {
+    let mut ranges: Vec<_> = account.kept_entries.iter().map(|entry| entry.index..=entry.index).collect();
+    ranges.extend(account.lost_ranges.iter().cloned());
     ranges.sort_by_key(|range| *range.start());
-    ranges.iter().try_fold(account.start, |last, range| {
+    ranges.iter().try_fold(account.checkpoint_index, |last, range| {
         require!(
             *range.start() == last + 1 && !range.is_empty(),
             "salvage does not account for index {}",
@@ -198,22 +203,27 @@ struct Case<'a> {
     written: &'a Written,
     /// The content of each segment now.
     damaged: Vec<&'a [u8]>,
-    start: Start,
-    account: &'a Account,
+    start: CheckpointPosition,
+    account: &'a SalvageAnalysis,
     kept: Log<'a>,
     /// Whether each frame is unchanged.
     intact: Vec<bool>,
 }
 
 impl<'a> Case<'a> {
-    fn new(written: &'a Written, damaged: &'a Segments, start: Start, account: &'a Account) -> Case<'a> {
+    fn new(
+        written: &'a Written,
+        damaged: &'a Segments,
+        start: CheckpointPosition,
+        account: &'a SalvageAnalysis,
+    ) -> Case<'a> {
         let now = |name| damaged.iter().find(|(other, _)| *other == name).map_or(&[][..], |(_, bytes)| bytes);
         let damaged: Vec<&[u8]> = written.segments.iter().map(|(name, _)| now(*name)).collect();
         let is_intact = |Frame { segment, bytes, .. }: &Frame| {
             damaged[*segment].len() >= bytes.end.next_multiple_of(8)
                 && damaged[*segment][bytes.clone()] == written.segments[*segment].1[bytes.clone()]
         };
-        let kept = account.kept.iter().map(|entry| (entry.index, entry)).collect();
+        let kept = account.kept_entries.iter().map(|entry| (entry.index, entry)).collect();
         Case {
             written,
             start,
@@ -298,7 +308,7 @@ impl<'a> Case<'a> {
         let is_kept = |frame: &&Frame| matches!(&frame.content, Content::Entry(entry) if self.is_kept(entry));
         let processes: BTreeSet<u64> =
             frames.iter().filter(is_kept).filter_map(|frame| frame.process).collect();
-        let torn = self.account.strays.iter().filter(|stray| stray.kind == StrayKind::Torn);
+        let torn = self.account.unused_runs.iter().filter(|stray| stray.kind == UnusedReason::Torn);
         let torn = torn.filter_map(|stray| stray.indices.clone()).collect::<Vec<_>>();
         // From the end: the commit index that follows without damage, and the lowest index written since.
         let (mut commit, mut lowest) = (0, u64::MAX);
@@ -347,12 +357,12 @@ impl<'a> Case<'a> {
         let log = log.split_off(&(self.start.index + 1));
         // The first entries of a restored cluster stand for its checkpoint.
         let is_restored = |index: &u64| log.get(index).is_some_and(|entry| entry.term == 1);
-        let lost: Vec<u64> = self.account.lost.iter().flat_map(Clone::clone).collect();
+        let lost: Vec<u64> = self.account.lost_ranges.iter().flat_map(Clone::clone).collect();
         require!(
             lost.iter().all(is_restored) && lost.len() + self.kept.len() == log.len(),
             "every record is intact, and salvage keeps {} and reports {:?} as lost",
             self.kept(),
-            self.account.lost
+            self.account.lost_ranges
         );
         replaced.retain(|(index, term)| {
             *index > self.start.index && log.get(index).is_none_or(|it| it.term != *term)
@@ -363,8 +373,10 @@ impl<'a> Case<'a> {
 
     /// The kept entries as text.
     fn kept(&self) -> String {
-        let runs =
-            self.account.kept.chunk_by(|one, next| (one.index + 1, one.term) == (next.index, next.term));
+        let runs = self
+            .account
+            .kept_entries
+            .chunk_by(|one, next| (one.index + 1, one.term) == (next.index, next.term));
         let runs =
             runs.map(|run| format!("{}-{} of term {}", run[0].index, run[run.len() - 1].index, run[0].term));
         format!("the entries [{}]", runs.collect::<Vec<_>>().join(", "))

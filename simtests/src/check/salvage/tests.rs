@@ -5,7 +5,7 @@ use bytes::Bytes;
 use detcd_core::{
     KeyRange, Rng, SeededBugs,
     checkpoint::{SalvageOptions, salvage},
-    wal::{Account, Base, Start, account},
+    wal::{CheckpointPosition, SalvageAnalysis, SalvageBase, salvage_analysis},
 };
 use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ fn unstamp(written: &mut Written) {
     }
 }
 
-fn case(seed: u64, bugs: SeededBugs) -> Result<Account, String> {
+fn case(seed: u64, bugs: SeededBugs) -> Result<SalvageAnalysis, String> {
     let rng = &mut Rng::from_seed(seed);
     let members: Vec<u64> = (0..1 + 2 * rng.below(3).min(1)).map(|_| rng.u64()).collect();
     let segment_bytes = if rng.below(2) == 0 { u64::MAX } else { 3000 + rng.below(12_000) };
@@ -28,24 +28,27 @@ fn case(seed: u64, bugs: SeededBugs) -> Result<Account, String> {
     if rng.below(3) == 0 {
         unstamp(&mut written);
     }
-    let marks: Vec<Start> =
-        written.marks().map(|mark| Start { index: mark.index, term: mark.term }).collect();
+    let marks: Vec<CheckpointPosition> =
+        written.marks().map(|mark| CheckpointPosition { index: mark.index, term: mark.term }).collect();
     let start = marks[rng.below(2 * marks.len() as u64).min(marks.len() as u64 - 1) as usize];
     let members = if start.index > 0 { members } else { Vec::new() };
-    let base = Base { start, voters: members.clone(), members, named_index: 0 };
+    let base = SalvageBase { start, voters: members.clone(), members, snapshot_name_index: 0 };
 
     let (damaged, story) = damage(rng, &written, start.index > 0);
     let segments: Vec<_> = damaged.iter().map(|(name, bytes)| (*name, Bytes::from(bytes.clone()))).collect();
-    let found = account(&segments, &base, false, bugs);
-    let shown = Account { kept: Vec::new(), ..found.clone() };
+    let found = salvage_analysis(&segments, &base, false, bugs);
+    let shown = SalvageAnalysis { kept_entries: Vec::new(), ..found.clone() };
     written
         .judge(&damaged, start, &found)
         .map_err(|why| format!("seed {seed}: {story}: {why}; {shown:?}"))?;
 
     let options = SalvageOptions { bugs, ..SalvageOptions::default() };
     if let Some(saved) = (start.index == 0).then(|| salvage(None, &segments, options).unwrap()).flatten() {
-        let requests =
-            found.kept.iter().filter(|entry| entry.r#type == 0).filter_map(|entry| entry.data.clone());
+        let requests = found
+            .kept_entries
+            .iter()
+            .filter(|entry| entry.r#type == 0)
+            .filter_map(|entry| entry.data.clone());
         let puts = requests.filter_map(|data| InternalRaftRequest::decode(data).unwrap().put);
         let expected: BTreeMap<_, _> = puts.map(|put| (put.key.to_vec(), put.value.to_vec())).collect();
         let all = KeyRange::all();
@@ -65,13 +68,13 @@ fn the_account_of_a_damaged_wal_is_true() {
         seeds.map(|seed| case(seed, SeededBugs::NONE)).partition(Result::is_ok);
     let wrong: Vec<String> = wrong.into_iter().filter_map(Result::err).collect();
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong[..wrong.len().min(8)].join("\n\n"));
-    let accounts: Vec<Account> = accounts.into_iter().flatten().collect();
-    let count = |has: fn(&Account) -> bool| accounts.iter().filter(|account| has(account)).count();
+    let accounts: Vec<SalvageAnalysis> = accounts.into_iter().flatten().collect();
+    let count = |has: fn(&SalvageAnalysis) -> bool| accounts.iter().filter(|account| has(account)).count();
     let counts = [
         count(|account| !account.has_loss()),
-        count(|account| !account.lost.is_empty()),
+        count(|account| !account.lost_ranges.is_empty()),
         count(|account| !account.superseded.is_empty()),
-        count(|account| !account.strays.is_empty()),
+        count(|account| !account.unused_runs.is_empty()),
     ];
     println!("of {}: without loss, with lost, superseded and stray entries: {counts:?}", accounts.len());
     assert!(accounts.len() < 100 || counts.iter().all(|count| count * 10 > accounts.len()), "{counts:?}");

@@ -7,7 +7,7 @@ use detcd_core::{
     MemberId,
     raft::{
         RoleKind, Write,
-        trace::{Point, Step},
+        trace::{Step, TracePoint},
     },
 };
 use detcd_proto::{
@@ -21,20 +21,24 @@ use detcd_proto::{
 ///
 /// Pure: the caller passes `before` on with [`Server::adopt`].
 pub fn explain(before: &Server, step: &Step) -> Result<&'static str, Unmet> {
-    let next = Next { before, after: &step.after };
+    let next = Next { before, after: &step.state_after };
     let (action, result) = match &step.point {
-        Point::Started => ("Restart", next.restarts()),
-        Point::BecameFollower => ("BecomeFollowerOfTerm", next.becomes_follower()),
-        Point::BecamePreCandidate => ("PreVote", next.becomes_pre_candidate()),
-        Point::BecameCandidate => ("Timeout", next.times_out()),
-        Point::BecameLeader => ("BecomeLeader", next.becomes_leader()),
-        Point::Appended => ("ClientRequest", next.replicates()),
-        Point::Committed => ("AdvanceCommitIndex", next.advances_commit_index()),
-        Point::Configured => ("ApplySimpleConfChange", next.applies_conf_change()),
-        Point::Restored(snapshot) => ("Receive snapshot", next.restores(snapshot)),
-        Point::Made(m) => ("Send", next.makes(m)),
-        Point::Received(_) | Point::Handled => ("Receive", next.changes_only("Receive", &[])),
-        Point::Persisted | Point::Sent | Point::Writing(_) => ("Ready", next.changes_only("Ready", &[])),
+        TracePoint::Started => ("Restart", next.restarts()),
+        TracePoint::BecameFollower => ("BecomeFollowerOfTerm", next.becomes_follower()),
+        TracePoint::BecamePreCandidate => ("PreVote", next.becomes_pre_candidate()),
+        TracePoint::BecameCandidate => ("Timeout", next.times_out()),
+        TracePoint::BecameLeader => ("BecomeLeader", next.becomes_leader()),
+        TracePoint::Appended => ("ClientRequest", next.replicates()),
+        TracePoint::Committed => ("AdvanceCommitIndex", next.advances_commit_index()),
+        TracePoint::MembershipChanged => ("ApplySimpleConfChange", next.applies_conf_change()),
+        TracePoint::SnapshotRestored(snapshot) => ("Receive snapshot", next.restores(snapshot)),
+        TracePoint::MessageQueued(m) => ("Send", next.makes(m)),
+        TracePoint::Received(_) | TracePoint::MessageHandled => {
+            ("Receive", next.changes_only("Receive", &[]))
+        }
+        TracePoint::Persisted | TracePoint::MessagesSent | TracePoint::WriteStarted(_) => {
+            ("Ready", next.changes_only("Ready", &[]))
+        }
     };
     result.map(|()| action)
 }
@@ -120,12 +124,12 @@ impl Next<'_> {
     fn replicates(&self) -> Result<(), Unmet> {
         let Next { before, after } = self;
         need(before.role == RoleKind::Leader, "ClientRequest", "state = Leader")?;
-        let is_next = after.kept == before.log.last_index() && after.entries.len() == 1;
+        let is_next = after.unchanged_upto == before.log.last_index() && after.entries.len() == 1;
         need(is_next, "ClientRequest", "log' = Append(log, entry)")?;
         let entry = &after.entries[0];
         need(entry.term == before.ballot.term, "ClientRequest", "entry.term = currentTerm")?;
         if entry.r#type != EntryType::EntryNormal as i32 {
-            let applied = after.applying - u64::from(after.conf_change_open);
+            let applied = after.applying_index - u64::from(after.is_applying_conf_change);
             let is_change = |index: u64| before.log.entry(index).is_some_and(|entry| entry.change.is_some());
             let is_pending = (applied + 1..=before.log.last_index()).any(is_change);
             need(!is_pending, "AddNewServer or DeleteServer", "pendingConfChangeIndex = 0")?;
@@ -159,7 +163,7 @@ impl Next<'_> {
             need(snapshot.conf_state == after.conf_state, action, "config' = the snapshot's")?;
             return self.changes_only(action, &[Variable::Config]);
         }
-        let index = after.applying;
+        let index = after.applying_index;
         need(index <= before.commit_index, action, "k <= commitIndex")?;
         let change = before.log.entry(index).and_then(|entry| entry.change.clone());
         need(change.is_some(), action, format_args!("log[k].type = ConfigEntry (k = {index})"))?;
@@ -261,7 +265,7 @@ impl Next<'_> {
 
 /// The first entry that a write replaces.
 fn first_replaced(write: &Write) -> Option<u64> {
-    let restored = write.restored.as_ref().map(|_| 0);
+    let restored = write.snapshot.as_ref().map(|_| 0);
     restored.or_else(|| write.entries.first().map(|entry| entry.index - 1))
 }
 

@@ -1,6 +1,6 @@
 //! One transition: the variables before it, and what the member has after it.
 use super::{LogEntry, Server, server};
-use detcd_core::raft::{RoleKind, trace::Variables};
+use detcd_core::raft::{RoleKind, trace::TracedState};
 use detcd_proto::raftpb::{ConfState, Message, MessageType};
 use std::{fmt, iter::zip};
 
@@ -43,17 +43,17 @@ impl Variable {
 #[derive(Clone, Copy, Debug)]
 pub struct Next<'a> {
     pub before: &'a Server,
-    pub after: &'a Variables,
+    pub after: &'a TracedState,
 }
 
 impl Next<'_> {
     pub fn last_index(&self) -> u64 {
-        self.after.kept + self.after.entries.len() as u64
+        self.after.unchanged_upto + self.after.entries.len() as u64
     }
 
     /// The entry at `index` after the transition.
     pub fn entry(&self, index: u64) -> Option<LogEntry> {
-        match index.checked_sub(self.after.kept + 1) {
+        match index.checked_sub(self.after.unchanged_upto + 1) {
             None => self.before.log.entry(index).cloned(),
             Some(offset) => self.after.entries.get(usize::try_from(offset).ok()?).map(LogEntry::of),
         }
@@ -132,7 +132,7 @@ fn is_same(one: &ConfState, other: &ConfState) -> bool {
 /// Shows the variables after the transition under the specification's names.
 impl fmt::Display for Next<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Variables { role, ballot, commit, conf_state, .. } = self.after;
+        let TracedState { role, ballot, commit, conf_state, .. } = self.after;
         let log = (1..=self.last_index()).map(|index| self.entry(index).and_then(|entry| entry.term));
         server::write_variables(f, (*role, *ballot, *commit), log, conf_state)
     }

@@ -5,7 +5,7 @@ use crate::{
 };
 use detcd_core::{
     MemberId,
-    raft::trace::{Point, Step},
+    raft::trace::{Step, TracePoint},
 };
 use detcd_proto::raftpb::Message;
 use detcd_runtime_sim::{Slot, World, event::kind_name, observer};
@@ -29,13 +29,13 @@ impl RaftSpec {
     }
 
     fn step(&mut self, member: Slot, step: &Step, world: &mut World) {
-        let is_start = matches!(step.point, Point::Started);
+        let is_start = matches!(step.point, TracePoint::Started);
         // A member that is forced into a new cluster of its own treats its whole log as committed.
         if is_start && self.membership_log.alone().is_some() {
             self.servers.remove(&member);
         }
         let Some(server) = self.servers.get_mut(&member) else {
-            let mut server = Server::new(world.id_of(member).0, &step.after);
+            let mut server = Server::new(world.id_of(member).0, &step.state_after);
             server.durable.earlier = self.abandoned.remove(&member).unwrap_or_default();
             self.servers.insert(member, server);
             return;
@@ -43,7 +43,7 @@ impl RaftSpec {
         match explain(server, step) {
             Ok(_) => server.adopt(step),
             Err(unmet) => {
-                let after = Next { before: server, after: &step.after }.to_string();
+                let after = Next { before: server, after: &step.state_after }.to_string();
                 let what = described(&step.point);
                 let text = violation(member, &what, &unmet, server, &after);
                 self.is_done = true;
@@ -67,23 +67,23 @@ fn violation(member: Slot, what: &str, unmet: &Unmet, before: &Server, after: &s
     format!("m{} {what}, but {action} needs: {condition}\nbefore: {before}\nafter:  {after}", member + 1)
 }
 
-fn described(point: &Point) -> String {
+fn described(point: &TracePoint) -> String {
     let text = match point {
-        Point::Started => "starts",
-        Point::Received(m) => return format!("receives {}", message(m)),
-        Point::Handled => "has handled a message",
-        Point::BecameFollower => "becomes follower",
-        Point::BecamePreCandidate => "asks for a pre-vote",
-        Point::BecameCandidate => "becomes candidate",
-        Point::BecameLeader => "becomes leader",
-        Point::Appended => "appends an entry as leader",
-        Point::Committed => "advances its commit index as leader",
-        Point::Made(m) => return format!("sends {}", message(m)),
-        Point::Sent => "releases its messages",
-        Point::Writing(_) => "begins a write",
-        Point::Persisted => "has a write on its disk",
-        Point::Configured => "changes its configuration",
-        Point::Restored(_) => "takes over a snapshot",
+        TracePoint::Started => "starts",
+        TracePoint::Received(m) => return format!("receives {}", message(m)),
+        TracePoint::MessageHandled => "has handled a message",
+        TracePoint::BecameFollower => "becomes follower",
+        TracePoint::BecamePreCandidate => "asks for a pre-vote",
+        TracePoint::BecameCandidate => "becomes candidate",
+        TracePoint::BecameLeader => "becomes leader",
+        TracePoint::Appended => "appends an entry as leader",
+        TracePoint::Committed => "advances its commit index as leader",
+        TracePoint::MessageQueued(m) => return format!("sends {}", message(m)),
+        TracePoint::MessagesSent => "releases its messages",
+        TracePoint::WriteStarted(_) => "begins a write",
+        TracePoint::Persisted => "has a write on its disk",
+        TracePoint::MembershipChanged => "changes its configuration",
+        TracePoint::SnapshotRestored(_) => "takes over a snapshot",
     };
     text.to_owned()
 }

@@ -2,7 +2,7 @@
 use bytes::Bytes;
 use detcd_core::raft::{
     Ballot, RoleKind, Write,
-    trace::{Point, Step, Variables},
+    trace::{Step, TracePoint, TracedState},
 };
 use detcd_proto::raftpb::{ConfState, Entry, EntryType, Message, MessageType, SnapshotMetadata};
 use std::{
@@ -85,7 +85,7 @@ pub type EntriesInFiles = BTreeSet<(u64, Option<u64>)>;
 
 impl Durable {
     pub fn write(&mut self, write: &Write) {
-        if let Some(SnapshotMetadata { index, term, .. }) = &write.restored {
+        if let Some(SnapshotMetadata { index, term, .. }) = &write.snapshot {
             self.log.restore(0, *index, *term);
         }
         if let Some(first) = write.entries.first() {
@@ -138,10 +138,10 @@ pub struct Server {
 
 impl Server {
     /// A member whose state at its start is taken as it is.
-    pub fn new(id: u64, started: &Variables) -> Server {
+    pub fn new(id: u64, started: &TracedState) -> Server {
         let mut log = Log::default();
         log.restore(0, started.base.0, started.base.1);
-        log.replace(started.kept, &started.entries);
+        log.replace(started.unchanged_upto, &started.entries);
         Server {
             id,
             role: started.role,
@@ -173,8 +173,8 @@ impl Server {
 
     /// Takes over what the member has after a step that was explained.
     pub fn adopt(&mut self, step: &Step) {
-        let after = &step.after;
-        if matches!(step.point, Point::Started) {
+        let after = &step.state_after;
+        if matches!(step.point, TracePoint::Started) {
             let before = std::mem::replace(self, Server::new(self.id, after));
             // A snapshot has the entries before the base, and the log before the restart knew their terms.
             let known = before.log.0.into_iter().take((after.base.0 as usize).saturating_sub(1));
@@ -189,12 +189,12 @@ impl Server {
         }
         self.restored = None;
         match &step.point {
-            Point::Restored(snapshot) if self.replaces_log(snapshot, after) => {
+            TracePoint::SnapshotRestored(snapshot) if self.replaces_log(snapshot, after) => {
                 self.log.restore(self.commit_index, snapshot.index, snapshot.term);
                 self.restored = Some(snapshot.clone());
             }
-            _ if self.log.last_index() != after.kept || !after.entries.is_empty() => {
-                self.log.replace(after.kept, &after.entries);
+            _ if self.log.last_index() != after.unchanged_upto || !after.entries.is_empty() => {
+                self.log.replace(after.unchanged_upto, &after.entries);
             }
             _ => {}
         }
@@ -202,33 +202,36 @@ impl Server {
         self.ballot = after.ballot;
         self.commit_index = after.commit;
         match &step.point {
-            Point::Received(m) => self.receive(m),
-            Point::Handled => self.handled(),
-            Point::BecamePreCandidate => self.pre_votes.clear(),
-            Point::BecameCandidate => self.votes_granted.clear(),
-            Point::BecameLeader => {
+            TracePoint::Received(m) => self.receive(m),
+            TracePoint::MessageHandled => self.handled(),
+            TracePoint::BecamePreCandidate => self.pre_votes.clear(),
+            TracePoint::BecameCandidate => self.votes_granted.clear(),
+            TracePoint::BecameLeader => {
                 self.match_index.clear();
                 self.first_of_term = self.log.last_index() + 1;
             }
-            Point::Writing(write) => self.writing = Some(write.clone()),
-            Point::Persisted => {
+            TracePoint::WriteStarted(write) => self.writing = Some(write.clone()),
+            TracePoint::Persisted => {
                 if let Some(write) = self.writing.take() {
                     self.durable.write(&write);
                 }
             }
-            Point::Restored(snapshot) => self.matched = self.matched.max(snapshot.index),
-            Point::Started | Point::BecameFollower | Point::Appended | Point::Committed => {}
+            TracePoint::SnapshotRestored(snapshot) => self.matched = self.matched.max(snapshot.index),
+            TracePoint::Started
+            | TracePoint::BecameFollower
+            | TracePoint::Appended
+            | TracePoint::Committed => {}
             // No other action may change the configuration.
-            Point::Configured => self.config = after.conf_state.clone(),
-            Point::Made(_) | Point::Sent => {}
+            TracePoint::MembershipChanged => self.config = after.conf_state.clone(),
+            TracePoint::MessageQueued(_) | TracePoint::MessagesSent => {}
         }
     }
 
     /// Whether the log is the snapshot now. Otherwise the member had its entries.
-    pub fn replaces_log(&self, snapshot: &SnapshotMetadata, after: &Variables) -> bool {
+    pub fn replaces_log(&self, snapshot: &SnapshotMetadata, after: &TracedState) -> bool {
         after.base == (snapshot.index, snapshot.term)
             && after.entries.is_empty()
-            && after.kept == snapshot.index
+            && after.unchanged_upto == snapshot.index
             && self.commit_index < snapshot.index
     }
 

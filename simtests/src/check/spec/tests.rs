@@ -4,7 +4,7 @@ use detcd_core::{
     MemberId,
     raft::{
         Ballot, RoleKind, Write,
-        trace::{Point, Step, Variables},
+        trace::{Step, TracePoint, TracedState},
     },
 };
 use detcd_proto::raftpb::{ConfState, Entry, HardState, Message, MessageType};
@@ -23,12 +23,12 @@ fn message(kind: MessageType, from: u64, to: u64, term: u64) -> Message {
     Message { r#type: kind as i32, from, to, term, ..Message::default() }
 }
 
-fn received(m: Message) -> Point {
-    Point::Received(Box::new(m))
+fn received(m: Message) -> TracePoint {
+    TracePoint::Received(Box::new(m))
 }
 
-fn made(m: Message) -> Point {
-    Point::Made(Box::new(m))
+fn made(m: Message) -> TracePoint {
+    TracePoint::MessageQueued(Box::new(m))
 }
 
 impl Trace {
@@ -36,15 +36,15 @@ impl Trace {
     fn new(voters: u64, log: &[u64]) -> Trace {
         Trace(Server::new(
             1,
-            &Variables {
+            &TracedState {
                 role: RoleKind::Follower,
                 ballot: ballot(log.last().copied().unwrap_or(0), 0),
                 commit: 1,
-                applying: 1,
-                conf_change_open: false,
+                applying_index: 1,
+                is_applying_conf_change: false,
                 conf_state: ConfState { voters: (1..=voters).collect(), ..ConfState::default() },
                 base: (0, 0),
-                kept: 0,
+                unchanged_upto: 0,
                 entries: entries(1, log),
             },
         ))
@@ -56,18 +56,18 @@ impl Trace {
         let term = trace.campaigns();
         for voter in 2..=voters {
             trace.ok(received(message(MessageType::MsgVoteResp, voter, 1, term)), |_| {});
-            trace.ok(Point::Handled, |_| {});
+            trace.ok(TracePoint::MessageHandled, |_| {});
         }
-        trace.ok(Point::BecameLeader, |after| after.role = RoleKind::Leader);
+        trace.ok(TracePoint::BecameLeader, |after| after.role = RoleKind::Leader);
         let first = log.len() as u64 + 1;
-        trace.ok(Point::Appended, |after| after.entries = entries(first, &[term]));
+        trace.ok(TracePoint::Appended, |after| after.entries = entries(first, &[term]));
         trace.writes(entries(first, &[term]), None);
         trace
     }
 
     fn campaigns(&mut self) -> u64 {
         let term = self.0.ballot.term + 1;
-        self.ok(Point::BecameCandidate, |after| {
+        self.ok(TracePoint::BecameCandidate, |after| {
             (after.role, after.ballot) = (RoleKind::Candidate, ballot(term, 1));
         });
         self.writes(Vec::new(), Some(HardState { term, vote: 1, commit: 1 }));
@@ -75,38 +75,42 @@ impl Trace {
     }
 
     fn writes(&mut self, entries: Vec<Entry>, hard_state: Option<HardState>) {
-        let write = Write { number: 1, restored: None, entries, hard_state };
-        self.ok(Point::Writing(Box::new(write)), |_| {});
-        self.ok(Point::Persisted, |_| {});
+        let write = Write { sequence: 1, snapshot: None, entries, hard_state };
+        self.ok(TracePoint::WriteStarted(Box::new(write)), |_| {});
+        self.ok(TracePoint::Persisted, |_| {});
     }
 
     /// The action that explains the step, or the condition that does not hold.
-    fn step(&mut self, point: Point, change: impl FnOnce(&mut Variables)) -> Result<&'static str, String> {
+    fn step(
+        &mut self,
+        point: TracePoint,
+        change: impl FnOnce(&mut TracedState),
+    ) -> Result<&'static str, String> {
         let server = &self.0;
-        let mut after = Variables {
+        let mut state_after = TracedState {
             role: server.role,
             ballot: server.ballot,
             commit: server.commit_index,
-            applying: server.commit_index,
-            conf_change_open: false,
+            applying_index: server.commit_index,
+            is_applying_conf_change: false,
             conf_state: server.config.clone(),
             base: (0, 0),
-            kept: server.log.last_index(),
+            unchanged_upto: server.log.last_index(),
             entries: Vec::new(),
         };
-        change(&mut after);
-        let step = Step { point, after };
+        change(&mut state_after);
+        let step = Step { point, state_after };
         let action =
             explain(server, &step).map_err(|unmet| format!("{}: {}", unmet.action, unmet.condition))?;
         self.0.adopt(&step);
         Ok(action)
     }
 
-    fn ok(&mut self, point: Point, change: impl FnOnce(&mut Variables)) {
+    fn ok(&mut self, point: TracePoint, change: impl FnOnce(&mut TracedState)) {
         self.step(point, change).expect("the specification explains it");
     }
 
-    fn refuses(&mut self, point: Point, change: impl FnOnce(&mut Variables), condition: &str) {
+    fn refuses(&mut self, point: TracePoint, change: impl FnOnce(&mut TracedState), condition: &str) {
         let unmet = self.step(point, change).expect_err("the specification does not explain it");
         assert!(unmet.contains(condition), "{unmet}");
     }
@@ -117,12 +121,12 @@ fn a_quorum_of_different_members_elects() {
     let mut trace = Trace::new(5, &[1]);
     let term = trace.campaigns();
     let vote = |from| received(message(MessageType::MsgVoteResp, from, 1, term));
-    let wins = |after: &mut Variables| after.role = RoleKind::Leader;
+    let wins = |after: &mut TracedState| after.role = RoleKind::Leader;
     trace.ok(vote(2), |_| {});
     trace.ok(vote(2), |_| {});
-    trace.refuses(Point::BecameLeader, wins, "votesGranted ∈ Quorum(config)");
+    trace.refuses(TracePoint::BecameLeader, wins, "votesGranted ∈ Quorum(config)");
     trace.ok(vote(3), |_| {});
-    assert_eq!(trace.step(Point::BecameLeader, wins), Ok("BecomeLeader"));
+    assert_eq!(trace.step(TracePoint::BecameLeader, wins), Ok("BecomeLeader"));
 }
 
 #[test]
@@ -133,13 +137,13 @@ fn a_vote_needs_an_up_to_date_candidate_and_a_free_vote() {
     let asked = |request: Message| {
         let mut trace = Trace::new(3, &[1, 1, 2]);
         trace.ok(received(request), |_| {});
-        trace.ok(Point::BecameFollower, |after| after.ballot = ballot(3, 0));
+        trace.ok(TracePoint::BecameFollower, |after| after.ballot = ballot(3, 0));
         trace
     };
     asked(request(2, 9, 1)).refuses(grant(2), |after| after.ballot = ballot(3, 2), "logOk");
     let mut trace = asked(request(2, 3, 2));
     trace.ok(grant(2), |after| after.ballot = ballot(3, 2));
-    trace.ok(Point::Handled, |_| {});
+    trace.ok(TracePoint::MessageHandled, |_| {});
     trace.ok(received(request(3, 3, 2)), |_| {});
     trace.refuses(grant(3), |after| after.ballot = ballot(3, 3), "votedFor ∈ {Nil, j}");
 }
@@ -148,11 +152,11 @@ fn a_vote_needs_an_up_to_date_candidate_and_a_free_vote() {
 fn only_entries_of_the_leaders_term_are_committed_by_counting() {
     let acknowledge = |index| received(Message { index, ..message(MessageType::MsgAppResp, 2, 1, 3) });
     let mut trace = Trace::leader(3, &[1, 2]);
-    trace.refuses(Point::Committed, |after| after.commit = 2, "Agree(2) ∈ Quorum(config)");
+    trace.refuses(TracePoint::Committed, |after| after.commit = 2, "Agree(2) ∈ Quorum(config)");
     trace.ok(acknowledge(2), |_| {});
-    trace.refuses(Point::Committed, |after| after.commit = 2, "log[commitIndex'].term = currentTerm");
+    trace.refuses(TracePoint::Committed, |after| after.commit = 2, "log[commitIndex'].term = currentTerm");
     trace.ok(acknowledge(3), |_| {});
-    assert_eq!(trace.step(Point::Committed, |after| after.commit = 3), Ok("AdvanceCommitIndex"));
+    assert_eq!(trace.step(TracePoint::Committed, |after| after.commit = 3), Ok("AdvanceCommitIndex"));
 }
 
 #[test]
@@ -160,7 +164,7 @@ fn a_rejection_is_no_acknowledgement() {
     let mut trace = Trace::leader(3, &[1]);
     let rejection = Message { index: 2, reject: true, ..message(MessageType::MsgAppResp, 2, 1, 2) };
     trace.ok(received(rejection), |_| {});
-    trace.refuses(Point::Committed, |after| after.commit = 2, "Agree(2) ∈ Quorum(config)");
+    trace.refuses(TracePoint::Committed, |after| after.commit = 2, "Agree(2) ∈ Quorum(config)");
 }
 
 #[test]
@@ -169,17 +173,19 @@ fn a_log_is_cut_only_where_an_entry_conflicts() {
         let entries = entries(3, sent);
         received(Message { index: 2, log_term, entries, ..message(MessageType::MsgApp, 2, 1, 2) })
     };
-    let cut = |after: &mut Variables| after.kept = 3;
+    let cut = |after: &mut TracedState| after.unchanged_upto = 3;
     let mut trace = Trace::new(3, &[1, 1, 2, 2]);
     trace.ok(append(1, &[2]), |_| {});
-    trace.refuses(Point::Handled, cut, "no entry conflicts");
-    trace.ok(Point::Handled, |_| {});
+    trace.refuses(TracePoint::MessageHandled, cut, "no entry conflicts");
+    trace.ok(TracePoint::MessageHandled, |_| {});
     let mut trace = Trace::new(3, &[1, 1, 1, 2]);
     trace.ok(append(1, &[2]), |_| {});
-    trace.ok(Point::Handled, |after| (after.kept, after.entries) = (2, entries(3, &[2])));
+    trace.ok(TracePoint::MessageHandled, |after| {
+        (after.unchanged_upto, after.entries) = (2, entries(3, &[2]))
+    });
     assert_eq!(trace.0.log.last_index(), 3);
     trace.ok(append(7, &[2]), |_| {});
-    trace.refuses(Point::Handled, |after| after.entries = entries(4, &[2]), "logOk");
+    trace.refuses(TracePoint::MessageHandled, |after| after.entries = entries(4, &[2]), "logOk");
 }
 
 #[test]
@@ -190,15 +196,15 @@ fn an_acknowledgement_covers_what_matches_and_is_durable() {
         Message { index: 2, log_term: 1, entries: sent.clone(), ..message(MessageType::MsgApp, 2, 1, 2) };
     let mut trace = Trace::new(3, &[1, 1]);
     trace.ok(received(append), |_| {});
-    trace.ok(Point::BecameFollower, |after| after.ballot = ballot(2, 0));
-    trace.ok(Point::Handled, |after| after.entries = sent.clone());
+    trace.ok(TracePoint::BecameFollower, |after| after.ballot = ballot(2, 0));
+    trace.ok(TracePoint::MessageHandled, |after| after.entries = sent.clone());
     trace.refuses(acknowledge(3), |_| {}, "mmatchIndex <= durableState.log");
     trace.writes(sent, Some(HardState { term: 2, vote: 0, commit: 1 }));
     trace.ok(acknowledge(3), |_| {});
     let mut behind = Trace::new(3, &[1, 1, 2]);
     let probe = Message { index: 1, log_term: 1, ..message(MessageType::MsgApp, 2, 1, 2) };
     behind.ok(received(probe), |_| {});
-    behind.ok(Point::Handled, |_| {});
+    behind.ok(TracePoint::MessageHandled, |_| {});
     behind.refuses(acknowledge(3), |_| {}, "the logs agree up to mmatchIndex");
     behind.ok(acknowledge(1), |_| {});
 }
@@ -217,56 +223,56 @@ fn a_heartbeat_names_what_the_follower_acknowledged() {
 fn a_restart_finds_what_was_durable() {
     let restart = |term, vote, log: &[u64]| {
         let entries = entries(1, log);
-        move |after: &mut Variables| {
+        move |after: &mut TracedState| {
             (after.role, after.ballot) = (RoleKind::Follower, ballot(term, vote));
-            (after.kept, after.entries) = (0, entries);
+            (after.unchanged_upto, after.entries) = (0, entries);
         }
     };
     let voted = || {
         let mut trace = Trace::new(3, &[1]);
         trace.campaigns();
         let write = Write { entries: entries(2, &[2]), ..Write::default() };
-        trace.ok(Point::Writing(Box::new(write)), |_| {});
+        trace.ok(TracePoint::WriteStarted(Box::new(write)), |_| {});
         trace
     };
-    voted().refuses(Point::Started, restart(2, 0, &[1]), "currentTerm' and votedFor' are durable");
-    voted().refuses(Point::Started, restart(1, 0, &[1]), "currentTerm' and votedFor' are durable");
-    voted().refuses(Point::Started, restart(2, 1, &[]), "log' has the durable log");
-    voted().refuses(Point::Started, restart(2, 1, &[1, 1]), "each entry was written");
-    voted().ok(Point::Started, restart(2, 1, &[1]));
-    voted().ok(Point::Started, restart(2, 1, &[1, 2]));
+    voted().refuses(TracePoint::Started, restart(2, 0, &[1]), "currentTerm' and votedFor' are durable");
+    voted().refuses(TracePoint::Started, restart(1, 0, &[1]), "currentTerm' and votedFor' are durable");
+    voted().refuses(TracePoint::Started, restart(2, 1, &[]), "log' has the durable log");
+    voted().refuses(TracePoint::Started, restart(2, 1, &[1, 1]), "each entry was written");
+    voted().ok(TracePoint::Started, restart(2, 1, &[1]));
+    voted().ok(TracePoint::Started, restart(2, 1, &[1, 2]));
 }
 
 #[test]
 fn a_member_without_its_checkpoints_finds_its_old_log_at_the_next_start() {
     let restart = |log: &[u64]| {
         let entries = entries(1, log);
-        move |after: &mut Variables| (after.kept, after.entries) = (0, entries)
+        move |after: &mut TracedState| (after.unchanged_upto, after.entries) = (0, entries)
     };
     let mut trace = Trace::new(3, &[1]);
     trace.0.durable.earlier = Trace::new(3, &[1, 1, 1]).0.into_files();
-    trace.refuses(Point::Started, restart(&[1, 1, 2]), "each entry was written");
-    trace.refuses(Point::Started, restart(&[2, 1, 1]), "each entry was written");
+    trace.refuses(TracePoint::Started, restart(&[1, 1, 2]), "each entry was written");
+    trace.refuses(TracePoint::Started, restart(&[2, 1, 1]), "each entry was written");
     let mut writer = Trace(trace.0.clone());
-    trace.ok(Point::Started, restart(&[1, 1, 1]));
+    trace.ok(TracePoint::Started, restart(&[1, 1, 1]));
     writer.writes(entries(2, &[1]), None);
-    writer.refuses(Point::Started, restart(&[1, 1, 1]), "each entry was written");
+    writer.refuses(TracePoint::Started, restart(&[1, 1, 1]), "each entry was written");
 }
 
 #[test]
 fn a_member_without_its_newest_checkpoint_may_start_with_less() {
-    let restart = |after: &mut Variables| (after.kept, after.entries) = (0, entries(1, &[1]));
+    let restart = |after: &mut TracedState| (after.unchanged_upto, after.entries) = (0, entries(1, &[1]));
     let mut trace = Trace::new(3, &[1, 1]);
-    trace.refuses(Point::Started, restart, "log' has the durable log");
+    trace.refuses(TracePoint::Started, restart, "log' has the durable log");
     trace.0.lost_checkpoint = true;
-    trace.ok(Point::Started, restart);
+    trace.ok(TracePoint::Started, restart);
     assert!(!trace.0.lost_checkpoint, "the next start must find what this one had");
 }
 
 #[test]
 fn nothing_changes_without_an_action() {
     let mut trace = Trace::new(3, &[1, 1]);
-    trace.refuses(Point::Sent, |after| after.commit = 2, "UNCHANGED commitIndex");
-    trace.refuses(Point::Handled, |after| after.ballot = ballot(1, 2), "UNCHANGED votedFor");
-    trace.refuses(Point::BecameFollower, |after| after.ballot = ballot(2, 0), "m.mterm > currentTerm");
+    trace.refuses(TracePoint::MessagesSent, |after| after.commit = 2, "UNCHANGED commitIndex");
+    trace.refuses(TracePoint::MessageHandled, |after| after.ballot = ballot(1, 2), "UNCHANGED votedFor");
+    trace.refuses(TracePoint::BecameFollower, |after| after.ballot = ballot(2, 0), "m.mterm > currentTerm");
 }

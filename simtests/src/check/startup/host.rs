@@ -1,9 +1,9 @@
 //! The clock and the peers of a start, and an executor for its one task.
 use crate::world::shared::Shared;
-use detcd_core::{Member, MemberId, Span, version::SERVER};
+use detcd_core::{Member, MemberId, Span, version::SERVER_VERSION};
 use detcd_driver::{
     Versions,
-    startup::{Asker, Host, Remote},
+    startup::{BootstrapRole, Host, RemoteCluster},
 };
 use std::{
     future::poll_fn,
@@ -21,7 +21,7 @@ pub struct Peer {
     pub url: String,
     pub delay: Span,
     /// `None`: the connection fails after the delay.
-    pub list: Option<Remote>,
+    pub list: Option<RemoteCluster>,
 }
 
 #[derive(Default)]
@@ -79,7 +79,7 @@ impl Host for SimHost {
         }))
     }
 
-    fn members<'a>(&'a self, url: &'a str, _: Asker) -> Answer<'a, Option<Remote>> {
+    fn members<'a>(&'a self, url: &'a str, _: BootstrapRole) -> Answer<'a, Option<RemoteCluster>> {
         Box::pin(async move {
             let peer = self.peers.iter().find(|peer| peer.url == url)?;
             self.sleep(peer.delay).await;
@@ -87,9 +87,16 @@ impl Host for SimHost {
         })
     }
 
-    fn versions<'a>(&'a self, members: &'a [Member], _: Asker) -> Answer<'a, Vec<(MemberId, Versions)>> {
-        let versions =
-            Versions { server: SERVER.to_string(), cluster: SERVER.to_string(), storage: String::new() };
+    fn versions<'a>(
+        &'a self,
+        members: &'a [Member],
+        _: BootstrapRole,
+    ) -> Answer<'a, Vec<(MemberId, Versions)>> {
+        let versions = Versions {
+            server: SERVER_VERSION.to_string(),
+            cluster: SERVER_VERSION.to_string(),
+            storage: String::new(),
+        };
         Box::pin(async move { members.iter().map(|member| (member.id, versions.clone())).collect() })
     }
 

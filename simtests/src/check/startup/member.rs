@@ -95,14 +95,14 @@ fn write_back(system: &MemoryFileSystem, before: &Content, after: &Content) -> R
         }
         if !written.is_empty() {
             if !fs.is_dir(data_dir.join(folder)) {
-                fs.make_folder(&data_dir.join(folder))?;
+                fs.create_dir_all(&data_dir.join(folder))?;
             }
             written.iter().try_for_each(|(name, bytes)| fs.write(&data_dir.join(name), bytes))?;
-            fs.sync_folder(&data_dir.join(folder))?;
+            fs.fsync_dir(&data_dir.join(folder))?;
         }
     }
-    fs.sync_folder(&data_dir.join("member"))?;
-    fs.sync_folder(data_dir)
+    fs.fsync_dir(&data_dir.join("member"))?;
+    fs.fsync_dir(data_dir)
 }
 
 async fn simulate(config: Config, files: Content, stops: bool) -> Result<Run, String> {

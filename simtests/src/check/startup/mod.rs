@@ -13,7 +13,7 @@ use crate::world::origin::InitialStore;
 use detcd_core::{SeededBugs, checkpoint::snap};
 use detcd_driver::{
     Level,
-    startup::{self, Admitted, Files, Flags, Force, Prepared, restored},
+    startup::{self, Files, Flags, ForceMode, PreparedDataDir, ResolvedIdentity, restored},
 };
 use detcd_runtime_sim::{
     Concern, Rng,
@@ -135,15 +135,15 @@ impl<'a> Trial<'a> {
         let system = self.system.clone();
         let (fs, data_dir) = (files(&system, self.bugs), Path::new(DATA_DIR));
         let wals = self.setup.wal_dir.map_or_else(|| data_dir.join("member/wal"), Into::into);
-        if restored::check(fs, data_dir, &wals).is_err() {
+        if restored::check_target_dirs(fs, data_dir, &wals).is_err() {
             // A supervisor may start the server first.
             if let Err(wrong @ Unserved::Wrong(_)) = self.start(&system.fork(), true) {
                 return Err(wrong);
             }
             system.reliably(|| {
                 for path in [data_dir, &wals].into_iter().filter(|path| fs.exists(path)) {
-                    let aside = fs.free_name(path.parent().expect("not the root"), "aside");
-                    fs.move_to(path, &aside).expect("a free name beside it");
+                    let aside = fs.unused_path(path.parent().expect("not the root"), "aside");
+                    fs.rename_durably(path, &aside).expect("a free name beside it");
                 }
             });
         }
@@ -164,15 +164,16 @@ impl<'a> Trial<'a> {
         };
         let admitted = host.run(async {
             let lock = async { Ok(procedure::lock(system)) };
-            let Prepared::<MemoryDataDir> { owner, .. } = startup::prepare(fs, &host, flags, lock).await?;
-            startup::admit(fs, &host, flags, owner, None).await
+            let PreparedDataDir::<MemoryDataDir> { owner, .. } =
+                startup::prepare(fs, &host, flags, lock).await?;
+            startup::resolve_identity(fs, &host, flags, owner, None).await
         });
-        let Admitted { identity, forcing } =
+        let ResolvedIdentity { identity, forcing } =
             admitted.map_err(|why| Unserved::Failed(format!("the start fails: {why}")))?;
         if is_probe && identity.is_none() {
             return Ok(());
         }
-        if forcing.is_due && setup.force == Force::Once && self.served > 0 {
+        if forcing.is_due && setup.force == ForceMode::Once && self.served > 0 {
             return Err(Unserved::Wrong(
                 "a new cluster is forced again after clients were served".to_owned(),
             ));
@@ -187,7 +188,7 @@ impl<'a> Trial<'a> {
             return Ok(());
         }
         startup::lock_backend(fs, flags.data_dir, true).map_err(Unserved::Failed)?;
-        if !host.run_briefly(forcing.acted(fs, &host)) {
+        if !host.run_briefly(forcing.persist_marker(fs, &host)) {
             return Err(Unserved::Failed("clients wait for the mark of the forced cluster".to_owned()));
         }
         self.served += 1;
@@ -203,8 +204,11 @@ impl<'a> Trial<'a> {
         // A restore from the archive skips revisions by the clock.
         let skips = self.setup.procedure == Procedure::ArchiveRestore;
         let revision = found.revision - writes;
-        let is_right =
-            if skips { revision > expected.revision + restored::SKIP } else { revision == expected.revision };
+        let is_right = if skips {
+            revision > expected.revision + restored::REVISION_BUMP
+        } else {
+            revision == expected.revision
+        };
         if found.pairs != expected.pairs || !is_right {
             let (keys, wanted) = (found.pairs.len(), expected.pairs.len());
             return Err(format!(
@@ -216,12 +220,12 @@ impl<'a> Trial<'a> {
     }
 }
 
-fn files(system: &MemoryFileSystem, bugs: SeededBugs) -> Files<'_> {
-    Files { system, log: &|_: Level, _: &detcd_core::Line| {}, bugs, memory: &|| None }
+fn files(file_system: &MemoryFileSystem, bugs: SeededBugs) -> Files<'_> {
+    Files { file_system, log: &|_: Level, _: &detcd_core::Line| {}, bugs, memory_budget: &|| None }
 }
 
 /// The folders of a member's files.
-const FOLDERS: [&str; 2] = [snap::FOLDER, "member/wal"];
+const FOLDERS: [&str; 2] = [snap::SNAP_DIR, "member/wal"];
 
 #[cfg(test)]
 mod tests {

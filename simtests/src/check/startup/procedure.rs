@@ -11,9 +11,9 @@ use crate::{
 use detcd_archive::{ChainId, ChainName, Link, Memory, Packing};
 use detcd_core::{
     ClusterId, Config, Member, SeededBugs, Span, View,
-    checkpoint::{Loaded, LogPosition, MemberFiles, new_cluster},
+    checkpoint::{LoadedState, LogPosition, MemberFiles, new_cluster},
 };
-use detcd_driver::startup::{Access, ArchiveRestore, FileSystem as _, Force, restored};
+use detcd_driver::startup::{ArchiveRestore, FileSystem as _, ForceMode, OpenMode, restored};
 use detcd_runtime_sim::{
     Rng,
     file_system::{Features, MemoryDataDir, MemoryFileSystem},
@@ -60,7 +60,7 @@ pub struct Setup {
     pub wal_dir: Option<&'static str>,
     /// Whether etcd's `member/snap` and `member/wal` are symbolic links.
     has_links: bool,
-    pub force: Force,
+    pub force: ForceMode,
     pub archive: Option<ArchiveRestore>,
     pub config: Config,
     /// The keys that the member must serve.
@@ -75,7 +75,7 @@ impl Setup {
     pub fn draw(procedure: Procedure, rng: &mut Rng) -> Setup {
         let founders: Vec<Member> =
             (0..if procedure == Procedure::ForceNewCluster { 3 } else { 1 }).map(founder).collect();
-        let cluster = ClusterId::of_members(founders.iter().map(|member| member.id));
+        let cluster = ClusterId::from_members(founders.iter().map(|member| member.id));
         let config = Config::new(founders[0].clone(), cluster, founders.clone());
         let past =
             Past { seed: rng.u64(), members: 1, requests: rng.between(5, 30), keys: 8, has_users: false };
@@ -90,9 +90,9 @@ impl Setup {
             wal_dir: *rng.pick(&[None, None, Some("/volume/wal"), Some("/data/m1/wal")]),
             has_links: has_etcd && rng.permille(400),
             force: if procedure == Procedure::ForceNewCluster || rng.permille(250) {
-                Force::Once
+                ForceMode::Once
             } else {
-                Force::Never
+                ForceMode::Never
             },
             archive: None,
             config,
@@ -102,7 +102,7 @@ impl Setup {
         };
         match procedure {
             Procedure::FirstStart => setup.expected = InitialStore::default(),
-            Procedure::SnapshotRestore => setup.expected.revision += restored::SKIP,
+            Procedure::SnapshotRestore => setup.expected.revision += restored::REVISION_BUMP,
             Procedure::ArchiveRestore => {
                 setup.archive = Some(setup.archive(&etcd.position, *rng.pick(&[10, 60_000])))
             }
@@ -131,15 +131,15 @@ impl Setup {
                 Some(wal_dir) => wal_dir.into(),
                 None if self.has_links => {
                     let target = if folder == FOLDERS[0] { "../snapshots" } else { "../../../volume/linked" };
-                    fs.make_folder(&data_dir.join("member"))?;
-                    fs.make_folder(&data_dir.join("member").join(target))?;
+                    fs.create_dir_all(&data_dir.join("member"))?;
+                    fs.create_dir_all(&data_dir.join("member").join(target))?;
                     // The first file of the folder has made it.
                     fs.symlink(Path::new(target), &link).ok();
                     link
                 }
                 None => link,
             };
-            fs.make_folder(&place)?;
+            fs.create_dir_all(&place)?;
             fs.write(&place.join(name), bytes)?;
         }
         self.system.sync_all();
@@ -166,9 +166,12 @@ impl Setup {
 
     /// The files that `etcdutl snapshot restore` writes.
     pub fn restored(&self) -> MemberFiles {
-        let loaded =
-            Loaded { view: self.view.clone(), log_position: LogPosition::default(), storage_version: None };
-        new_cluster(loaded, self.new_members(), self.config.me.id, Some(restored::SKIP))
+        let loaded = LoadedState {
+            view: self.view.clone(),
+            log_position: LogPosition::default(),
+            storage_version: None,
+        };
+        new_cluster(loaded, self.new_members(), self.config.me.id, Some(restored::REVISION_BUMP))
             .expect("there are revisions left")
     }
 
@@ -194,7 +197,7 @@ impl fmt::Display for Setup {
         f.write_str(self.procedure.counted().trim_start_matches("start-up: "))?;
         self.wal_dir.map_or(Ok(()), |wal_dir| write!(f, ", --wal-dir {wal_dir}"))?;
         let details = [
-            (self.force == Force::Once, "--force-new-cluster-once"),
+            (self.force == ForceMode::Once, "--force-new-cluster-once"),
             (self.has_links, "linked folders"),
             (!self.features.exchange, "no RENAME_EXCHANGE"),
             (!self.features.flock, "no flock"),
@@ -209,7 +212,7 @@ pub fn lock(system: &MemoryFileSystem) -> MemoryDataDir {
     system.reliably(|| {
         for path in FOLDERS.map(|folder| Path::new(DATA_DIR).join(folder).join(TOUCHED)) {
             // A folder may be missing.
-            system.open(&path, Access::Create).and_then(|_| system.unlink(&path)).ok();
+            system.open(&path, OpenMode::Create).and_then(|_| system.unlink(&path)).ok();
         }
     });
     MemoryDataDir { system: system.clone(), root: DATA_DIR.into() }

@@ -122,7 +122,7 @@ mod tests {
         // A new limit fails here until a new version draws it.
         for limit in Limits::ALL {
             let is_small =
-                |plan: &&Plan| plan.settings.limits.changed().any(|(small, _)| small.name == limit.name);
+                |plan: &&Plan| plan.settings.limits.non_default().any(|(small, _)| small.name == limit.name);
             let small = plans.iter().filter(is_small).count();
             assert!((15..270).contains(&small), "{} is small in {small} of 300 plans", limit.name);
         }

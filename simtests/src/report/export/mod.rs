@@ -14,7 +14,7 @@ use tla::{RaftTrace, raft_trace};
 use crate::run::recording::{MemberFile, Recording};
 use bytes::Bytes;
 use clap::ValueEnum;
-use detcd_driver::recorder::read_head;
+use detcd_driver::recorder::read_header;
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -70,7 +70,7 @@ pub fn files(recording: &Recording, format: Format) -> (Vec<ExportFile>, Option<
 /// Puts a file of a recording into its member's directory. The name has the ID, since a machine can run several members
 /// in turn.
 fn member_file(file: &MemberFile) -> ExportFile {
-    let member = read_head(&Bytes::copy_from_slice(&file.content)).map_or(0, |(head, _)| head.member.0);
+    let member = read_header(&Bytes::copy_from_slice(&file.content)).map_or(0, |(head, _)| head.member.0);
     let folder = format!("m{}-{member:x}", file.member + 1);
     ExportFile { path: Path::new(&folder).join(&file.name), content: file.content.clone() }
 }

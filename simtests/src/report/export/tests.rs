@@ -7,7 +7,7 @@ use crate::run::recording::{
 };
 use detcd_core::raft::{
     Ballot, RoleKind,
-    trace::{self, Step, Variables},
+    trace::{self, Step, TracedState},
 };
 use detcd_jepsen_like::history::{
     DeleteRequest, KeyValue, Operation, Outcome, PutResponse, RangeResponse, Request, Response,
@@ -236,29 +236,29 @@ fn a_recording_is_equal_after_saving_and_loading() {
 #[test]
 fn a_trace_of_raft_begins_with_all_members_and_ends_at_a_restart() {
     let founding = Entry { index: 1, term: 1, ..Entry::default() };
-    let started = Variables {
+    let started = TracedState {
         role: RoleKind::Follower,
         ballot: Ballot { term: 1, vote: None },
         commit: 1,
-        applying: 1,
-        conf_change_open: false,
+        applying_index: 1,
+        is_applying_conf_change: false,
         conf_state: ConfState { voters: vec![0xa, 0xb], ..ConfState::default() },
         base: (0, 0),
-        kept: 0,
+        unchanged_upto: 0,
         entries: vec![founding],
     };
-    let unchanged = Variables { kept: 1, entries: Vec::new(), ..started.clone() };
-    let step = |member: usize, point: trace::Point, after: &Variables| TracedStep {
+    let unchanged = TracedState { unchanged_upto: 1, entries: Vec::new(), ..started.clone() };
+    let step = |member: usize, point: trace::TracePoint, after: &TracedState| TracedStep {
         member,
         id: 0xa + member as u64,
-        step: Step { point, after: after.clone() },
+        step: Step { point, state_after: after.clone() },
     };
     let steps = [
-        step(0, trace::Point::Started, &started),
-        step(0, trace::Point::Sent, &unchanged),
-        step(1, trace::Point::Started, &started),
-        step(0, trace::Point::Started, &started),
-        step(1, trace::Point::Sent, &unchanged),
+        step(0, trace::TracePoint::Started, &started),
+        step(0, trace::TracePoint::MessagesSent, &unchanged),
+        step(1, trace::TracePoint::Started, &started),
+        step(0, trace::TracePoint::Started, &started),
+        step(1, trace::TracePoint::MessagesSent, &unchanged),
     ];
     let RaftTrace { text, end } = raft_trace(&steps);
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();

@@ -7,7 +7,7 @@
 use crate::check::spec::{Server, TracedStep};
 use detcd_core::raft::{
     RoleKind,
-    trace::{Point, Variables},
+    trace::{TracePoint, TracedState},
 };
 use detcd_proto::{
     Message as _,
@@ -74,8 +74,8 @@ pub fn raft_trace(steps: &[TracedStep]) -> RaftTrace {
 impl Writer {
     fn step(&mut self, traced: &TracedStep, rest: &[TracedStep]) -> Result<(), String> {
         let TracedStep { member, id, step } = traced;
-        let after = &step.after;
-        if matches!(step.point, Point::Started) {
+        let after = &step.state_after;
+        if matches!(step.point, TracePoint::Started) {
             return self.start(*member, *id, after);
         }
         let Some(known) = self.members.get_mut(member) else { return Err("its start is missing".into()) };
@@ -84,30 +84,30 @@ impl Writer {
             role: known.server.role,
             receiving: known.server.receiving.as_deref().map(kind),
             acknowledged: match &step.point {
-                Point::Received(m) => known.server.match_index.get(&m.from).copied().unwrap_or(0),
+                TracePoint::Received(m) => known.server.match_index.get(&m.from).copied().unwrap_or(0),
                 _ => 0,
             },
         };
         known.server.adopt(step);
         match &step.point {
-            Point::Received(m) => self.receives(*member, before, m, rest)?,
-            Point::BecameFollower => self.follows(*member, before, after)?,
-            Point::BecamePreCandidate if before.role == RoleKind::Candidate => {
+            TracePoint::Received(m) => self.receives(*member, before, m, rest)?,
+            TracePoint::BecameFollower => self.follows(*member, before, after)?,
+            TracePoint::BecamePreCandidate if before.role == RoleKind::Candidate => {
                 self.line("BecomeFollower", *member, None);
             }
-            Point::BecameCandidate => {
+            TracePoint::BecameCandidate => {
                 self.line("BecomeCandidate", *member, None);
                 // A candidate's vote for itself is a message too.
                 let vote = self.to_itself(MessageType::MsgVoteResp, *id, after, 0);
                 self.line("SendRequestVoteResponse", *member, Some(vote));
                 self.member(*member).has_own_vote = false;
             }
-            Point::BecameLeader => self.line("BecomeLeader", *member, None),
-            Point::Appended => self.appends(*member, &after.entries)?,
-            Point::Committed => self.line("Commit", *member, None),
-            Point::Made(m) => self.sends(*member, m)?,
-            Point::Sent => self.line("Ready", *member, None),
-            Point::Writing(_) => {
+            TracePoint::BecameLeader => self.line("BecomeLeader", *member, None),
+            TracePoint::Appended => self.appends(*member, &after.entries)?,
+            TracePoint::Committed => self.line("Commit", *member, None),
+            TracePoint::MessageQueued(m) => self.sends(*member, m)?,
+            TracePoint::MessagesSent => self.line("Ready", *member, None),
+            TracePoint::WriteStarted(_) => {
                 let last = self.member(*member).server.log.last_index();
                 if after.role == RoleKind::Leader {
                     let entries = self.to_itself(MessageType::MsgAppResp, *id, after, last);
@@ -115,14 +115,14 @@ impl Writer {
                     self.member(*member).own_write = Some((after.ballot.term, last));
                 }
             }
-            Point::Persisted => self.persists(*member, *id, after),
-            Point::Configured => {
+            TracePoint::Persisted => self.persists(*member, *id, after),
+            TracePoint::MembershipChanged => {
                 let voters = after.conf_state.voters.iter().map(|voter| self.name(*voter));
                 let change = json!({ "cc": { "newconf": voters.collect::<Vec<_>>() } });
                 self.line_with("ApplyConfChange", *member, None, Some(change));
             }
-            Point::Restored(_) => return Err("it takes over a snapshot".into()),
-            Point::BecamePreCandidate | Point::Handled | Point::Started => {}
+            TracePoint::SnapshotRestored(_) => return Err("it takes over a snapshot".into()),
+            TracePoint::BecamePreCandidate | TracePoint::MessageHandled | TracePoint::Started => {}
         }
         Ok(())
     }
@@ -131,7 +131,7 @@ impl Writer {
         self.members.get_mut(&member).expect("it has started")
     }
 
-    fn start(&mut self, member: Slot, id: u64, after: &Variables) -> Result<(), String> {
+    fn start(&mut self, member: Slot, id: u64, after: &TracedState) -> Result<(), String> {
         if self.members.contains_key(&member) {
             return Err("it restarts, and the specification writes to the disk all at once".into());
         }
@@ -158,11 +158,12 @@ impl Writer {
             MessageType::MsgApp | MessageType::MsgHeartbeat => {
                 if !self.take_in_flight(&self.message(m).to_string()) {
                     let server = &self.members[&member].server;
-                    let handled = rest.iter().find(|next| matches!(next.step.point, Point::Handled));
+                    let handled =
+                        rest.iter().find(|next| matches!(next.step.point, TracePoint::MessageHandled));
                     let is_idle = handled.is_some_and(|next| {
-                        let after = &next.step.after;
+                        let after = &next.step.state_after;
                         (after.ballot, after.commit) == (server.ballot, server.commit_index)
-                            && (after.kept, after.entries.len()) == (server.log.last_index(), 0)
+                            && (after.unchanged_upto, after.entries.len()) == (server.log.last_index(), 0)
                     });
                     return if is_idle {
                         Ok(())
@@ -174,9 +175,12 @@ impl Writer {
                 "ReceiveAppendEntriesRequest"
             }
             MessageType::MsgVote => {
-                let handling = rest.iter().take_while(|next| !matches!(next.step.point, Point::Handled));
+                let handling =
+                    rest.iter().take_while(|next| !matches!(next.step.point, TracePoint::MessageHandled));
                 let mut answers = handling.filter_map(|next| match &next.step.point {
-                    Point::Made(answer) if kind(answer) == MessageType::MsgVoteResp => Some(answer.reject),
+                    TracePoint::MessageQueued(answer) if kind(answer) == MessageType::MsgVoteResp => {
+                        Some(answer.reject)
+                    }
                     _ => None,
                 });
                 let Some(rejects) = answers.next() else { return Ok(()) };
@@ -232,7 +236,7 @@ impl Writer {
         true
     }
 
-    fn follows(&mut self, member: Slot, before: Before, after: &Variables) -> Result<(), String> {
+    fn follows(&mut self, member: Slot, before: Before, after: &TracedState) -> Result<(), String> {
         let received = before.receiving;
         if after.ballot.term > before.term {
             let is_known = matches!(
@@ -291,7 +295,7 @@ impl Writer {
     }
 
     /// The member counts its own vote and its own entries once they are durable.
-    fn persists(&mut self, member: Slot, id: u64, after: &Variables) {
+    fn persists(&mut self, member: Slot, id: u64, after: &TracedState) {
         let known = self.member(member);
         let is_vote = after.role == RoleKind::Candidate
             && !known.has_own_vote
@@ -310,7 +314,7 @@ impl Writer {
         }
     }
 
-    fn to_itself(&self, kind: MessageType, id: u64, after: &Variables, index: u64) -> Value {
+    fn to_itself(&self, kind: MessageType, id: u64, after: &TracedState, index: u64) -> Value {
         let term = after.ballot.term;
         self.message(&Message { r#type: kind as i32, from: id, to: id, term, index, ..Message::default() })
     }

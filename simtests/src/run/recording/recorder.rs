@@ -14,7 +14,7 @@ use crate::{
     world::shared::Shared,
     world::wal::{FOLDER, Record, is_log, records},
 };
-use detcd_driver::recorder::{MemorySink, Recording as LifeRecording};
+use detcd_driver::recorder::{MemorySink, RecordingOptions as LifeRecording};
 use detcd_jepsen_like::history::{Operation, Outcome, Request, messages};
 use detcd_proto::{etcdserverpb::WatchResponse, mvccpb, raftpb::Message};
 use detcd_runtime_sim::{Recorded, Slot, World, observer};
@@ -51,7 +51,7 @@ impl RunRecorder {
             world.record_life = Some(Arc::new(move |member| {
                 let sink = MemorySink::new(GROUP_BYTES);
                 recorded.lock().push((member, sink.clone()));
-                LifeRecording { sink: Box::new(sink), hidden_by: None }
+                LifeRecording { sink: Box::new(sink), redaction_key: None }
             }));
         });
         RunRecorder { plan: harness.plan.to_string(), raft_statuses, raft_steps, lives, states }

@@ -177,7 +177,7 @@ impl Seen {
             return;
         };
         let before = self.last.insert(member, Compared { update: weak, life, place });
-        if update.is_jump {
+        if update.is_from_snapshot {
             let from = self.start + before.as_ref().map_or(0, |before| before.place as u64);
             self.skips.push(Skip { at: world.now(), member, from, upto: update.log_position.index });
         }
@@ -189,7 +189,7 @@ impl Seen {
             return;
         };
         let step = match before.filter(|before| before.life == life) {
-            _ if update.is_jump => Step::Snapshot,
+            _ if update.is_from_snapshot => Step::Snapshot,
             Some(before) => Step::From(before.place.min(place)),
             None => Step::Start,
         };

@@ -6,7 +6,7 @@ use super::{cluster::Cluster, shared::Shared};
 use crate::plan::archive::{Archive, StoreFaults};
 use bytes::Bytes;
 use detcd_archive::{Answer, ChainName, Listing, Memory, Object, Store, StoreError};
-use detcd_driver::Archiving;
+use detcd_driver::ArchiveTarget;
 use detcd_runtime_sim::{Concern, Event, Rng, Slot, World, WorldHandle, wall_nanos};
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -71,7 +71,7 @@ impl SimStore {
     /// Gives the store to all members that start from now on.
     pub fn connect(&self, world: &mut World, on_upload: OnUpload) {
         let store = self.clone();
-        world.archive = Some(Arc::new(move |member| Archiving {
+        world.archive = Some(Arc::new(move |member| ArchiveTarget {
             settings: store.plan.settings(member),
             store: Arc::new(Access { store: store.clone(), member, on_upload: on_upload.clone() }),
         }));

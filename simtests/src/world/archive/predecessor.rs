@@ -3,8 +3,8 @@
 use crate::world::cluster::Cluster;
 use detcd_archive::{ChainId, ChainName, EntryFile, Link, Memory, Packing, Timed};
 use detcd_core::{
-    checkpoint::{Loaded, Replay},
-    state::founding_entries,
+    checkpoint::{LoadedState, Replay},
+    state::bootstrap_entries,
 };
 use detcd_proto::{
     Message as _,
@@ -25,9 +25,10 @@ fn put(index: u64) -> Entry {
 
 /// Writes a full copy after the first leader's empty entry, and so many puts behind it.
 pub fn write(store: &Memory, cluster: &Cluster, puts: u64) -> ChainName {
-    let (config, founding) = (cluster.config(0), founding_entries(&cluster.settings().founders()));
+    let (config, founding) = (cluster.config(0), bootstrap_entries(&cluster.settings().founders()));
     let chain = ChainName { cluster: config.cluster_id, id: ChainId { time: TIME, salt: 0 } };
-    let (index, mut replay) = (founding.len() as u64 + 1, Replay::new(Loaded::nothing(&Metadata::default())));
+    let (index, mut replay) =
+        (founding.len() as u64 + 1, Replay::new(LoadedState::empty(&Metadata::default())));
     // This put stands for the restored data. A full copy does not show what its last entry was.
     for entry in founding.iter().chain([&put(index)]) {
         replay.apply(entry, &mut Vec::new()).expect("entries of our own");

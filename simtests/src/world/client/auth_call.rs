@@ -63,7 +63,7 @@ impl Client {
         let (cluster, observers) = (self.cluster.clone(), self.observers.clone());
         let (member, user) = (self.member, self.user.clone());
         let serve = async move |node: Node<Sim>| {
-            let node = user.as_ref().map_or_else(|| node.clone(), |user| node.asked_by(user.caller()));
+            let node = user.as_ref().map_or_else(|| node.clone(), |user| node.with_caller(user.caller()));
             let (arrived_ns, from) = (cluster.handle().now(), node.latest().raft_status.applied);
             let result = match call.clone() {
                 AuthCall::Change(command) => {
@@ -73,7 +73,7 @@ impl Client {
                 }
                 AuthCall::Login { name, password } => {
                     let request = pb::AuthenticateRequest { name, password };
-                    node.asked_by(Caller::default())
+                    node.with_caller(Caller::default())
                         .authenticate(request)
                         .await
                         .map(|login| Some(login.token))

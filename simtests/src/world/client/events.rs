@@ -111,7 +111,7 @@ pub struct ClientObservers(pub Arc<[Box<dyn ClientObserver>]>);
 impl ClientObservers {
     pub fn report(&self, event: ClientEvent<'_>, cluster: &Cluster) {
         // Some events are reported in tasks of members, which must not pay for the checkers.
-        let observe = |at: usize| meter::exempt(|| self.0[at].observe(event, cluster));
+        let observe = |at: usize| meter::unmetered(|| self.0[at].observe(event, cluster));
         for (rule, text) in (0..self.0.len()).filter_map(observe) {
             cluster.handle().enter(|world| world.report_violation(rule, text));
         }

@@ -348,7 +348,7 @@ async fn serve(
     let (arrived_ns, led) = (cluster.handle().now(), leading(&node));
     let before = user.is_some().then(|| node.latest());
     let node = match &user {
-        Some(user) => node.asked_by(user.caller()),
+        Some(user) => node.with_caller(user.caller()),
         None => node,
     };
     let (outcome, write) = match call {

@@ -133,7 +133,7 @@ impl Watcher {
                             cluster.handle().enter(|world| world.count("client: slow reader"));
                         }
                     }
-                    let waiting = replies.waiting();
+                    let waiting = replies.queued_replies();
                     observers.report(ClientEvent::StreamRead { watcher, watches, waiting }, &cluster);
                     let line = sent.clone();
                     cluster.handle().enter(|world| {

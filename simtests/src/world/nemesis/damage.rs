@@ -83,9 +83,9 @@ fn flip(world: &mut World, member: Slot, (name, bytes): (&str, &[u8]), at: u64, 
 /// to a checkpoint that came from the leader.
 pub fn has_another_start(disk: &DiskContents) -> bool {
     let Some(Some(log)) = read(disk.durable(FOLDER)) else { return false };
-    let usable = log.starts().filter(|start| {
+    let usable = log.committed_checkpoints().filter(|start| {
         let image = format!("{CHECKPOINTS}/{}", snap::image_name(start.index));
-        log.check(*start).is_ok() && (start.index == 0 || disk.exists(&image))
+        log.check_continues_from(*start).is_ok() && (start.index == 0 || disk.exists(&image))
     });
     let usable: BTreeSet<u64> = usable.map(|start| start.index).collect();
     usable.len() > 1 && usable.last().is_some_and(|newest| log.last_index() >= *newest)

@@ -177,7 +177,7 @@ mod tests {
         let mut writer = Writer::create(&Metadata { node_id: 1, cluster_id: 2 }, 1 << 20);
         let write = |index| {
             writer.save(&[Entry { r#type: 0, term: 7, index, data: Some("put".into()) }], None);
-            writer.take().expect("an entry was saved").1
+            writer.take_write().expect("an entry was saved").1
         };
         [1, 2].map(write).concat()
     }

@@ -114,7 +114,9 @@ fn beside_log(disk: &DiskContents, field: Field, place: &mut Place) -> Option<Ta
         Field::Backend => newest("/db")?,
         Field::Leftover => {
             let all = files().chain(disk.durable(FOLDER).filter(|(_, bytes)| !bytes.is_empty()));
-            place.take(all.filter(|(name, _)| name.ends_with(snap::BROKEN) || is_draft(name)).collect())?
+            place.take(
+                all.filter(|(name, _)| name.ends_with(snap::BROKEN_SUFFIX) || is_draft(name)).collect(),
+            )?
         }
         _ if !may_lose_checkpoint(disk) => return None,
         Field::Sums => newest(".sums")?,
@@ -128,7 +130,7 @@ fn beside_log(disk: &DiskContents, field: Field, place: &mut Place) -> Option<Ta
 }
 
 fn is_draft(name: &str) -> bool {
-    name.rsplit('/').next().is_some_and(|name| name.starts_with(snap::DRAFT))
+    name.rsplit('/').next().is_some_and(|name| name.starts_with(snap::TEMP_PREFIX))
 }
 
 /// Whether the member has two ways to its state, both sound.

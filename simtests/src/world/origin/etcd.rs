@@ -41,9 +41,9 @@ impl StoppedEtcd {
             writer.save(&log.entries[from as usize..to as usize], Some(&state));
             if to == applied {
                 let LogPosition { index, term, conf_state } = position(marked);
-                writer.mark(&walpb::Snapshot { index, term, conf_state: Some(conf_state) });
+                writer.mark_checkpoint(&walpb::Snapshot { index, term, conf_state: Some(conf_state) });
             }
-            let (segment, bytes) = writer.take().expect("something was written");
+            let (segment, bytes) = writer.take_write().expect("something was written");
             wal.entry(format!("member/wal/{}", segment.file_name())).or_default().extend(bytes);
             from = to;
         }
@@ -51,9 +51,12 @@ impl StoppedEtcd {
             wal.pop_first();
         }
         let mut files = wal;
-        files.insert(format!("{}/{}", snap::FOLDER, snap::BACKEND), image(view(applied), &position(applied)));
+        files.insert(
+            format!("{}/{}", snap::SNAP_DIR, snap::BACKEND_FILE),
+            image(view(applied), &position(applied)),
+        );
         if rng.coin() {
-            let name = format!("{}/{}", snap::FOLDER, snap::file_name(log.term_at(marked), marked));
+            let name = format!("{}/{}", snap::SNAP_DIR, snap::file_name(log.term_at(marked), marked));
             files.insert(name, snap::encode(&snap::message(&view(marked), &position(marked))));
         }
         let files = files.into_iter().map(|(name, bytes)| (name, bytes.into())).collect();

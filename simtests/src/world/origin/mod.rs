@@ -11,9 +11,11 @@ use self::past::{DISKS, PastLog};
 use crate::plan::origin::{Origin, Past};
 use detcd_core::{
     ClusterId, Config, KeyRange, Member, MemberId, SeededBugs, View,
-    checkpoint::{Image, Loaded, Loader, LogPosition, MemberFiles, adopt, new_cluster, snap},
-    state::founding_entries,
-    wal::{Reader, Replayed, Writer},
+    checkpoint::{
+        Image, LoadedState, Loader, LogPosition, MemberFiles, import_etcd_member, new_cluster, snap,
+    },
+    state::bootstrap_entries,
+    wal::{Reader, ReplayedWal, Writer},
 };
 use detcd_jepsen_like::history::{KeyValue, Outcome, Request, messages};
 use detcd_proto::{
@@ -65,7 +67,7 @@ impl InitialData {
     /// The backend file of a restored snapshot. Its content is not in the log.
     pub fn backend(&self) -> Option<&[u8]> {
         let files = self.disks.first().filter(|_| self.view.is_some())?;
-        let (_, file) = files.iter().find(|(path, _)| path.ends_with(snap::BACKEND))?;
+        let (_, file) = files.iter().find(|(path, _)| path.ends_with(snap::BACKEND_FILE))?;
         Some(file)
     }
 
@@ -85,7 +87,7 @@ fn write(world: &mut World, slot: Slot, files: &[(String, Vec<u8>)]) {
         disk.appended(file);
         disk.sync(file);
     }
-    for folder in [snap::FOLDER, "member/wal", "member", ""] {
+    for folder in [snap::SNAP_DIR, "member/wal", "member", ""] {
         disk.sync_dir(folder);
     }
 }
@@ -93,29 +95,29 @@ fn write(world: &mut World, slot: Slot, files: &[(String, Vec<u8>)]) {
 fn directory(founding: MemberFiles) -> Vec<(String, Vec<u8>)> {
     let MemberFiles { view, log_position, segment: (segment, log), snap: (name, snap_file), .. } = founding;
     vec![
-        (format!("{}/{}", snap::FOLDER, snap::BACKEND), image(view, &log_position)),
-        (format!("{}/{name}", snap::FOLDER), snap_file),
+        (format!("{}/{}", snap::SNAP_DIR, snap::BACKEND_FILE), image(view, &log_position)),
+        (format!("{}/{name}", snap::SNAP_DIR), snap_file),
         (format!("member/wal/{}", segment.file_name()), log.to_vec()),
     ]
 }
 
 fn image(view: View, log_position: &LogPosition) -> Vec<u8> {
     let (mut image, mut bytes) = (Image::new(view, log_position), Vec::new());
-    while image.next(1 << 20, &mut bytes) {}
+    while image.write_next(1 << 20, &mut bytes) {}
     bytes
 }
 
 /// Reads a backend file or a checkpoint.
-pub fn try_load(file: &[u8]) -> Result<Loaded, String> {
+pub fn try_load(file: &[u8]) -> Result<LoadedState, String> {
     let mut loader = Loader::new(file.len() as u64, SeededBugs::NONE);
-    while let Some((offset, len)) = loader.wants() {
+    while let Some((offset, len)) = loader.next_read() {
         let rest = file.get(offset as usize..).unwrap_or_default();
-        loader.give(&rest[..len.min(rest.len())]).map_err(|damage| damage.to_string())?;
+        loader.feed(&rest[..len.min(rest.len())]).map_err(|damage| damage.to_string())?;
     }
     loader.finish().map_err(|damage| damage.to_string())
 }
 
-fn load(file: &[u8]) -> Loaded {
+fn load(file: &[u8]) -> LoadedState {
     try_load(file).expect("a file of our own")
 }
 
@@ -139,7 +141,7 @@ fn restored(past: Past, skip: Option<i64>, founders: &[Member], config: &Config)
         .map(|number| {
             let peer_urls = vec![format!("http://old{number}:2380")];
             Member {
-                id: MemberId::of_bootstrap(&peer_urls, "old"),
+                id: MemberId::for_initial_member(&peer_urls, "old"),
                 name: format!("old{number}"),
                 peer_urls,
                 client_urls: vec![format!("http://old{number}:2379")],
@@ -167,7 +169,7 @@ fn restored(past: Past, skip: Option<i64>, founders: &[Member], config: &Config)
     }
     InitialData {
         disks: founders.iter().map(|me| directory(founding(me))).collect(),
-        entries: founding_entries(&members),
+        entries: bootstrap_entries(&members),
         view: Some(View { members: named, removed, keyspace, ..view }),
         initial,
         pending: Vec::new(),
@@ -242,12 +244,12 @@ impl StoppedMember {
             let file = snap::encode(&snap::message(&view(self.snap_index), &log_position(self.snap_index)));
             snap::decode(&file).expect("a file of our own")
         });
-        adopt(load(&backend), &self.log(me, founders, past_log), snapshot.as_ref())
+        import_etcd_member(load(&backend), &self.log(me, founders, past_log), snapshot.as_ref())
             .expect("a directory without a flaw")
     }
 
-    fn log(&self, me: &Member, founders: &[Member], past_log: &PastLog) -> Replayed {
-        let cluster = ClusterId::of_members(founders.iter().map(|member| member.id));
+    fn log(&self, me: &Member, founders: &[Member], past_log: &PastLog) -> ReplayedWal {
+        let cluster = ClusterId::from_members(founders.iter().map(|member| member.id));
         let metadata = Metadata { node_id: me.id.0, cluster_id: cluster.0 };
         let mut writer = Writer::create(&metadata, u64::MAX);
         let mark = walpb::Snapshot {
@@ -257,15 +259,15 @@ impl StoppedMember {
         };
         let from = if self.is_cut && self.snap_index > 0 { self.snap_index } else { 0 };
         if from > 0 {
-            writer.mark(&mark);
+            writer.mark_checkpoint(&mark);
         }
         writer.save(&past_log.entries[from as usize..self.end as usize], Some(&self.hard_state));
         if from == 0 && self.snap_index > 0 {
-            writer.mark(&mark);
+            writer.mark_checkpoint(&mark);
         }
-        let (segment, bytes) = writer.take().expect("something was written");
+        let (segment, bytes) = writer.take_write().expect("something was written");
         let mut reader = Reader::new(SeededBugs::NONE);
-        reader.segment(segment, &bytes, true).expect("a segment of our own");
+        reader.read_segment(segment, &bytes, true).expect("a segment of our own");
         reader.finish().expect("a log of our own")
     }
 }

@@ -1,7 +1,7 @@
 //! The earlier log of a cluster, drawn from a seed of its own.
 use crate::plan::{keys, origin::Past};
 use detcd_core::{
-    self as core, Config, Member, Reply, SeededBugs, auth::ROOT, state::State, state::founding_entries,
+    self as core, Config, Member, Reply, SeededBugs, auth::ROOT, state::State, state::bootstrap_entries,
 };
 use detcd_jepsen_like::history::{DeleteRequest, Outcome, PutRequest, Request, TxnRequest, messages};
 use detcd_proto::{
@@ -42,7 +42,7 @@ impl PastLog {
 
 impl Past {
     pub(super) fn draw_log(self, founders: &[Member], config: &Config) -> PastLog {
-        let entries = founding_entries(founders);
+        let entries = bootstrap_entries(founders);
         let mut state = State::new(&Config { bugs: SeededBugs::NONE, ..config.clone() });
         for entry in &entries {
             state.apply(entry, &mut Vec::new());

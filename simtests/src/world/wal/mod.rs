@@ -5,7 +5,7 @@ use self::protobuf::{Value, fields};
 use bytes::Bytes;
 use detcd_core::{
     SeededBugs,
-    wal::{Reader, Replayed, SegmentName, contiguous_segments},
+    wal::{Reader, ReplayedWal, SegmentName, contiguous_segments},
 };
 use detcd_proto::{Message as _, raftpb, walpb};
 use detcd_runtime_sim::{disk::DiskContents, transcript::StableHasher};
@@ -21,7 +21,7 @@ use std::{
 /// The folder of the log.
 pub const FOLDER: &str = "member/wal";
 /// The folder of the checkpoints.
-pub const CHECKPOINTS: &str = detcd_core::checkpoint::snap::FOLDER;
+pub const CHECKPOINTS: &str = detcd_core::checkpoint::snap::SNAP_DIR;
 
 /// Whether a file holds a part of the log, also under its first, temporary name. A copy of a torn segment does not.
 pub fn is_log(name: &str) -> bool {
@@ -109,7 +109,7 @@ impl Log {
     pub fn durable(disk: &DiskContents, before: &Log, committed: &[EntryHash]) -> Option<Log> {
         let Some(found) = ReadLog::of(disk.durable(FOLDER)) else { return Some(Log::default()) };
         let read = found.log.as_ref()?;
-        let newest = read.starts().map(|start| start.index).max().unwrap_or(0);
+        let newest = read.committed_checkpoints().map(|start| start.index).max().unwrap_or(0);
         // After a leader's checkpoint the log starts anew, and the older entries do not lead there.
         let is_old = read.last_index() < newest;
         let first = read.entries.first().filter(|_| !is_old).map_or(newest + 1, |first| first.index);
@@ -127,7 +127,7 @@ impl Log {
 }
 
 /// Reads a log from its files, as a member would. `None` if it is damaged, `Some(None)` if there is none.
-pub fn read<'a>(files: impl Iterator<Item = (&'a str, &'a [u8])>) -> Option<Option<Replayed>> {
+pub fn read<'a>(files: impl Iterator<Item = (&'a str, &'a [u8])>) -> Option<Option<ReplayedWal>> {
     match ReadLog::of(files) {
         Some(known) => known.log.clone().map(Some),
         None => Some(None),
@@ -136,8 +136,8 @@ pub fn read<'a>(files: impl Iterator<Item = (&'a str, &'a [u8])>) -> Option<Opti
 
 /// An ordinary log as [`read`] shows it, but without the entries' data and much faster. `None` if only [`read`] can
 /// tell, because the log has its first entry, replaced entries, a gap, or a checkpoint from a leader.
-pub fn outline<'a>(files: impl Iterator<Item = (&'a str, &'a [u8])>) -> Option<Replayed> {
-    let (mut log, mut state) = (Replayed::default(), None);
+pub fn outline<'a>(files: impl Iterator<Item = (&'a str, &'a [u8])>) -> Option<ReplayedWal> {
+    let (mut log, mut state) = (ReplayedWal::default(), None);
     for frame in segments(files).into_iter().flat_map(|(_, bytes)| frames(bytes)) {
         match frame.kind {
             ENTRY => {
@@ -167,7 +167,7 @@ pub fn outline<'a>(files: impl Iterator<Item = (&'a str, &'a [u8])>) -> Option<R
 struct ReadLog {
     segments: Vec<(SegmentName, Bytes)>,
     /// `None` if it is damaged.
-    log: Option<Replayed>,
+    log: Option<ReplayedWal>,
     /// The hashes of its entries, computed on first use.
     hashes: OnceCell<Vec<EntryHash>>,
 }
@@ -212,7 +212,7 @@ impl ReadLog {
         let last = segments.len() - 1;
         let mut parts = segments.iter().enumerate();
         let is_whole =
-            parts.all(|(at, (name, bytes))| reader.shared_segment(*name, bytes, at == last).is_ok());
+            parts.all(|(at, (name, bytes))| reader.read_segment_zero_copy(*name, bytes, at == last).is_ok());
         let log = if is_whole { reader.finish().ok() } else { None };
         ReadLog { segments, log, hashes: OnceCell::new() }
     }

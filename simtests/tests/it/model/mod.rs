@@ -172,7 +172,7 @@ proptest! {
         }
         same_everywhere(&pair.view(), &pair.model);
         while !pair.store.compact_step(3) {}
-        prop_assert_eq!(pair.store.compacted_physically(), pair.model.compacted);
+        prop_assert_eq!(pair.store.physical_compact_revision(), pair.model.compacted);
         same_everywhere(&pair.view(), &pair.model);
         let stored = pair.store.keyspace().changes(i64::MIN).count();
         prop_assert!(stored <= pair.model.rows().count());

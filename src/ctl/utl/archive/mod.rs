@@ -14,7 +14,7 @@ use detcd_archive::{Chain, Error, Point, Store, chains};
 use detcd_archive_stores::{Location, Options};
 use detcd_core::ClusterId;
 
-use crate::cli::{Exit, shell_word};
+use crate::cli::{Exit, shell_quote};
 use crate::ctl::print::Format;
 use crate::go::format_time;
 
@@ -96,7 +96,7 @@ impl Source {
 
     /// The error, and what to do about it.
     fn explain(&self, error: Error) -> Exit {
-        let list = format!("`etcdutl archive list {}`", shell_word(self.url.trim()));
+        let list = format!("`etcdutl archive list {}`", shell_quote(self.url.trim()));
         let advice = match &error {
             Error::Io(_) | Error::Broken { last: None, .. } => return Exit::error(error),
             Error::Empty if self.cluster.is_some() => {

@@ -5,11 +5,11 @@ use clap::Args;
 use detcd_archive::ChainId;
 use detcd_archive::restore::{Notice, Request, Restored, Target, restore};
 use detcd_core::checkpoint::Image;
-use detcd_driver::startup::restored::SKIP;
+use detcd_driver::startup::restored::REVISION_BUMP;
 use serde_json::json;
 
 use super::{Source, counted, describe, point_json, time};
-use crate::cli::{Exit, error_line, shell_word, write_out};
+use crate::cli::{Exit, error_line, shell_quote, write_out};
 use crate::ctl::utl::FILES;
 use crate::data_dir::files;
 use crate::go::format_time;
@@ -69,10 +69,10 @@ impl RestoreArgs {
         let Restored { view, log_position, chain, copy, point, highest_revision, .. } = state;
         // A cluster that was restored before has skipped revisions. The next one must begin above those.
         let ahead = highest_revision - point.revision;
-        let bump = (ahead > SKIP / 10).then(|| ahead.saturating_add(SKIP));
+        let bump = (ahead > REVISION_BUMP / 10).then(|| ahead.saturating_add(REVISION_BUMP));
         let (keys, leases) = (view.keyspace.len() as u64, view.leases.len() as u64);
         files::write_snapshot(&self.file, Image::new(view, &log_position)).map_err(Exit::error)?;
-        FILES.sync_folder(folder).map_err(Exit::error)?;
+        FILES.fsync_dir(folder).map_err(Exit::error)?;
         for warning in &warnings {
             error_line!("Warning: {warning}");
         }
@@ -87,7 +87,7 @@ impl RestoreArgs {
                 describe(point),
                 counted(keys, "key"),
                 counted(leases, "lease"),
-                shell_word(&file),
+                shell_quote(&file),
                 bump.map_or_else(String::new, |bump| format!(" --bump-revision {bump} --mark-compacted"))
             )
         };

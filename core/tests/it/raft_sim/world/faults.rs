@@ -1,5 +1,5 @@
 //! Proposals, crashes, cut links and leadership transfers, at random.
-use super::{Event, Profile, World};
+use super::{Event, MembershipProfile, World};
 use bytes::Bytes;
 use detcd_core::raft::RoleKind;
 use detcd_core::{MemberId, Span};
@@ -9,30 +9,31 @@ use detcd_proto::raftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType
 impl World {
     /// Makes a random proposal. Returns whether it was accepted, which does not mean that it will commit.
     pub(super) fn propose(&mut self) -> Result<bool, String> {
-        let Some(member) = self.pick_running() else { return Ok(false) };
-        let changes = self.profile == Profile::Changing && !self.healed && self.rng.below(20) == 0;
+        let Some(member) = self.pick_running_member() else { return Ok(false) };
+        let changes =
+            self.profile == MembershipProfile::Changing && !self.is_healed && self.rng.below(20) == 0;
         let (kind, data) = if changes {
-            (EntryType::EntryConfChangeV2, self.random_change().encode_to_vec())
+            (EntryType::EntryConfChangeV2, self.random_conf_change().encode_to_vec())
         } else {
-            self.payloads += 1;
-            let mut data = self.payloads.to_be_bytes().to_vec();
+            self.last_payload_id += 1;
+            let mut data = self.last_payload_id.to_be_bytes().to_vec();
             data.resize(8 + self.rng.below(100) as usize, 0);
             (EntryType::EntryNormal, data)
         };
-        let member = if self.healed { self.leader().unwrap_or(member) } else { member };
-        let mut taken = false;
-        self.turn(member, |raft, _| taken = raft.propose(kind, Bytes::from(data)).is_ok())?;
-        Ok(taken)
+        let member = if self.is_healed { self.leader().unwrap_or(member) } else { member };
+        let mut is_accepted = false;
+        self.turn(member, |raft, _| is_accepted = raft.propose(kind, Bytes::from(data)).is_ok())?;
+        Ok(is_accepted)
     }
 
-    fn random_change(&mut self) -> ConfChangeV2 {
+    fn random_conf_change(&mut self) -> ConfChangeV2 {
         use ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode};
-        let how_many = if self.rng.below(2) == 0 { 1 } else { 1 + self.rng.below(4) };
+        let change_count = if self.rng.below(2) == 0 { 1 } else { 1 + self.rng.below(4) };
         let explicit = self.rng.below(8) == 0;
         if self.rng.below(6) == 0 {
             return ConfChangeV2::default();
         }
-        let changes = (0..how_many).map(|_| {
+        let changes = (0..change_count).map(|_| {
             let kinds =
                 [ConfChangeAddNode, ConfChangeAddNode, ConfChangeAddLearnerNode, ConfChangeRemoveNode];
             let kind = kinds[self.rng.below(4) as usize];
@@ -44,58 +45,59 @@ impl World {
         ConfChangeV2 { transition: transition as i32, changes, context: None }
     }
 
-    pub(super) fn fault(&mut self) -> Result<(), String> {
+    pub(super) fn inject_random_fault(&mut self) -> Result<(), String> {
         let members = self.nodes.len() as u64;
-        let one = 1 + self.rng.below(members);
+        let target = 1 + self.rng.below(members);
         match self.rng.below(10) {
             0..4 => {
-                self.crash(one);
-                let pause = self.span(Span::millis(1500));
-                self.after(pause, Event::Start { member: one });
+                self.crash(target);
+                let pause = self.random_span(Span::millis(1500));
+                self.schedule_after(pause, Event::Start { member: target });
             }
             4 => {
                 // Crash all members simultaneously.
                 for member in 1..=members {
                     self.crash(member);
-                    let pause = self.span(Span::millis(500));
-                    self.after(pause, Event::Start { member });
+                    let pause = self.random_span(Span::millis(500));
+                    self.schedule_after(pause, Event::Start { member });
                 }
             }
             5..8 => {
-                let side = self.rng.u64();
+                let partition_mask = self.rng.u64();
                 let one_way = self.rng.below(3) == 0;
-                let mut cuts = Vec::new();
+                let mut cut_links = Vec::new();
                 for from in 1..=members {
                     for to in 1..=members {
-                        let (a, b) = (side >> from & 1, side >> to & 1);
+                        let (a, b) = (partition_mask >> from & 1, partition_mask >> to & 1);
                         if a != b && (!one_way || a == 0) {
-                            cuts.push((from, to));
+                            cut_links.push((from, to));
                         }
                     }
                 }
-                self.cuts.extend(cuts.iter().copied());
+                self.cut_links.extend(cut_links.iter().copied());
                 self.stats.cuts += 1;
-                let time = self.span(Span::millis(3000));
-                self.after(time, Event::Reconnect { cuts });
+                let time = self.random_span(Span::millis(3000));
+                self.schedule_after(time, Event::Reconnect { cut_links });
             }
             8 => {
                 // Partition the leader from all other members.
                 if let Some(leader) = self.leader() {
                     let others = (1..=members).filter(|member| *member != leader);
-                    let cuts: Vec<_> = others.flat_map(|other| [(leader, other), (other, leader)]).collect();
-                    self.cuts.extend(cuts.iter().copied());
+                    let cut_links: Vec<_> =
+                        others.flat_map(|other| [(leader, other), (other, leader)]).collect();
+                    self.cut_links.extend(cut_links.iter().copied());
                     self.stats.cuts += 1;
-                    let time = self.span(Span::millis(2000));
-                    self.after(time, Event::Reconnect { cuts });
+                    let time = self.random_span(Span::millis(2000));
+                    self.schedule_after(time, Event::Reconnect { cut_links });
                 }
             }
             _ => {
                 if let Some(leader) = self.leader() {
                     self.stats.transfers += 1;
-                    let to = if self.rng.below(3) == 0 { None } else { Some(MemberId(one)) };
+                    let to = if self.rng.below(3) == 0 { None } else { Some(MemberId(target)) };
                     self.turn(leader, |raft, now| {
                         // The transfer fails if the target cannot become leader, which is fine here.
-                        let _ = raft.transfer(now, to);
+                        let _ = raft.transfer_leadership(now, to);
                     })?;
                 }
             }
@@ -103,7 +105,7 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn pick_running(&mut self) -> Option<u64> {
+    pub(super) fn pick_running_member(&mut self) -> Option<u64> {
         let alive: Vec<u64> = self
             .nodes
             .iter()

@@ -7,24 +7,24 @@ use detcd_proto::raftpb::{Message, MessageType};
 impl World {
     pub(super) fn send(&mut self, from: u64, to: u64, message: Message) {
         let message = Box::new(message);
-        if self.rng.below(1000) < self.rates.loss_permille || self.cuts.contains(&(from, to)) {
+        if self.rng.below(1000) < self.rates.loss_permille || self.cut_links.contains(&(from, to)) {
             self.stats.lost += 1;
             return;
         }
-        if self.rng.below(1000) < self.rates.repeat_permille {
+        if self.rng.below(1000) < self.rates.duplicate_permille {
             self.stats.repeated += 1;
-            let delay = self.span(self.rates.delay_max.times(4));
-            self.after(delay, Event::Deliver { from, to, message: message.clone() });
+            let delay = self.random_span(self.rates.delay_max.times(4));
+            self.schedule_after(delay, Event::Deliver { from, to, message: message.clone() });
         }
-        let delay = self.tail(self.rates.delay_max);
+        let delay = self.random_latency_with_outliers(self.rates.delay_max);
         // Misdelivery simulates another member having taken over the recipient's address.
         let misdelivered = self.rng.below(1000) < self.rates.misdeliver_permille;
         let to = if misdelivered { 1 + self.rng.below(self.nodes.len() as u64) } else { to };
         self.stats.misdelivered += u64::from(misdelivered);
-        self.after(delay, Event::Deliver { from, to, message });
+        self.schedule_after(delay, Event::Deliver { from, to, message });
     }
 
-    pub(super) fn note_message(&mut self, message: &Message) {
+    pub(super) fn record_delivery(&mut self, message: &Message) {
         if message.r#type == MessageType::MsgAppResp as i32 && message.reject {
             self.stats.rejections += 1;
         }
@@ -33,22 +33,22 @@ impl World {
         }
     }
 
-    pub(super) fn span(&mut self, below: Span) -> Span {
+    pub(super) fn random_span(&mut self, below: Span) -> Span {
         Span::nanos(self.rng.below(below.as_nanos()))
     }
 
     /// Draws a latency below `usual`, or in rare cases up to 3 s.
-    pub(super) fn tail(&mut self, usual: Span) -> Span {
-        let rare = !self.healed && self.rng.below(200) == 0;
-        self.span(if rare { Span::secs(3) } else { usual })
+    pub(super) fn random_latency_with_outliers(&mut self, usual: Span) -> Span {
+        let is_outlier = !self.is_healed && self.rng.below(200) == 0;
+        self.random_span(if is_outlier { Span::secs(3) } else { usual })
     }
 
-    pub(super) fn after(&mut self, span: Span, event: Event) {
+    pub(super) fn schedule_after(&mut self, span: Span, event: Event) {
         self.schedule(self.now + span, event);
     }
 
     pub(super) fn schedule(&mut self, at: Moment, event: Event) {
-        self.scheduled += 1;
-        self.queue.insert((at, self.scheduled), event);
+        self.events_scheduled += 1;
+        self.queue.insert((at, self.events_scheduled), event);
     }
 }

@@ -1,6 +1,6 @@
 //! A name server on loopback for tests.
 #![allow(dead_code, reason = "two crates include this file, and each uses a part")]
-use super::{ResolvConf, Resolver, Sources};
+use super::{LookupSources, ResolvConf, Resolver};
 use simple_dns::{
     CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord,
     rdata::{A, AAAA, PTR, RData, SRV},
@@ -17,46 +17,46 @@ use std::{
 };
 
 /// The priority, host and port of an SRV record.
-pub type Host<'a> = (u16, &'a str, u16);
+pub type SrvTarget<'a> = (u16, &'a str, u16);
 
 /// A mock name server that runs until the process exits.
 pub struct NameServer {
     pub address: SocketAddr,
-    over_udp: Arc<AtomicUsize>,
+    udp_queries: Arc<AtomicUsize>,
     zone: Arc<Mutex<Zone>>,
 }
 
-type Zone = BTreeMap<String, Entry>;
+type Zone = BTreeMap<String, ZoneEntry>;
 
 #[derive(Clone)]
-pub enum Entry {
+pub enum ZoneEntry {
     /// The name's records. An empty list produces a referral.
     Records(Vec<RData<'static>>),
-    Silence,
+    NoResponse,
     Failure,
 }
 
-pub fn addresses(texts: &[&str]) -> Entry {
+pub fn addresses(texts: &[&str]) -> ZoneEntry {
     let record = |text: &&str| match text.parse().unwrap() {
         IpAddr::V4(address) => RData::A(A::from(address)),
         IpAddr::V6(address) => RData::AAAA(AAAA::from(address)),
     };
-    Entry::Records(texts.iter().map(record).collect())
+    ZoneEntry::Records(texts.iter().map(record).collect())
 }
 
-pub fn pointer(name: &str) -> Entry {
-    Entry::Records(vec![RData::PTR(PTR(Name::new(name).unwrap().into_owned()))])
+pub fn ptr_record(name: &str) -> ZoneEntry {
+    ZoneEntry::Records(vec![RData::PTR(PTR(Name::new(name).unwrap().into_owned()))])
 }
 
 impl NameServer {
     /// Starts a server with these SRV records, by name. A name with an empty list gets a referral.
-    pub fn start(zone: &[(&str, &[Host<'_>])]) -> NameServer {
-        let record = |&(priority, host, port): &Host<'_>| {
+    pub fn start(zone: &[(&str, &[SrvTarget<'_>])]) -> NameServer {
+        let record = |&(priority, host, port): &SrvTarget<'_>| {
             RData::SRV(SRV { priority, weight: 0, port, target: Name::new(host).unwrap().into_owned() })
         };
         let entries = zone
             .iter()
-            .map(|(name, hosts)| (name.to_string(), Entry::Records(hosts.iter().map(record).collect())));
+            .map(|(name, hosts)| (name.to_string(), ZoneEntry::Records(hosts.iter().map(record).collect())));
         let zone = Arc::new(Mutex::new(entries.collect::<Zone>()));
         // UDP and TCP need the same port.
         let (udp, tcp) = loop {
@@ -67,13 +67,13 @@ impl NameServer {
         };
         let address = udp.local_addr().unwrap();
         let (for_udp, for_tcp) = (zone.clone(), zone.clone());
-        let over_udp = Arc::<AtomicUsize>::default();
-        let count = over_udp.clone();
+        let udp_queries = Arc::<AtomicUsize>::default();
+        let count = udp_queries.clone();
         thread::spawn(move || {
             let mut query = [0; 512];
             while let Ok((length, client)) = udp.recv_from(&mut query) {
                 count.fetch_add(1, Ordering::Relaxed);
-                if let Some(answer) = answer(&for_udp.lock().unwrap(), &query[..length], 1232) {
+                if let Some(answer) = response(&for_udp.lock().unwrap(), &query[..length], 1232) {
                     udp.send_to(&answer, client).unwrap();
                 }
             }
@@ -84,48 +84,49 @@ impl NameServer {
                 stream.read_exact(&mut length).unwrap();
                 let mut query = vec![0; u16::from_be_bytes(length).into()];
                 stream.read_exact(&mut query).unwrap();
-                let answer = answer(&for_tcp.lock().unwrap(), &query, usize::from(u16::MAX)).unwrap();
+                let answer = response(&for_tcp.lock().unwrap(), &query, usize::from(u16::MAX)).unwrap();
                 stream.write_all(&(answer.len() as u16).to_be_bytes()).unwrap();
                 stream.write_all(&answer).unwrap();
             }
         });
-        NameServer { address, over_udp, zone }
+        NameServer { address, udp_queries, zone }
     }
 
-    pub fn set(&self, name: &str, entry: Entry) {
+    pub fn set(&self, name: &str, entry: ZoneEntry) {
         self.zone.lock().unwrap().insert(name.to_string(), entry);
     }
 
     /// A resolver that queries only this server.
     pub fn resolver(&self) -> Resolver {
         let conf = ResolvConf { servers: vec![self.address], ..ResolvConf::parse("", "") };
-        Resolver::new(move || Sources::new(conf.clone(), "", ""))
+        Resolver::new(move || LookupSources::new(conf.clone(), "", ""))
     }
 
     /// The number of queries that came over UDP.
-    pub fn count_over_udp(&self) -> usize {
-        self.over_udp.load(Ordering::Relaxed)
+    pub fn udp_query_count(&self) -> usize {
+        self.udp_queries.load(Ordering::Relaxed)
     }
 }
 
-fn answer(zone: &Zone, query: &[u8], length_max: usize) -> Option<Vec<u8>> {
+fn response(zone: &Zone, query: &[u8], length_max: usize) -> Option<Vec<u8>> {
     let query = Packet::parse(query).unwrap();
     let mut reply = Packet::new_reply(query.id());
     reply.questions = query.questions.clone();
     let name = query.questions[0].qname.to_string();
     match zone.get(&name) {
         None => *reply.rcode_mut() = RCODE::NameError,
-        Some(Entry::Silence) => return None,
-        Some(Entry::Failure) => *reply.rcode_mut() = RCODE::ServerFailure,
-        Some(Entry::Records(records)) => {
+        Some(ZoneEntry::NoResponse) => return None,
+        Some(ZoneEntry::Failure) => *reply.rcode_mut() = RCODE::ServerFailure,
+        Some(ZoneEntry::Records(records)) => {
             if !records.is_empty() {
                 reply.set_flags(PacketFlag::RECURSION_AVAILABLE);
             }
-            let asked = records.iter().filter(|record| query.questions[0].qtype == record.type_code().into());
+            let matching =
+                records.iter().filter(|record| query.questions[0].qtype == record.type_code().into());
             let owner = Name::new(&name).unwrap();
-            reply
-                .answers
-                .extend(asked.map(|record| ResourceRecord::new(owner.clone(), CLASS::IN, 0, record.clone())));
+            reply.answers.extend(
+                matching.map(|record| ResourceRecord::new(owner.clone(), CLASS::IN, 0, record.clone())),
+            );
         }
     }
     let bytes = reply.build_bytes_vec_compressed().unwrap();

@@ -2,8 +2,8 @@ use super::*;
 use crate::transport::{
     socket::Stream,
     tls::{
-        CLIENT, Security, Settings, Tls, Versions, self_signed,
-        verify::{Allowed, Verifier},
+        CLIENT, Security, Settings, Tls, TlsVersions, ensure_self_signed,
+        verify::{AllowedNames, Verifier},
     },
 };
 use detcd_go_x509::Purpose;
@@ -18,34 +18,34 @@ use tokio_rustls::TlsConnector;
 
 /// rustls sends only valid host names, so the test replaces this name on the wire with an invalid name of the same
 /// length.
-const PROPER: &[u8] = b"etcd-2379";
-const SENT: &[u8] = b"etcd:2379";
+const VALID_SNI: &[u8] = b"etcd-2379";
+const INVALID_SNI: &[u8] = b"etcd:2379";
 
-fn renamed(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let mut renamed = Cow::Borrowed(bytes);
-    if let Some(at) = bytes.windows(PROPER.len()).position(|part| part == PROPER) {
-        renamed.to_mut()[at..at + SENT.len()].copy_from_slice(SENT);
+fn with_invalid_sni(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let mut with_invalid_sni = Cow::Borrowed(bytes);
+    if let Some(at) = bytes.windows(VALID_SNI.len()).position(|part| part == VALID_SNI) {
+        with_invalid_sni.to_mut()[at..at + INVALID_SNI.len()].copy_from_slice(INVALID_SNI);
     }
-    renamed
+    with_invalid_sni
 }
 
 #[tokio::test]
-async fn a_server_name_that_is_no_host_name_is_ignored() {
-    let folder = TempDir::new("hello");
+async fn an_invalid_sni_is_ignored() {
+    let dir = TempDir::new("hello");
     // The SNI name must not occur in the certificate, or the test would rewrite it there too.
-    let files = self_signed(folder.path(), &["localhost".to_string()], 1).unwrap();
+    let files = ensure_self_signed(dir.path(), &["localhost".to_string()], 1).unwrap();
     let settings = Settings {
         cert_file: files.cert.display().to_string(),
         key_file: files.key.display().to_string(),
         ..Settings::default()
     };
     let server = Security::Tls(Tls::open(CLIENT, settings).unwrap());
-    for versions in [Versions::Only12, Versions::Only13] {
+    for versions in [TlsVersions::Tls12Only, TlsVersions::Tls13Only] {
         let mut provider = default_provider();
         for suite in &mut provider.cipher_suites {
-            *suite = with_hash_of(*suite, renamed);
+            *suite = with_transcript_rewrite(*suite, with_invalid_sni);
         }
-        let verifier = Verifier::new(Purpose::Server, None, Arc::new(Allowed::All), &provider);
+        let verifier = Verifier::new(Purpose::Server, None, Arc::new(AllowedNames::All), &provider);
         let config = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(versions.list())
             .unwrap()
@@ -58,7 +58,7 @@ async fn a_server_name_that_is_no_host_name_is_ignored() {
         tokio::spawn(async move {
             let mut first = vec![0; 1 << 15];
             let count = theirs.read(&mut first).await.unwrap();
-            let sent = renamed(&first[..count]);
+            let sent = with_invalid_sni(&first[..count]);
             assert_ne!(*sent, first[..count]);
             // Deliver the `ClientHello` in several chunks.
             for piece in sent.chunks(100) {
@@ -82,39 +82,43 @@ async fn a_server_name_that_is_no_host_name_is_ignored() {
 }
 
 /// Builds a `ClientHello` whose SNI extension contains `server_name`.
-fn hello(server_name: &[u8]) -> Vec<u8> {
+fn client_hello(server_name: &[u8]) -> Vec<u8> {
     let length = |content: &[u8]| (content.len() as u16).to_be_bytes();
-    let extension = [&SERVER_NAME[..], &length(server_name), server_name].concat();
+    let extension = [&SNI_EXTENSION[..], &length(server_name), server_name].concat();
     let fields =
-        [&[0; FIXED_FIELDS][..], &[1, 0, 0, 2, 0x13, 1, 1, 0], &length(&extension), &extension].concat();
+        [&[0; FIXED_FIELDS_BYTES][..], &[1, 0, 0, 2, 0x13, 1, 1, 0], &length(&extension), &extension]
+            .concat();
     [&[CLIENT_HELLO, 0][..], &length(&fields), &fields].concat()
 }
 
 #[test]
-fn only_unusable_names_are_hidden_and_all_are_restored() {
-    let named = |name: &[u8]| {
+fn only_invalid_sni_is_hidden_and_it_is_always_restored() {
+    let sni_content = |name: &[u8]| {
         let length = name.len() as u8;
         [&[0, length + 3, 0, 0, length], name].concat()
     };
     for (server_name, is_hidden) in [
-        (named(b"etcd.example"), false),
-        (named(b"10.0.0.1"), false),
-        (named(b"etcd:2379"), true),
-        (named(b"node-"), true),
-        (named(b"1234"), true),
-        (named(b""), true),
-        (named(b"\xff"), true),
-        ([named(b"a"), vec![0, 0, 1, b'b']].concat(), true),
+        (sni_content(b"etcd.example"), false),
+        (sni_content(b"10.0.0.1"), false),
+        (sni_content(b"etcd:2379"), true),
+        (sni_content(b"node-"), true),
+        (sni_content(b"1234"), true),
+        (sni_content(b""), true),
+        (sni_content(b"\xff"), true),
+        ([sni_content(b"a"), vec![0, 0, 1, b'b']].concat(), true),
         (vec![], true),
     ] {
-        let sent = hello(&server_name);
+        let sent = client_hello(&server_name);
         let mut read = sent.clone();
-        hide(&mut read);
+        hide_invalid_sni(&mut read);
         assert_eq!(read != sent, is_hidden, "{server_name:?}");
-        assert_eq!(*restored(&read), sent);
+        assert_eq!(*with_original_sni(&read), sent);
         // The SNI is also restored in a truncated `ClientHello`, and between other messages.
-        assert_eq!(*restored(&read[..read.len() - 1]), sent[..sent.len() - 1]);
+        assert_eq!(*with_original_sni(&read[..read.len() - 1]), sent[..sent.len() - 1]);
         let other = [2, 0, 0, 1, 7];
-        assert_eq!(*restored(&[&other[..], &read, &other].concat()), [&other[..], &sent, &other].concat());
+        assert_eq!(
+            *with_original_sni(&[&other[..], &read, &other].concat()),
+            [&other[..], &sent, &other].concat()
+        );
     }
 }
