@@ -116,7 +116,7 @@ impl Runtime for Tokio {
     }
 
     fn wake_after_batch(waker: Waker) {
-        crate::process::relay::wake_after_ready_tasks(waker);
+        crate::process::wake_relay::wake_after_ready_tasks(waker);
     }
 
     fn wake_batch(&self, wakers: &mut Vec<Waker>) {
@@ -200,11 +200,11 @@ impl Runtime for Tokio {
     }
 
     fn is_resident(mapped: &[u8]) -> bool {
-        crate::disk::mapping::is_resident(mapped)
+        crate::disk::mmap::is_resident(mapped)
     }
 
     fn had_page_fault(&self) -> bool {
-        crate::disk::mapping::had_major_fault()
+        crate::disk::mmap::had_major_fault()
     }
 
     async fn halt(&self, fault: Fault) {

@@ -2,21 +2,21 @@
 //! driver does the I/O.
 //!
 //! - `image` writes the file sequentially; `contents` lists its rows.
-//! - `loader` reads and validates any such file, including etcd's; `loaded` builds the state from the rows.
-//! - `sums` has the block checksums that detect bit flips.
+//! - `loader` reads and validates any such file, including etcd's; `state_builder` builds the state from the rows.
+//! - `checksums` has the block checksums that detect bit flips.
 //! - [`snap`] is etcd's `.snap` file, which records an image's log position.
-//! - `new_cluster` restores a snapshot as a new cluster, `adopt` imports etcd's data directory, `salvage` recovers a
+//! - `new_cluster` restores a snapshot as a new cluster, `import` imports etcd's data directory, `salvage` recovers a
 //!   damaged member's data, and `replay` applies entries to a loaded state.
 //!
 //! An image depends only on the applied entries: members with the same applied index write the same rows, regardless of
 //! their progress in physical compaction.
-mod adopt;
+mod checksums;
 pub mod choose;
 mod contents;
 mod hash;
 mod image;
+mod import;
 mod inspect;
-mod loaded;
 mod loader;
 mod locate;
 mod new_cluster;
@@ -24,12 +24,12 @@ mod page;
 mod replay;
 mod salvage;
 pub mod snap;
-mod sums;
+mod state_builder;
 
 #[cfg(test)]
-mod fixture_tests;
+mod corruption_tests;
 #[cfg(test)]
-mod hostile_tests;
+mod fixture_tests;
 #[cfg(test)]
 mod relocation_tests;
 #[cfg(test)]
@@ -37,17 +37,17 @@ mod round_trip_tests;
 #[cfg(test)]
 mod testing;
 
-pub use adopt::{import_etcd_member, is_v2_write};
+pub use checksums::{Checksummer, Checksums, ImagePrefix};
 pub use hash::BackendHasher;
 pub use image::{Image, ImagePlanner, PADDING_DIVISOR};
+pub use import::{import_etcd_member, is_v2_write};
 pub use inspect::{InspectSink, Inspection, Inspector};
-pub use loaded::{LoadedState, StateBuilder};
 pub use loader::{Damage, Loader, PageWalker, RowSink};
 pub use locate::{BackendPosition, PositionReader, PositionSink};
 pub use new_cluster::{MemberFiles, new_cluster};
 pub use replay::Replay;
 pub use salvage::{SalvageOptions, SalvagedState, members_in_wal, salvage, voters_in_wal};
-pub use sums::{Checksummer, Checksums, ImagePrefix};
+pub use state_builder::{LoadedState, StateBuilder};
 
 pub use crate::view::LogPosition;
 

@@ -1,5 +1,5 @@
 //! Moving values between the heap and mmapped files must preserve them and leak no file.
-use super::{Image, Loader, LogPosition, View, adopt::permissive_config, testing::walk};
+use super::{Image, Loader, LogPosition, View, import::permissive_config, testing::walk};
 use crate::{
     KeyRange, SeededBugs,
     state::State,

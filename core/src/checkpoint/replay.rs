@@ -1,5 +1,5 @@
 //! Applies committed entries to a loaded state, without clock, leader or quota.
-use super::{LoadedState, LogPosition, View, adopt::permissive_config};
+use super::{LoadedState, LogPosition, View, import::permissive_config};
 use crate::{
     raft::membership::{Membership, to_conf_change_v2},
     state::{ApplyEvent, State},

@@ -1,7 +1,7 @@
 //! Recovers as much state as possible from a member with a damaged WAL.
 use super::{
     LoadedState, LogPosition, View,
-    adopt::{apply_entries, permissive_config},
+    import::{apply_entries, permissive_config},
 };
 use crate::{
     MemberId, SeededBugs,

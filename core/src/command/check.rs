@@ -1,5 +1,5 @@
 //! Stateless request validation. Errors have the same precedence as in etcd.
-use super::overlap;
+use super::duplicate_keys;
 use crate::ClientError;
 use detcd_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
@@ -36,8 +36,8 @@ pub fn delete_range(request: &DeleteRangeRequest) -> Result<(), ClientError> {
 /// parent's longest list.
 pub fn txn(request: &TxnRequest, max_ops: usize) -> Result<(), ClientError> {
     check_txn_structure(request, max_ops)?;
-    overlap::check(&request.success)?;
-    overlap::check(&request.failure)
+    duplicate_keys::check(&request.success)?;
+    duplicate_keys::check(&request.failure)
 }
 
 fn check_txn_structure(request: &TxnRequest, max_ops: usize) -> Result<(), ClientError> {

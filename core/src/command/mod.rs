@@ -6,13 +6,13 @@
 //! A delete, a transaction or a lease revocation can cover the whole keyspace, so each runs as a [`Job`] that pauses
 //! when its budget is exhausted. The result does not depend on where it pauses.
 //!
-//! Before a transaction is proposed, [`check`] validates its structure and `overlap` rejects duplicate keys. At apply
+//! Before a transaction is proposed, [`check`] validates its structure and `duplicate_keys` rejects duplicate keys. At apply
 //! time, `txn` validates it against the state.
 pub mod check;
 pub mod compact;
 pub mod delete;
+mod duplicate_keys;
 mod job;
-mod overlap;
 pub mod put;
 pub mod txn;
 

@@ -3,13 +3,13 @@
 //!
 //! Reads run in bounded slices ([`ReadBudget`]) and know nothing of threads or quorums: for a linearizable read, the
 //! caller first waits for a view that is recent enough. Response headers contain only the revision.
-mod ahead;
+mod budget;
 mod compare;
 pub mod cost;
 mod encoded;
 mod hash;
-mod pace;
 mod pieces;
+mod prefetch;
 mod range;
 mod scan;
 mod sort;
@@ -21,9 +21,9 @@ pub(crate) use compare::CompareCursor;
 pub(crate) use range::range_unchecked;
 pub(crate) use txn::check_readable_in_txn;
 
+pub use budget::{PageCache, ReadBudget, ReadProgress, SlicedRead, run_to_completion};
 pub use encoded::{EncodedRange, RangeSink, UnreadTail};
 pub use hash::HashKvJob;
-pub use pace::{PageCache, ReadBudget, ReadProgress, SlicedRead, run_to_completion};
 pub use pieces::{RangePieces, check_divisible, check_streamable};
 pub use range::{get, range, read};
 pub use txn::{read_deferred, read_txn, txn};

@@ -1,8 +1,8 @@
 //! Evaluates Range requests, including limits, sorting and revision filters.
 use super::{
-    RangeSink, ReadBudget,
-    ahead::{PREFETCH_BATCH, prefetch_metadata},
-    header, run_to_completion, scan,
+    RangeSink, ReadBudget, header,
+    prefetch::{PREFETCH_BATCH, prefetch_metadata},
+    run_to_completion, scan,
     sort::{Order, Sorter},
 };
 use crate::{

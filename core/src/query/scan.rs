@@ -1,7 +1,7 @@
 //! The budgeted steps of a range read: scanning keys, counting them, and adding records to a response.
 use super::{
     RangeSink, ReadBudget,
-    ahead::{PREFETCH_BATCH, prefetch_metadata, prefetch_values},
+    prefetch::{PREFETCH_BATCH, prefetch_metadata, prefetch_values},
 };
 use crate::{
     KeyRange,

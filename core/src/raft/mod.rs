@@ -15,7 +15,7 @@
 //! | linearizable reads | `read_index` |
 //! | leadership transfer | `transfer` |
 //! | snapshots for lagging members | `snapshot` |
-//! | evicting entries from memory | `forget` |
+//! | evicting entries from memory | `evict` |
 //! | messages that wait for an fsync | `durability` |
 //! | a disk that lost fsynced entries | `lost_tail` |
 //! | tracing for the specification checker | `trace` |
@@ -26,8 +26,8 @@
 mod candidate;
 mod conf_change;
 mod durability;
+mod evict;
 mod follower;
-mod forget;
 mod leader;
 mod log;
 mod lost_tail;

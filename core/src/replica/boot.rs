@@ -3,17 +3,17 @@ use super::{
     Replica,
     checkpoints::Checkpoints,
     compactor::Compactor,
-    force,
+    force_new_cluster,
     ids::IdGenerator,
-    install::SnapshotInstall,
     members::Reconfig,
     memory::MemoryState,
-    persist::{WalWrites, WritePurpose},
     proposals::Proposals,
     publish::PublishPhase,
+    quota_monitor::QuotaMonitor,
     reads::Reads,
-    space::QuotaMonitor,
+    snapshot_install::SnapshotInstall,
     storage::StorageVersion,
+    wal_writes::{WalWrites, WritePurpose},
 };
 use crate::{
     Config, Effects, Moment, Note, Pace, Rng, SeededBug, Span,
@@ -124,8 +124,13 @@ impl BootState {
         if config.force_new_cluster {
             let members = boot_state.state.members.clone();
             let (state, entries) = (&mut boot_state.hard_state, &mut boot_state.entries);
-            boot_state.unwritten_count =
-                force::make_sole_member(config, &boot_state.log_position, members, state, entries);
+            boot_state.unwritten_count = force_new_cluster::make_sole_member(
+                config,
+                &boot_state.log_position,
+                members,
+                state,
+                entries,
+            );
             boot_state.is_bootstrapping = boot_state.unwritten_count > 0;
         }
         boot_state

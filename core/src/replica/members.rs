@@ -2,7 +2,7 @@
 //! handles this member's own removal.
 //!
 //! Committed changes are applied to Raft in `raft::conf_change`, and to the replicated state in `state::members`.
-use super::{Replica, changes::PendingMemberChanges};
+use super::{Replica, member_changes::PendingMemberChanges};
 use crate::{
     ClientError, Effect, Effects, Member, MemberChange, MemberId, Moment, Note, SeededBug, Span, Ticket,
     state::member_json::{self, MemberContext},

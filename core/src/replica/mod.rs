@@ -4,48 +4,48 @@
 //!
 //! | to find | look at |
 //! |---|---|
-//! | the phases of a turn | `settle` |
+//! | the phases of a turn | `finish_turn` |
 //! | proposing a request, and clients that wait for it | `propose`, `proposals` |
 //! | applying an entry, raising NOSPACE | `apply`; its effect on the state: `crate::state` |
 //! | linearizable reads | `read_point`, `reads` |
 //! | lease expiry and renewal | `lease`: `expire_leases`, `renew`; the deadlines: `crate::lease` |
 //! | membership changes, learner promotion | `members`; applying them: `raft::conf_change`, `state::members` |
-//! | quota warnings and clearing NOSPACE | `space`; enforcing the quota: `crate::state`, `crate::quota` |
+//! | quota warnings and clearing NOSPACE | `quota_monitor`; enforcing the quota: `crate::state`, `crate::quota` |
 //! | automatic compaction | `compactor` |
-//! | removing compacted records | `upkeep`; scheduling: `crate::pacer` |
+//! | removing compacted records | `background`; scheduling: `crate::pacer` |
 //! | replaying recordings of earlier layouts | `old_pacer`, `old_alarms` |
 //! | moving values to mmapped files | `memory` |
 //! | memory and disk pressure | `pressure`; the decisions: the driver's `governor` |
-//! | writing checkpoints and purging the WAL | `checkpoints`, `persist` |
-//! | installing a leader's snapshot | `install` |
-//! | startup, `--force-new-cluster` | `boot`, `force` |
+//! | writing checkpoints and purging the WAL | `checkpoints`, `wal_writes` |
+//! | installing a leader's snapshot | `snapshot_install` |
+//! | startup, `--force-new-cluster` | `boot`, `force_new_cluster` |
 //! | leadership transfer | `admin` |
 mod admin;
 mod apply;
+mod background;
 mod boot;
-mod changes;
 mod checkpoints;
 mod compactor;
-mod force;
+mod finish_turn;
+mod force_new_cluster;
 mod ids;
-mod install;
 mod lease;
+mod member_changes;
 mod members;
 mod memory;
 mod old_alarms;
 mod old_pacer;
-mod persist;
 mod pressure;
 mod proposals;
 mod propose;
 mod publish;
+mod quota_monitor;
 mod read_point;
 mod reads;
 mod saved;
-mod settle;
-mod space;
+mod snapshot_install;
 mod storage;
-mod upkeep;
+mod wal_writes;
 
 pub use crate::view::RestoredState;
 use crate::{
@@ -59,24 +59,24 @@ use crate::{
     wal::LearnerLimit,
 };
 use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
+pub(crate) use background::Backlog;
 pub use boot::RecoveredData;
 pub(crate) use checkpoints::CheckpointBacklog;
 use checkpoints::Checkpoints;
 use compactor::Compactor;
 use detcd_proto::raftpb::{Entry, MessageType};
 use ids::IdGenerator;
-pub use install::RESTART_FOR_SNAPSHOT;
-use install::SnapshotInstall;
 use memory::MemoryState;
 use old_pacer::LegacyPacer;
 pub(crate) use old_pacer::limits_of_layout;
-use persist::{WalWrites, WritePurpose};
 pub use pressure::ResourceDemand;
 use proposals::Proposals;
 use publish::PublishPhase;
+use quota_monitor::QuotaMonitor;
 use reads::Reads;
-use space::QuotaMonitor;
-pub(crate) use upkeep::Backlog;
+pub use snapshot_install::RESTART_FOR_SNAPSHOT;
+use snapshot_install::SnapshotInstall;
+use wal_writes::{WalWrites, WritePurpose};
 
 #[derive(Clone, Debug)]
 pub struct Replica {

@@ -1,7 +1,7 @@
 //! Checksums of effects. A replay compares them with the recorded checksums to detect divergence.
 use super::{
     Saved, Writer,
-    hidden::{DELETE_RESPONSE, NO_REDACTION, PUT_RESPONSE, TXN_RESPONSE},
+    redact::{DELETE_RESPONSE, NO_REDACTION, PUT_RESPONSE, TXN_RESPONSE},
 };
 use crate::{Effect, Outcome, Reply, StateUpdate, auth::TokenChange, crc32c, wal};
 

@@ -1,7 +1,7 @@
 //! Protobuf messages are saved in etcd's wire encoding.
 use super::{
     Reader, Saved, SavedStateError, Writer,
-    hidden::{ENTRY, MESSAGE, NO_REDACTION, REQUEST},
+    redact::{ENTRY, MESSAGE, NO_REDACTION, REQUEST},
 };
 use crate::wal::LearnerLimit;
 use detcd_proto::{

@@ -7,21 +7,21 @@
 //! Each type lists its fields once, in a `saved!` next to its definition; a missing field is a compile error. Data
 //! directories never use this format, so it may change between releases: see [`LAYOUT_VERSION`].
 mod effects;
-mod hidden;
 mod inputs;
 mod messages;
+mod redact;
 mod settings;
 mod sizes;
 mod values;
 
 pub use effects::{effect_checksum, effect_name};
-pub use hidden::Redactor;
+pub use redact::Redactor;
 pub use sizes::{CollectionSizes, collection_sizes};
 
 use crate::varint;
 use alloc::vec::Vec;
 use core::{fmt, ops::RangeInclusive};
-use hidden::RedactionSchema;
+use redact::RedactionSchema;
 
 /// The version of the serialization layout. Every release that changes a saved type increments it.
 ///
@@ -177,7 +177,7 @@ impl<'a> Writer<'a> {
 
     /// Writes the encoded `InternalRaftRequest` of a proposal.
     pub fn write_request(&mut self, bytes: &[u8]) {
-        self.write_encoded_message(bytes, &hidden::REQUEST);
+        self.write_encoded_message(bytes, &redact::REQUEST);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Such an entry modifies the store in place, one batch per turn. Until it finishes, views show the keyspace and leases
 //! from before the entry, so its revision appears atomically.
-use super::{ApplyEvent, ApplyResult, State, tally::CounterBaseline};
+use super::{ApplyEvent, ApplyResult, State, counters::CounterBaseline};
 use crate::{
     ClientError, Reply, SeededBug,
     auth::Principal,

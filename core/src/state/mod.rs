@@ -8,28 +8,28 @@
 //! `jobs` applies the entries that can take several turns. `v2` handles v2 requests from members up to etcd 3.5, and
 //! `unknown` detects requests from newer etcd versions.
 mod alarms;
-mod founding;
+mod bootstrap;
+pub mod counters;
 mod jobs;
 mod leases;
 pub mod member_json;
 mod members;
 mod peek;
-pub mod tally;
 mod unknown;
 mod users;
 mod v2;
 
 pub use alarms::{AlarmChange, Alarms};
-pub use founding::bootstrap_entries;
+pub use bootstrap::bootstrap_entries;
+pub use counters::ApplyCounters;
 pub(crate) use jobs::ApplyBudget;
 pub use members::{Members, shares_url};
 pub(crate) use peek::revoked_lease;
-pub use tally::ApplyCounters;
 pub use v2::published_attributes as v2_published;
 
+use counters::CounterBaseline;
 use jobs::PausedJob;
 use peek::key_to_prefetch;
-use tally::CounterBaseline;
 use unknown::RequestSupport;
 
 use crate::{

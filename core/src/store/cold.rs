@@ -5,7 +5,7 @@
 //! the old blocks. So records move between files without an allocation each, and are never in memory twice.
 use super::{
     Keyspace, Record,
-    head::{HEADERS_PER_BLOCK, PackedHeaders, PackedHeadersBuilder, RecordMeta, RowInfo, SharedKey},
+    header::{HEADERS_PER_BLOCK, PackedHeaders, PackedHeadersBuilder, RecordMeta, RowInfo, SharedKey},
     record::LARGE_VALUE_BYTES,
     shared_keys::SharedKeys,
 };

@@ -2,7 +2,7 @@
 //!
 //! The estimate depends on which values this member keeps on the heap, so nothing replicated or replayed may depend on
 //! it. `core/tests/footprint.rs` checks the constants against the allocator's count.
-use super::{Keyspace, Record, head::RecordMeta, run::VersionRun};
+use super::{Keyspace, Record, header::RecordMeta, version_run::VersionRun};
 
 /// Heap bytes per change log entry, including its share of the tree's nodes, which are full.
 const LOG_ENTRY_BYTES: u64 = 21;

@@ -4,8 +4,8 @@ use super::{
     compactions::Compactions,
     footprint::{ADD, Footprint, SUBTRACT},
     order::{ByKey, ByRevision, KeyRevision},
-    run::{FOLD_ENTRIES_MIN, VersionRun},
     tree::{AbbreviatedKey, Counted, Iter, Key as _, Probe, Tree},
+    version_run::{FOLD_ENTRIES_MIN, VersionRun},
 };
 use crate::{ClientError, SeededBug, SeededBugs, key::End, key::KeyRange};
 use alloc::{sync::Arc, vec::Vec};

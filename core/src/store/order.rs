@@ -1,9 +1,9 @@
 //! The two orders of records: by key, and by revision.
 use super::{
     Record,
-    head::SharedKey,
-    run::VersionRun,
+    header::SharedKey,
     tree::{Key, Probe},
+    version_run::VersionRun,
 };
 use crate::prefetch::prefetch;
 use alloc::sync::Arc;

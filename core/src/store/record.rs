@@ -1,10 +1,9 @@
 //! One change of one key. A hot record has its value on the heap, a cold record in an mmapped file.
 use super::{
     cold::ColdBlock,
-    head::{self, HOT_HEADER_BYTES, RecordHeader, RecordMeta, RowInfo, SharedKey},
+    header::{self, HOT_HEADER_BYTES, RecordHeader, RecordMeta, RowInfo, SharedKey},
 };
-use crate::prefetch::prefetch;
-use crate::{crc32c, meter, varint};
+use crate::{crc32c, meter, prefetch::prefetch, varint};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::{fmt, ops::Range};
@@ -85,7 +84,7 @@ impl Record {
             return Record::with_copied_value(meta, key, value, scratch);
         }
         scratch.clear();
-        head::write_hot_header(meta, key, scratch);
+        header::write_hot_header(meta, key, scratch);
         Record(RecordStorage::LargeRecord(Arc::new(LargeRecord {
             header: scratch[..].into(),
             value: value.clone(),
@@ -104,7 +103,7 @@ impl Record {
             return Record::new(meta, key, &Bytes::copy_from_slice(value), scratch);
         }
         scratch.clear();
-        head::write_hot_header(meta, key, scratch);
+        header::write_hot_header(meta, key, scratch);
         scratch.extend_from_slice(value);
         Record(RecordStorage::Inline(ThinArc::from_header_and_slice((), scratch)))
     }

@@ -4,12 +4,12 @@ use super::{
     compactions::{CompactionJob, Compactions},
     encode::field_len,
     footprint::{ADD, Footprint, RecordShape},
-    head::RecordMeta,
+    header::RecordMeta,
     order::ByRevision,
-    run::FOLD_ENTRIES_MIN,
     shared_keys::{SHARED_KEY_LEN_MIN, SeenKeys},
     stored_pair::StoredKeyValue,
     tree::Tree,
+    version_run::FOLD_ENTRIES_MIN,
 };
 use crate::{SeededBug, SeededBugs};
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};

@@ -2,7 +2,7 @@
 use super::{
     Keyspace, KeyspaceHash, Record, Store,
     compactions::{BucketChecksum, CompactionJob, Compactions},
-    head::RecordMeta,
+    header::RecordMeta,
     order::ByRevision,
     tree::Tree,
 };

@@ -2,7 +2,7 @@
 //!
 //! A key's first revision stores it inline: most keys have only one revision, and a search then saves a pointer
 //! dereference.
-use super::{Keyspace, Record, head::SharedKey, order::KeyRevision};
+use super::{Keyspace, Record, header::SharedKey, order::KeyRevision};
 use crate::{crc32c, meter};
 use alloc::{collections::BTreeMap, vec, vec::Vec};
 

@@ -1,6 +1,6 @@
 //! The only writer of the keyspace.
 use super::{
-    BlockPacker, Change, Keyspace, MappedFile, Record, head::RecordMeta, record::LARGE_VALUE_BYTES,
+    BlockPacker, Change, Keyspace, MappedFile, Record, header::RecordMeta, record::LARGE_VALUE_BYTES,
     relocate::Relocation,
 };
 use crate::{KeyRange, SeededBugs};

@@ -6,9 +6,9 @@
 //! is now unreadable, and counts as lost.
 use super::{
     BOOTSTRAP_TERM, CheckpointPosition,
-    account::SalvageBase,
     origin::decode_conf_change,
     runs::{RecordContent, RecordRun},
+    salvage::SalvageBase,
 };
 use crate::{SeededBug, SeededBugs};
 use alloc::{

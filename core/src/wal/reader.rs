@@ -1,12 +1,12 @@
 //! Replays WAL segments. Returns every record that was fsynced, and never a torn record.
 #![deny(clippy::indexing_slicing)]
 use super::{
-    SegmentName,
+    SegmentName, bit_flip,
     damage::{Damage, DamageReason},
     frame::{self, Frame, RecordType, WriteStamp},
-    limits, mend,
+    learner_limit,
     replayed::{BOOTSTRAP_TERM, CheckpointPosition, IndexGap, ReplayedWal, WalTail},
-    tear,
+    torn_write,
 };
 use crate::{SeededBug, SeededBugs};
 use bytes::Bytes;
@@ -107,14 +107,14 @@ impl Reader {
                 },
                 // Zeros mark the end of a preallocated file. If an earlier segment ends too soon, the next segment's
                 // CRC reveals it.
-                Frame::End if !is_last || tear::is_zero(bytes, end_offset..bytes.len()) => break,
+                Frame::End if !is_last || torn_write::is_zero(bytes, end_offset..bytes.len()) => break,
                 Frame::End | Frame::Unreadable => DamageReason::UnreadableFrame,
             };
             let marks = self.wal.snapshots.iter().map(|mark| mark.index);
             let known =
                 [self.wal.last_index(), self.wal.hard_state.commit, name.first_index.saturating_sub(1)];
             let last_index = marks.chain(known).max().unwrap_or(0);
-            let end = tear::IntactPrefix {
+            let end = torn_write::IntactPrefix {
                 end_offset,
                 write_start_min,
                 stamp: self.stamp,
@@ -125,7 +125,7 @@ impl Reader {
             is_torn = is_last
                 && self.expected_header_record().is_none()
                 && matches!(reason, DamageReason::UnreadableFrame | DamageReason::CrcMismatch)
-                && tear::is_torn_write(bytes, &end, &[], self.bugs);
+                && torn_write::is_torn_write(bytes, &end, &[], self.bugs);
             if is_torn {
                 break;
             }
@@ -149,7 +149,7 @@ impl Reader {
     pub fn is_single_bit_flip(&self, damage: &Damage, bytes: &[u8]) -> bool {
         let at = usize::try_from(damage.offset);
         at.is_ok_and(|at| {
-            mend::corrected_record(bytes, at, self.crc, self.expected_header_record()).is_some()
+            bit_flip::corrected_record(bytes, at, self.crc, self.expected_header_record()).is_some()
         })
     }
 
@@ -207,7 +207,7 @@ impl Reader {
                     Some(entry) => entry,
                     None => raftpb::Entry::decode(data).map_err(decode)?,
                 };
-                if mend::is_plausible_entry(&entry) || self.bugs.has(SeededBug::RecordTypeTrusted) {
+                if bit_flip::is_plausible_entry(&entry) || self.bugs.has(SeededBug::RecordTypeTrusted) {
                     self.append_entry(entry)
                 } else {
                     Err(DamageReason::UnknownRecord(record.r#type))
@@ -217,13 +217,15 @@ impl Reader {
                 let fast_decoded = frame::decode_hard_state_fast(&data);
                 let state =
                     fast_decoded.map_or_else(|| raftpb::HardState::decode(&data[..]), Ok).map_err(decode)?;
-                let is_entry = !mend::is_plausible_hard_state(&state)
-                    || (fast_decoded.is_none() && mend::has_payload(&data));
+                let is_entry = !bit_flip::is_plausible_hard_state(&state)
+                    || (fast_decoded.is_none() && bit_flip::has_payload(&data));
                 if is_entry && !self.bugs.has(SeededBug::RecordTypeTrusted) {
                     return Err(DamageReason::UnknownRecord(record.r#type));
                 }
                 self.apply_hard_state(state);
-                self.wal.learner_limits.extend(limits::decode(&data).filter(|_| fast_decoded.is_none()));
+                self.wal
+                    .learner_limits
+                    .extend(learner_limit::decode(&data).filter(|_| fast_decoded.is_none()));
                 Ok(())
             }
             Some(RecordType::Snapshot) => {

@@ -1,11 +1,10 @@
 //! Scans damaged WAL segments for runs of intact records, at any offset and regardless of which member wrote them.
 use super::{
     Damage, LearnerLimit, SegmentName,
+    bit_flip::{self, CorrectedRecord},
     damage::DamageReason,
     frame::{self, Frame, FrameHeader, RecordType, SECTOR_BYTES, WORD_BYTES, WriteStamp},
-    limits,
-    mend::{self, CorrectedRecord},
-    tear,
+    learner_limit, torn_write,
 };
 use alloc::{collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
@@ -148,7 +147,7 @@ impl SegmentScanner<'_> {
         let previous = self.runs.last().map(|run| run.last().crc).filter(|_| has_previous);
         let expected = if self.name.seq == 0 { Some(0) } else { previous };
         let mended =
-            expected.and_then(|crc| mend::corrected_record(self.bytes, 0, crc, Some(RecordType::Crc)));
+            expected.and_then(|crc| bit_flip::corrected_record(self.bytes, 0, crc, Some(RecordType::Crc)));
         let (crc, next) = match (&mended, FrameHeader::read(self.bytes, 0)) {
             (Some(mended), _) => (mended.record.crc, mended.next_offset),
             (None, Some(header)) if header.kind == RecordType::Crc => (header.crc, header.next_offset()),
@@ -180,7 +179,7 @@ impl SegmentScanner<'_> {
         let ended_run = self.runs.iter().rposition(|run| run.last().end() == position);
         let mut at = from;
         while at < self.bytes.len() {
-            if at.is_multiple_of(SECTOR_BYTES) && tear::is_zero(self.bytes, at..at + SECTOR_BYTES) {
+            if at.is_multiple_of(SECTOR_BYTES) && torn_write::is_zero(self.bytes, at..at + SECTOR_BYTES) {
                 at += SECTOR_BYTES;
                 continue;
             }
@@ -246,10 +245,10 @@ impl SegmentScanner<'_> {
     fn extend_run(&mut self, run: usize, mut at: usize, mut crc: u32) -> usize {
         loop {
             let is_after_crc = matches!(self.runs[run].last().content, RecordContent::Crc);
-            self.runs[run].is_followed_by_zeros = tear::is_zero(self.bytes, at..at + WORD_BYTES);
+            self.runs[run].is_followed_by_zeros = torn_write::is_zero(self.bytes, at..at + WORD_BYTES);
             let record = match self.read_record(at, crc, is_after_crc) {
                 Ok(record) => record,
-                Err(_) if tear::is_zero(self.bytes, at..self.bytes.len()) => return at,
+                Err(_) if torn_write::is_zero(self.bytes, at..self.bytes.len()) => return at,
                 Err(reason) => {
                     let damage = self.damage_at(at, reason);
                     let Some(record) = self.read_corrected_record(at, crc, is_after_crc) else {
@@ -279,7 +278,7 @@ impl SegmentScanner<'_> {
     }
 
     fn read_corrected_record(&self, at: usize, previous_crc: u32, is_after_crc: bool) -> Option<Record> {
-        let CorrectedRecord { record, next_offset, .. } = mend::corrected_record(
+        let CorrectedRecord { record, next_offset, .. } = bit_flip::corrected_record(
             self.bytes,
             at,
             previous_crc,
@@ -287,9 +286,9 @@ impl SegmentScanner<'_> {
         )?;
         // Larger damage can look like a single bit flip by chance, so reject the correction if the next frame is
         // corrupt too.
-        let is_next_frame_valid = tear::is_zero(self.bytes, next_offset..next_offset + WORD_BYTES)
+        let is_next_frame_valid = torn_write::is_zero(self.bytes, next_offset..next_offset + WORD_BYTES)
             || FrameHeader::read(self.bytes, next_offset).is_some()
-            || mend::corrected_record(self.bytes, next_offset, record.crc, None).is_some();
+            || bit_flip::corrected_record(self.bytes, next_offset, record.crc, None).is_some();
         let content = decode(record.r#type, record.data?, is_after_crc).filter(|_| is_next_frame_valid)?;
         Some(self.make_record(at, next_offset, record.crc, content))
     }
@@ -318,12 +317,12 @@ fn decode(kind: i64, data: Bytes, is_after_crc: bool) -> Option<RecordContent> {
         RecordType::Metadata => Metadata::decode(data).ok().map(RecordContent::Metadata),
         RecordType::Entry => {
             let entry = frame::decode_entry_fast(&data).or_else(|| Entry::decode(data).ok());
-            entry.filter(mend::is_plausible_entry).map(RecordContent::Entry)
+            entry.filter(bit_flip::is_plausible_entry).map(RecordContent::Entry)
         }
         RecordType::HardState => {
             let state = HardState::decode(&data[..]).ok()?;
-            let is_state = mend::is_plausible_hard_state(&state) && !mend::has_payload(&data);
-            is_state.then(|| RecordContent::HardState(state, limits::decode(&data)))
+            let is_state = bit_flip::is_plausible_hard_state(&state) && !bit_flip::has_payload(&data);
+            is_state.then(|| RecordContent::HardState(state, learner_limit::decode(&data)))
         }
         RecordType::Snapshot => walpb::Snapshot::decode(data).ok().map(RecordContent::CheckpointMark),
     }

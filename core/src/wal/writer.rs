@@ -2,7 +2,7 @@
 use super::{
     LearnerLimit, ReplayedWal, SegmentName,
     frame::{self, RecordType, WriteStamp},
-    limits,
+    learner_limit,
 };
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -203,7 +203,7 @@ impl Writer {
 
     fn state(&mut self) {
         self.scratch.clear();
-        limits::encode(&self.state, self.limit.take(), &mut self.scratch);
+        learner_limit::encode(&self.state, self.limit.take(), &mut self.scratch);
         self.write_record(RecordType::HardState);
     }
 

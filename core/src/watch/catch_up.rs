@@ -2,13 +2,13 @@
 //! the same batch share its scan and its encoding, even across streams.
 use super::{
     budget::TurnBudget,
-    draft,
     events::{Events, WeakEvents},
     hub::Hub,
     interface::{ResponseSink, StreamId, WatcherId},
     reply::{SharedReply, response},
     scan::{CatchUpQuery, HistoryScan},
     stream::next_round_robin,
+    unencoded,
     watcher::{Watcher, WatcherState},
 };
 use crate::SeededBug;
@@ -109,7 +109,7 @@ impl Hub {
             }
             // The scan is obsolete. Encoding it anyway moves a large result to a worker, so its records are freed
             // outside the hub.
-            draft::events_from_history(scan.batch.changes, &self.config, budget, sink);
+            unencoded::events_from_history(scan.batch.changes, &self.config, budget, sink);
         }
         let stream = next_round_robin(&self.lagging_streams, self.catch_up.last_served)?;
         self.catch_up.last_served = Some(stream);
@@ -136,7 +136,7 @@ impl Hub {
             self.catch_up.paused_scan = Some((id, scan));
             return None;
         };
-        let events = draft::events_from_history(scan.batch.changes, &self.config, budget, sink);
+        let events = unencoded::events_from_history(scan.batch.changes, &self.config, budget, sink);
         self.catch_up.cache_batch(scan.query, &events, next_revision, self.config.limits.watch_slices_cached);
         Some((events, next_revision))
     }

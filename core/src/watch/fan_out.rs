@@ -2,13 +2,13 @@
 //! matched against the watched ranges, and then delivered to their watchers in batches.
 use super::{
     budget::TurnBudget,
-    draft::{self, ChangeSelection},
     events::Events,
     hub::Hub,
     index::WatcherIndex,
     interface::{HubConfig, ResponseSink, WatcherId},
     matching::{MatchedChanges, RangeMatcher},
     reply::SharedReply,
+    unencoded::{self, ChangeSelection},
     watcher::{EventOptions, WatcherState},
 };
 use crate::{SeededBug, StateUpdate};
@@ -101,8 +101,9 @@ impl EncodingCache {
         if self.by_selection.len() > config.limits.watch_fan_out_changes {
             self.by_selection.clear();
         }
-        let encode =
-            |selection: &ChangeSelection| draft::events_from_update(update, selection, config, budget, sink);
+        let encode = |selection: &ChangeSelection| {
+            unencoded::events_from_update(update, selection, config, budget, sink)
+        };
         events_by_options
             .push((options, self.by_selection.entry(selection).or_insert_with_key(encode).clone()));
         &events_by_options[events_by_options.len() - 1].1

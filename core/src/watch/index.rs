@@ -1,5 +1,5 @@
 //! An index of the synced watchers by key range. A lookup by key visits only the ranges that contain the key.
-use super::{interface::WatcherId, intervals::IntervalTree};
+use super::{interface::WatcherId, interval_tree::IntervalTree};
 use crate::{KeyRange, Rng};
 use alloc::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;

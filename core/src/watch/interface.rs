@@ -1,5 +1,5 @@
 //! The inputs and outputs of a [`Hub`](super::Hub).
-use super::{draft::UnencodedEvents, events::DeferredEncoding, reply::SharedReply};
+use super::{events::DeferredEncoding, reply::SharedReply, unencoded::UnencodedEvents};
 use crate::{ClientError, Limits, SeededBugs, Span, StateUpdate};
 use alloc::sync::Arc;
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};

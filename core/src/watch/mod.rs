@@ -6,33 +6,33 @@
 //! (`Hub::deliver`).
 //!
 //! Each turn has a `budget`; larger work continues in the next turn. Expensive responses are encoded outside the hub
-//! (`draft`).
+//! (`unencoded`).
 //!
 //! The hub also sends progress notifications, so they cannot overtake events. The driver authorizes create requests and
 //! owns the streams.
 mod budget;
 mod catch_up;
-mod draft;
 mod events;
 mod fan_out;
 mod fragment;
 mod hub;
 mod index;
 mod interface;
-mod intervals;
+mod interval_tree;
 mod matching;
 mod reply;
 mod scan;
 mod stream;
 mod sweep;
+mod unencoded;
 mod watcher;
 
-pub use draft::UnencodedEvents;
 pub use events::{DeferredEncoding, Events};
 pub use fragment::{next_fragment, split_into_fragments};
 pub use hub::{DUPLICATE_ID_REASON, EMPTY_RANGE_REASON, Hub, start_key};
 pub use interface::{HubConfig, HubInput, ResponseSink, StreamCloseReason, StreamId, WatcherCounts};
 pub use reply::SharedReply;
+pub use unencoded::UnencodedEvents;
 
 #[cfg(test)]
 mod tests;

@@ -1,17 +1,17 @@
 //! Accounting for a member's memory and disk budgets (ADR 18).
 //!
 //! `unread` bounds the responses that clients have not read, and `node::admission` the requests in flight; both use the
-//! semaphore in `credit`. `member::monitor` measures memory and disk usage, `member::governor` compares it with the
+//! semaphore in `semaphore`. `member::monitor` measures memory and disk usage, `member::governor` compares it with the
 //! budgets before each turn, and `member::intake` holds back inputs that would exceed a budget.
-pub mod credit;
+pub mod semaphore;
 mod unread;
 
-pub use credit::{Charge, Waiter};
+pub use semaphore::{Charge, Waiter};
 pub use unread::{StreamAccount, UnreadBudget};
 
 use crate::DirUsage;
-use credit::ByteSemaphore;
 use detcd_core::Config;
+use semaphore::ByteSemaphore;
 use std::sync::{
     Arc, Mutex, MutexGuard,
     atomic::{AtomicBool, AtomicU64},

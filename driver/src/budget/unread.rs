@@ -3,8 +3,8 @@
 //! Large responses wait while the budget is exhausted. A stream whose client keeps reading soon releases its share.
 //! Streams that stall for an election timeout are cancelled, largest first.
 use super::{
-    credit::{ByteSemaphore, Charge},
     lock,
+    semaphore::{ByteSemaphore, Charge},
 };
 use detcd_core::{Config, Moment, SeededBug, Span};
 use std::{

@@ -5,21 +5,21 @@
 //!
 //! Not covered: power loss, which only the simulator can produce, and `halt`, which exits the process.
 mod clock;
+mod directories;
 mod file_system;
 mod files;
 mod links;
 mod messages;
-mod names;
 mod secrets;
 mod streams;
 mod tasks;
 
 pub use clock::clock;
+pub use directories::names;
 pub use file_system::file_system;
 pub use files::files;
 pub use links::{Participant, canned_response, links, peer_calls, unreachable_peer};
 pub use messages::messages;
-pub use names::names;
 pub use secrets::secrets;
 pub use streams::streams;
 pub use tasks::tasks;

@@ -3,8 +3,8 @@ use crate::{
     Fault, Level, Net, Runtime,
     node::{archiver::FeedWriter, credentials::Credentials},
     observe::{
+        logging::{self, TurnStats},
         meters::Meters,
-        telemetry::{self, TurnStats},
     },
     peer::{
         incarnations::Incarnations,
@@ -16,7 +16,7 @@ use crate::{
         latest_state::LatestState,
         mailbox::Mailbox,
         pending_requests::{PendingRequests, ReplyDelivery, TurnTimes},
-        retired::RetiredUpdates,
+        retired_updates::RetiredUpdates,
     },
     watch::hubs::WatchHubs,
 };
@@ -130,12 +130,12 @@ impl<R: Runtime> EffectExecutor<R> {
                 self.incarnations.record_peer_ahead(from);
             }
             Effect::Note(note) => {
-                telemetry::log_note(&self.rt, &self.meters, &note);
+                logging::log_note(&self.rt, &self.meters, &note);
                 if let Note::LeaderChanged { leader: Some(leader), term } = &note {
-                    telemetry::announce_leader(&self.rt, self.me, *leader, *term);
+                    logging::announce_leader(&self.rt, self.me, *leader, *term);
                 }
                 if let Note::ClusterVersion { version } = &note {
-                    telemetry::announce_version(&self.rt, version, &self.latest_state.latest().view);
+                    logging::announce_version(&self.rt, version, &self.latest_state.latest().view);
                 }
             }
         }
@@ -153,10 +153,8 @@ impl<R: Runtime> EffectExecutor<R> {
             && self.latest_state.latest().raft_status.leader == Some(self.me)
         {
             self.meters.late_heartbeats.add(1);
-            self.rt.log(
-                Level::Warn,
-                telemetry::late_heartbeat_warning(self.heartbeat_interval, late, last_turn),
-            );
+            self.rt
+                .log(Level::Warn, logging::late_heartbeat_warning(self.heartbeat_interval, late, last_turn));
         }
     }
 

@@ -4,7 +4,7 @@
 //! shortage is handled locally: the member frees space, holds back new entries meanwhile, and transfers leadership if
 //! that takes long. The decisions reach the core as inputs ([`Pressure`]), so a recording replays without the
 //! measurements.
-use super::intake::{AppendAllowance, InputThrottle};
+use super::throttle::{AppendAllowance, InputThrottle};
 use crate::{
     Level, Runtime,
     budget::{Budgets, DiskSample, lock},

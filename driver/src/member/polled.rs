@@ -1,7 +1,7 @@
 //! A member that spawns no event loops: its host polls it when an input arrives or a deadline passes. Meant for hosts
 //! with a single event queue, such as a simulator. Turns, watch hubs and effects work as in a normal member.
 use crate::{
-    PeerEvent, Runtime, member::turn::EventLoop, peer::incarnations::Incarnations, watch::hubs::HubLoop,
+    PeerEvent, Runtime, member::event_loop::EventLoop, peer::incarnations::Incarnations, watch::hubs::HubLoop,
 };
 use detcd_core::Moment;
 use std::{

@@ -6,10 +6,10 @@ use crate::{
     member::{
         corruption,
         effect_executor::EffectExecutor,
+        event_loop::{self, EventLoop},
         governor::Governor,
         monitor,
         polled::PolledNode,
-        turn::{self, EventLoop},
         versions,
     },
     node::{
@@ -37,7 +37,7 @@ use crate::{
         latest_state::LatestState,
         mailbox::Mailbox,
         pending_requests::{PendingRequests, TurnTimes},
-        retired::RetiredUpdates,
+        retired_updates::RetiredUpdates,
     },
     watch::hubs::{self, HubLoop, WatchHubs},
 };
@@ -67,9 +67,9 @@ pub async fn start_with<R: Runtime>(
         arrivals::listen(rt.clone(), node.inner.incarnations.clone(), node.inner.stopping.clone()),
     );
     if node.config().bugs.has(SeededBug::CoreSharesServingThread) {
-        rt.spawn("turns", turn::run(turns));
+        rt.spawn("turns", event_loop::run(turns));
     } else {
-        rt.spawn_turns(turn::run(turns));
+        rt.spawn_turns(event_loop::run(turns));
     }
     Ok(node)
 }

@@ -1,7 +1,7 @@
 //! Admission control for the memory limit. Deletes, revocations and compactions never wait for admission.
 use crate::{
     Node, Runtime,
-    budget::{Charge, UnreadBudget, credit::ByteSemaphore},
+    budget::{Charge, UnreadBudget, semaphore::ByteSemaphore},
     runtime::with_timeout,
 };
 use detcd_core::{ClientError, store::Keyspace};

@@ -18,7 +18,7 @@ use archiver::Archiver;
 use credentials::{Caller, Credentials};
 use detcd_core::{
     AdminRequest, ClientError, Config, Input, Line, MemberId, Moment, Outcome, Reply, SeededBug, Span,
-    StateUpdate, View, auth::Principal, checkpoint::LogPosition, saved::CollectionSizes, state::tally,
+    StateUpdate, View, auth::Principal, checkpoint::LogPosition, saved::CollectionSizes, state::counters,
 };
 use detcd_proto::etcdserverpb as pb;
 use pool::WorkerPool;
@@ -243,7 +243,7 @@ impl<R: Runtime> Node<R> {
     }
 
     async fn propose_boxed(&self, request: Box<pb::InternalRaftRequest>) -> Outcome {
-        let (meters, rt, operation) = (&self.inner.meters, &self.inner.rt, tally::operation(&request));
+        let (meters, rt, operation) = (&self.inner.meters, &self.inner.rt, counters::operation(&request));
         let started_at = rt.now();
         let pending = meters.track_pending_proposal();
         let (outcome, timing) =

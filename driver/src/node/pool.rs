@@ -162,7 +162,7 @@ impl<R: Runtime> Node<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sync::woken::CountingWaker;
+    use crate::sync::counting_waker::CountingWaker;
     use std::sync::atomic::Ordering::Relaxed;
 
     fn holds_slot(claim: &SlotClaim) -> bool {

@@ -2,7 +2,7 @@
 //! such as `wal_full`.
 use detcd_core::{
     ClientError, MemberId, Span,
-    state::{ApplyCounters, tally::OPERATIONS},
+    state::{ApplyCounters, counters::OPERATIONS},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

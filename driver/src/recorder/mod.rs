@@ -3,17 +3,17 @@
 //!
 //! The recorder does no I/O. Each turn encodes its inputs and hands the bytes to a [`Sink`], which must not block.
 //! Expensive encoding is handed over as [`DeferredRecords`]. If the sink stops the recording, the member keeps running.
+mod deferred;
 mod format;
 mod memory;
 mod reader;
 mod replayer;
-mod work;
 
+pub use deferred::{DeferredRecords, state_checksum};
 pub use format::{FORMAT_VERSION, GroupHeader, MAGIC, is_file_name};
 pub use memory::{MemorySink, NamedFile};
 pub use reader::{Record, RecordCursor, TurnGroup, UnreadableRecording, read_header};
 pub use replayer::{Difference, ReplayedTurn, Replayer, Turn};
-pub use work::{DeferredRecords, state_checksum};
 
 use detcd_core::{
     Effect, Effects, Input, Moment, Replica,

@@ -5,22 +5,22 @@
 //! [`lock_backend`], and serves clients after [`ForceNewCluster::persist_marker`]. The process may die or lose power
 //! between any two file operations: the next start with the same flags completes or repeats the step.
 mod files;
-mod forcing;
+mod force_new_cluster;
 pub mod import;
 mod join;
-mod ports;
-mod reading;
+mod offline_reader;
 pub mod restored;
 mod self_restore;
 pub mod text;
+mod traits;
 pub mod wal_dir;
 
 pub use detcd_archive::Scratch;
 pub use files::Files;
-pub use forcing::{ForceMode, ForceNewCluster};
+pub use force_new_cluster::{ForceMode, ForceNewCluster};
 pub use join::{JoinConfig, LATE_RESPONSE_WAIT};
-pub use ports::{BootstrapRole, FileSystem, FileType, Host, Metadata, OpenFile, OpenMode, RemoteCluster};
 pub use self_restore::ArchiveRestore;
+pub use traits::{BootstrapRole, FileSystem, FileType, Host, Metadata, OpenFile, OpenMode, RemoteCluster};
 
 use crate::{Disk, Level};
 use detcd_core::{ClusterId, Line, MemberId, checkpoint::snap};

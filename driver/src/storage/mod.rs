@@ -2,8 +2,8 @@
 pub mod backend_file;
 pub mod checkpoint_files;
 pub mod checkpoint_writer;
-pub mod damage;
 pub mod image;
 pub mod recovery;
+pub mod recovery_errors;
 pub mod spill_writer;
 pub mod wal_writer;

@@ -7,8 +7,8 @@ use crate::{
     storage::{
         backend_file::{self, BackendDisposition},
         checkpoint_files::{self as files, FileKind},
-        damage,
         image::{Image, ImageError},
+        recovery_errors,
         wal_writer::{self, OpenSegment, WAL_DIR, segment_path},
     },
 };
@@ -118,7 +118,7 @@ async fn read_wal<D: Disk>(
             Err(_) => file.read_at(0, usize::MAX).await.map_err(io_fault("reading", &name))?,
         };
         if let Err(reason) = reader.read_segment_zero_copy(segment, &bytes, segment == last) {
-            return Err(damage::corrupt_wal_error(&reason, reader, &bytes, last));
+            return Err(recovery_errors::corrupt_wal_error(&reason, reader, &bytes, last));
         }
         if segment == last {
             let wal = reader.finish().map_err(|damage| Fault(damage.to_string()))?;
@@ -262,7 +262,7 @@ async fn load_checkpoint<R: Runtime>(
             }
             RecoveryStep::Unrecoverable(damage) => {
                 reasons.push(damage.to_string());
-                return Err(damage::no_usable_checkpoint_error(&reasons, wal));
+                return Err(recovery_errors::no_usable_checkpoint_error(&reasons, wal));
             }
             RecoveryStep::MissingCommittedEntries { recoverable_index, commit } => {
                 let reasons = reasons.join("; ");
@@ -273,7 +273,7 @@ async fn load_checkpoint<R: Runtime>(
         }
     };
     if let Some(index) = detect_lost_wal_tail(&dir, wal) {
-        return Err(damage::lost_tail_error(wal, index));
+        return Err(recovery_errors::lost_tail_error(wal, index));
     }
     let checkpoint_index = restored.as_ref().map_or(0, |restored| restored.log_position.index);
     let recoverable_index = checkpoint_index.max(wal.last_index());
@@ -283,7 +283,7 @@ async fn load_checkpoint<R: Runtime>(
         && last_applied.index > recoverable_index
     {
         if config.force_new_cluster || members_in_wal(wal) == [config.me.id] {
-            return Err(damage::lost_tail_error(wal, last_applied.index));
+            return Err(recovery_errors::lost_tail_error(wal, last_applied.index));
         }
         wal.lost_upto_index = wal.lost_upto_index.max(last_applied.index);
     }
@@ -479,12 +479,12 @@ pub async fn owner(disk: &impl Disk) -> Result<Option<(MemberId, ClusterId)>, Fa
         let names = disk.list(files::SNAP_DIR).await.map_err(io_fault("listing", files::SNAP_DIR))?;
         let has_image = names.iter().any(|name| snap::parse_image_name(name).is_some());
         let has_state = has_image || has_backend(disk, &names).await?;
-        return if has_state { Err(damage::missing_wal_error()) } else { Ok(None) };
+        return if has_state { Err(recovery_errors::missing_wal_error()) } else { Ok(None) };
     };
     let name = segment_path(first);
     let mut file = disk.open(&name).await.map_err(io_fault("opening", &name))?;
     let header = file.read_at(0, HEADER_READ_BYTES).await.map_err(io_fault("reading", &name))?;
-    let owner = wal::read_owner(&header).ok_or_else(|| damage::corrupt_header_error(&name))?;
+    let owner = wal::read_owner(&header).ok_or_else(|| recovery_errors::corrupt_header_error(&name))?;
     Ok(Some((MemberId(owner.node_id), ClusterId(owner.cluster_id))))
 }
 

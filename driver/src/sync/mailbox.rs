@@ -257,7 +257,7 @@ impl<T: Send> Mailbox<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sync::woken::CountingWaker;
+    use crate::sync::counting_waker::CountingWaker;
 
     #[test]
     fn the_waker_of_the_last_poll_is_woken() {

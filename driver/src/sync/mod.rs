@@ -1,9 +1,9 @@
 //! Queues, signals and shared state between a member's tasks. None depends on an async runtime.
+#[cfg(test)]
+pub mod counting_waker;
 pub mod latch;
 pub mod latest_state;
 pub mod leadership;
 pub mod mailbox;
 pub mod pending_requests;
-pub mod retired;
-#[cfg(test)]
-pub mod woken;
+pub mod retired_updates;

@@ -111,7 +111,7 @@ pub fn start<R: Runtime>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sync::woken::CountingWaker;
+    use crate::sync::counting_waker::CountingWaker;
     use std::sync::atomic::Ordering;
 
     #[test]

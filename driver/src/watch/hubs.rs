@@ -442,7 +442,7 @@ impl<R: Runtime> HubLoop<R> {
         }
     }
 
-    /// Like [`crate::member::turn::EventLoop::poll`], for this hub.
+    /// Like [`crate::member::event_loop::EventLoop::poll`], for this hub.
     pub fn poll(&mut self, mut now: Moment, cx: &mut Context<'_>) -> Poll<Option<Moment>> {
         if self.is_busy() {
             self.take_turn(self.rt.now());

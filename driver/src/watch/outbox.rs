@@ -262,7 +262,7 @@ fn wake(mut inner: MutexGuard<'_, Inner>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sync::woken::CountingWaker;
+    use crate::sync::counting_waker::CountingWaker;
     use std::{pin::pin, sync::atomic::Ordering};
 
     #[test]

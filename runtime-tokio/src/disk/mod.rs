@@ -2,19 +2,19 @@
 mod access;
 mod file_system;
 mod lock;
-pub(crate) mod mapping;
-mod presence;
-mod reserve;
+pub(crate) mod mmap;
+mod path_check;
+mod preallocation;
 mod scratch;
 mod usage;
 
 use bytes::Bytes;
 use detcd_driver::{DirUsage, Disk, File};
 pub use file_system::OsFileSystem;
-use mapping::map;
-pub use mapping::release_mapped_pages;
-use presence::PathCheck;
-use reserve::Preallocation;
+use mmap::map;
+pub use mmap::release_mapped_pages;
+use path_check::PathCheck;
+use preallocation::Preallocation;
 use rustix::{buffer::spare_capacity, io::Errno};
 use std::{
     collections::BTreeMap,
@@ -190,7 +190,7 @@ impl Disk for DataDir {
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path(from), self.path(to)).map_err(with_path(&self.path(from)))?;
         self.open_files().record_rename(&self.path(from), self.path(to));
-        mapping::record_rename(&self.path(from), &self.path(to));
+        mmap::record_rename(&self.path(from), &self.path(to));
         let mut segment_locks = self.segment_locks.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lock) = segment_locks.remove(from) {
             segment_locks.insert(to.to_string(), lock);
@@ -275,7 +275,7 @@ impl File for DataFile {
     }
 
     async fn mmap_for_random_reads(&mut self) -> io::Result<Bytes> {
-        mapping::map_with_advice(&self.file, &self.path, libc::MADV_RANDOM)
+        mmap::map_with_advice(&self.file, &self.path, libc::MADV_RANDOM)
             .map(|mapped| usage::track_mapping(mapped, &self.file_ref))
             .map_err(with_path(&self.path))
     }

@@ -1,5 +1,5 @@
 //! Temporary files that are unlinked on creation, so they cannot outlive the process.
-use super::mapping;
+use super::mmap;
 use bytes::Bytes;
 use detcd_core::MemoryBudget;
 use detcd_driver::startup::Scratch;
@@ -49,7 +49,7 @@ impl Write for ScratchFiles {
 impl Scratch for ScratchFiles {
     fn seal(&mut self) -> io::Result<Bytes> {
         let mut file = mem::replace(&mut self.file, create_unlinked(&self.directory)?).into_inner()?;
-        mapping::map(&file, &self.directory).or_else(|_| {
+        mmap::map(&file, &self.directory).or_else(|_| {
             let mut bytes = Vec::new();
             file.rewind()?;
             file.read_to_end(&mut bytes).map(|_| bytes.into())

@@ -1,13 +1,13 @@
 //! Exports spans to an OpenTelemetry collector over gRPC, in batches. If the collector does not respond, spans are
 //! dropped and calls are unaffected.
 use super::{
+    connector::CollectorConnector,
     otlp::{
         EXPORT_PATH, ExportRequest, ExportResponse, Resource, ResourceSpans, Scope, ScopeSpans, Span,
         attribute,
     },
     retry::Backoff,
-    route::CollectorConnector,
-    variables::ExporterSettings,
+    settings::ExporterSettings,
 };
 use crate::protocol::codec::Codec;
 use http::uri::PathAndQuery;

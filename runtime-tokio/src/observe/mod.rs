@@ -2,14 +2,14 @@
 //! disabled, nothing is collected.
 pub mod audit;
 mod budget;
+mod connector;
 mod export;
 mod operation;
 mod otlp;
 mod retry;
-mod route;
+mod settings;
 pub mod spans;
 mod trace_context;
-mod variables;
 
 pub use export::Collector;
 

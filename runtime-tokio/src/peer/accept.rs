@@ -1,6 +1,6 @@
 //! Accepts connections on the peer port.
 use super::{
-    opening::StartupGate,
+    gate::StartupGate,
     placement::{ThreadPlacement, Threads},
     serve::{PeerHandler, serve_connection},
 };

@@ -1,5 +1,5 @@
 //! Reads the body of a peer's request as a byte stream. As in etcd, the read timeout applies to each read.
-use crate::protocol::read_to_end::DrainOnDrop;
+use crate::protocol::drain::DrainOnDrop;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt as _;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use super::{
     client::{AbortOnDrop, Connection, ConnectionError, Dialer},
     headers::Identity,
     placement::Threads,
-    upload,
+    snapshot_send,
     wire::HttpWire,
 };
 use detcd_core::{Member, MemberId, Span, checkpoint::ImagePrefix};
@@ -159,7 +159,7 @@ impl detcd_driver::Net for Net {
         skipped: ImagePrefix,
         body: PipeReader,
     ) -> Result<(), StreamFailed> {
-        let sent = self.on_serving_thread(upload::send(self.clone(), message, skipped, body));
+        let sent = self.on_serving_thread(snapshot_send::send(self.clone(), message, skipped, body));
         sent.await.unwrap_or(Err(StreamFailed::Broken))
     }
 

@@ -19,32 +19,32 @@
 //! dial.
 mod accept;
 mod body;
+mod bootstrap;
 mod call;
 pub mod client;
 mod dial;
-mod download;
+mod gate;
 mod hashes;
 pub mod headers;
 mod links;
 mod members;
-mod opening;
 mod placement;
 mod post;
 mod probe;
-mod remote;
 mod renewals;
 mod serve;
-mod upload;
+mod snapshot_receive;
+mod snapshot_send;
 mod version;
 mod wire;
 
 pub use accept::serve;
+pub use bootstrap::{member_list, versions};
 pub use client::{DEFAULT_IO_TIMEOUT, Dialer};
+pub use gate::{GateOpener, StartupGate, startup_gate};
 pub use headers::Identity;
 pub use links::Net;
-pub use opening::{GateOpener, StartupGate, startup_gate};
 pub use placement::Threads;
-pub use remote::{member_list, versions};
 pub use serve::PeerHandler;
 pub use version::VersionJson;
 

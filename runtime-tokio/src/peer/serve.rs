@@ -2,23 +2,22 @@
 use super::{
     body::BodyReader,
     call::{LEARNER_NOT_READY, NOT_LEARNER, PARTIAL_SNAPSHOT_PATH},
-    download,
+    gate::StartupGate,
     hashes::{COMPACTED, FUTURE_REVISION, HashKvJson, HashKvRequest, REVISION_LOST_SUFFIX},
     headers::{self, RAFT_TO, sender},
     links::Net,
     members,
-    opening::StartupGate,
     placement::ThreadPlacement,
     post::REMOVED_SENDER_ERROR,
-    renewals, upload,
+    renewals, snapshot_receive, snapshot_send,
     version::VersionJson,
     wire::MessageStream,
 };
 use crate::{
     process::{clock, stop::StopSignal, workers},
     protocol::{
+        drain::DrainOnDrop,
         http1::{self, HeaderTimeout},
-        read_to_end::DrainOnDrop,
         response::{self, HttpResponse, json, text_line},
         target,
     },
@@ -111,7 +110,7 @@ async fn http_response(
     let path = request.uri().path().to_string();
     let http_response = match path.as_str() {
         "/raft" => serve_raft_post(&net, request).await,
-        upload::PATH => download::receive(&net, ImagePrefix::default(), request).await,
+        snapshot_send::PATH => snapshot_receive::receive(&net, ImagePrefix::default(), request).await,
         "/raft/probing" => {
             let now = clock::rfc3339(clock::wall_nanos(), 9);
             json(format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n"))
@@ -132,10 +131,12 @@ async fn http_response(
                 Err(error) => *error,
             },
             (None, None) => match path.rsplit_once('/') {
-                Some((upload::RESUME_PATH, skipped)) => match download::parse_resume_point(skipped) {
-                    Some(skipped) => download::receive(&net, skipped, request).await,
-                    None => response::not_found(),
-                },
+                Some((snapshot_send::RESUME_PATH, skipped)) => {
+                    match snapshot_receive::parse_resume_point(skipped) {
+                        Some(skipped) => snapshot_receive::receive(&net, skipped, request).await,
+                        None => response::not_found(),
+                    }
+                }
                 Some((PARTIAL_SNAPSHOT_PATH, position)) => {
                     partial_snapshot(&net, &handler, position, &request).await
                 }

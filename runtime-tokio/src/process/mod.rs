@@ -8,12 +8,12 @@ pub mod memory;
 pub(crate) mod passwords;
 pub mod profile;
 pub mod recorder;
-pub(crate) mod relay;
 pub mod reload;
 pub(crate) mod seeded_bugs;
 pub(crate) mod steps;
 pub mod stop;
 pub mod threads;
+pub(crate) mod wake_relay;
 pub mod workers;
 
 use std::pin::Pin;

@@ -2,7 +2,7 @@
 //! block, such as the WAL writer, have dedicated threads. `workers` has the threads for heavy requests.
 //!
 //! Each reactor is a single-threaded runtime. Measurements showed it faster than tokio's work stealing.
-use crate::process::{log::fatal, relay::WakeRelay};
+use crate::process::{log::fatal, wake_relay::WakeRelay};
 use detcd_driver::Fault;
 use std::{
     future::{Future, pending},

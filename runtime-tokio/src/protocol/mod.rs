@@ -1,10 +1,10 @@
 //! HTTP and gRPC building blocks shared by `api`, `peer` and `observe`.
 pub mod codec;
 pub mod descriptors;
+pub(crate) mod drain;
 pub mod encoding;
 pub(crate) mod expiring;
 pub(crate) mod frames;
 pub(crate) mod http1;
-pub(crate) mod read_to_end;
 pub mod response;
 pub(crate) mod target;

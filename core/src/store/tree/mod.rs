@@ -10,13 +10,13 @@ use crate::meter;
 use alloc::{sync::Arc, vec::Vec};
 use core::{borrow::Borrow, fmt};
 
-mod ascending;
+mod bulk_load;
 mod descent;
 mod iter;
 mod lists;
-mod neighbours;
 mod node;
 mod search;
+mod siblings;
 #[cfg(test)]
 mod tests;
 

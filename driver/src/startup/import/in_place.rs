@@ -129,8 +129,8 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
     // Create the marker first: a non-empty directory without it is treated as etcd's original.
     fs.create_marker(&staging_dir.join(MARKER_FILE))?;
     // Carry over the forced-cluster marker, so that a directory on which etcd has run since is not forced again.
-    if fs.exists(data_dir.join(crate::startup::forcing::MARKER_FILE)) {
-        fs.create_marker(&work.join(crate::startup::forcing::MARKER_FILE))?;
+    if fs.exists(data_dir.join(crate::startup::force_new_cluster::MARKER_FILE)) {
+        fs.create_marker(&work.join(crate::startup::force_new_cluster::MARKER_FILE))?;
     }
     let (snap_dir, wal_dir) = (staging_dir.join("snap"), staging_dir.join("wal"));
     create_dir_like(fs, &old_snap_dir, &snap_dir)?;

@@ -6,8 +6,8 @@ pub mod json;
 mod metadata;
 mod routes;
 mod sliced_json;
-pub mod socket;
 mod streams;
+pub mod websocket;
 
 use crate::{
     api::grpc::{Services, status},

@@ -1,11 +1,11 @@
 //! A gRPC call that has passed admission, with adapters that run its unary or streaming handler.
 //!
 //! A handler takes the [`Api`] and a request, and returns a message or a stream of messages. tonic decodes and encodes
-//! them ([`front`]), except for hot-path calls and unary responses ([`large`]).
+//! them ([`front`]), except for hot-path calls and unary responses ([`unary_encoding`]).
 use super::{
     Api,
     front::{self, BoundedRequest},
-    large,
+    unary_encoding,
     unread::RetainedMemory,
 };
 use crate::protocol::{codec::Codec, frames};
@@ -81,7 +81,7 @@ impl<'a> AdmittedCall<'a> {
         // response extension.
         let handler = move |request| async move {
             let mut response = Response::new(());
-            response.extensions_mut().insert(large::frame(handler(api, request).await?).await?);
+            response.extensions_mut().insert(unary_encoding::frame(handler(api, request).await?).await?);
             Ok(response)
         };
         Box::pin(front::unary(self.into_bounded_request(), handler).map(|mut response| {
@@ -149,7 +149,7 @@ impl<'a> AdmittedCall<'a> {
         async move {
             let Some(request) = self.take_message() else { return self.unary(handler).await };
             let response = handler(self.into_api(), request).await?;
-            large::frame(response).await.map(CallResponse::Message)
+            unary_encoding::frame(response).await.map(CallResponse::Message)
         }
     }
 

@@ -2,9 +2,9 @@
 //! [`GrpcFrontend`] applies a member's checks, limits, deadlines and metrics in a process that is not a member, such as
 //! a proxy.
 use super::{
-    deadline, head,
+    call_metrics::CallMetrics,
+    deadline, headers,
     limit::{self, LimitedBody},
-    measure::CallMetrics,
 };
 use crate::protocol::{codec::Codec, frames::FrameScanner};
 use bytes::Bytes;
@@ -50,12 +50,12 @@ impl GrpcFrontend {
     where
         F: Future<Output = Response<Body>>,
     {
-        let deadline = match head::check(request.method(), request.headers()) {
+        let deadline = match headers::check(request.method(), request.headers()) {
             Ok(deadline) => deadline,
-            Err(error) => return head::rejection_response(error),
+            Err(error) => return headers::rejection_response(error),
         };
         let call = self.call_metrics.begin(request.uri().path(), None);
-        let is_stream = call.as_ref().is_none_or(super::measure::CallTracker::is_stream);
+        let is_stream = call.as_ref().is_none_or(super::call_metrics::CallTracker::is_stream);
         let max = self.request_bytes_max;
         let mut request = request.map(|body| Body::new(LimitedBody::new(body, max, call.clone())));
         request.extensions_mut().insert(RequestBytesMax(max));

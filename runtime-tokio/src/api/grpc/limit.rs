@@ -1,5 +1,5 @@
 //! Rejects an oversized request as soon as its length is known, with grpc-go's error message.
-use super::measure::CallTracker;
+use super::call_metrics::CallTracker;
 use crate::protocol::frames::FrameScanner;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};

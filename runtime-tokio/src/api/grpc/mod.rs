@@ -1,27 +1,27 @@
-//! gRPC on the client port. [`Services`] checks each call as etcd does, and `table` dispatches it to its handler.
+//! gRPC on the client port. [`Services`] checks each call as etcd does, and `dispatch` dispatches it to its handler.
 //!
 //! A router such as axum's would add work to every request.
 mod admission;
 mod admitted;
+pub mod call_metrics;
 pub mod clients;
 pub mod deadline;
+mod dispatch;
 mod election;
 mod encoded;
 pub mod front;
 mod gzip;
-mod head;
+mod headers;
 mod health;
 mod kv;
-mod large;
 mod lease;
 mod limit;
 mod lock;
-pub(crate) mod lookahead;
 mod maintenance;
-pub mod measure;
-mod slow;
+pub(crate) mod prefetch;
+mod slow_log;
 mod stream;
-mod table;
+mod unary_encoding;
 mod unread;
 mod watch;
 
@@ -38,11 +38,11 @@ use crate::{
 };
 use admitted::{AdmittedCall, CallResponse, RequestBody};
 use bytes::Bytes;
+use call_metrics::{CallMetrics, CallTracker};
 use detcd_core::ClientError;
 use detcd_driver::Node;
 use http::{Request, Response, request::Parts};
 use limit::LimitedBody;
-use measure::{CallMetrics, CallTracker};
 use std::{future::ready, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
@@ -96,7 +96,7 @@ impl Api {
             } else {
                 RequestBody::Unread(Body::new(body))
             };
-            let call_response = table::serve(AdmittedCall { api: self, request_parts, body }).await?;
+            let call_response = dispatch::serve(AdmittedCall { api: self, request_parts, body }).await?;
             Ok(if gzip.is_some_and(|gzip| gzip.is_response_gzip) {
                 gzip::compress(call_response)
             } else {
@@ -167,9 +167,9 @@ impl Services {
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        match head::check(request.method(), request.headers()) {
+        match headers::check(request.method(), request.headers()) {
             Ok(deadline) => self.call_with_deadline(deadline, remote, request),
-            Err(rejection) => Box::pin(ready(head::rejection_response(rejection))),
+            Err(rejection) => Box::pin(ready(headers::rejection_response(rejection))),
         }
     }
 

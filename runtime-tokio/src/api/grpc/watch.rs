@@ -2,9 +2,8 @@
 use super::{
     Api, admission,
     admitted::{AdmittedCall, CallResponse},
-    encoded,
-    measure::CallTracker,
-    status,
+    call_metrics::CallTracker,
+    encoded, status,
     unread::RetainedMemory,
 };
 use crate::{

@@ -2,13 +2,13 @@
 //! bytes.
 mod accept;
 mod access;
-mod closed;
+mod close_log;
 mod cork;
+mod executor;
 mod pages;
 mod pings;
 mod preface;
 mod serve;
-mod streams;
 
 pub use accept::serve;
 pub use access::AccessPolicy;

@@ -6,7 +6,7 @@
 //! The layer also replaces two h2 limits that count over a connection's lifetime, and so hit well-behaved clients. It
 //! hides empty DATA frames from h2, and it stops reading from a client that causes stream errors without reading the
 //! responses.
-use super::closed;
+use super::close_log;
 use detcd_h2_authority::PREFACE;
 use std::{
     collections::BTreeSet,
@@ -247,7 +247,7 @@ impl<C> PingLimiter<C> {
             }
             if policy.is_violated && self.goaway.is_empty() {
                 self.goaway = policy.goaway();
-                closed::log(self.client, "too_many_pings");
+                close_log::log(self.client, "too_many_pings");
             }
         }
     }
@@ -262,7 +262,7 @@ impl<C> PingLimiter<C> {
             scan.scan(bytes, |frame, after| {
                 if frame.kind == GOAWAY {
                     let payload = bytes.get(bytes.len() - after..).and_then(|rest| rest.get(..frame.length));
-                    closed::log_goaway(self.client, payload.unwrap_or_default());
+                    close_log::log_goaway(self.client, payload.unwrap_or_default());
                 }
                 policy.frame_sent(frame);
             });

@@ -1,27 +1,27 @@
 //! Serves one client connection and dispatches its requests.
 use super::{
     access::AccessPolicy,
-    closed,
+    close_log,
     cork::cork,
+    executor::{ShortCalls, StreamExecutor},
     pages,
     pings::PingLimiter,
     preface::sniff,
-    streams::{ShortCalls, StreamExecutor},
 };
 use crate::{
     BoxedFuture,
     api::{
         gateway,
-        grpc::{self, CommonName, Services, lookahead::PrefetchQueue},
+        grpc::{self, CommonName, Services, prefetch::PrefetchQueue},
         metrics::Metrics,
         v2,
     },
     observe::ServerAddress,
     process::{profile, stop::StopSignal},
     protocol::{
+        drain::DrainOnDrop,
         expiring::DeadlineExecutor,
         http1::{self, HeaderTimeout},
-        read_to_end::DrainOnDrop,
         response::{self, HttpResponse},
         target,
     },
@@ -249,14 +249,14 @@ pub(super) async fn serve_connection(
     let prefetch_queue = Arc::new(PrefetchQueue::default());
     if !stream.is_http2 {
         if is_grpc_only {
-            return closed::log(address, "HTTP/1 on a port for gRPC only: use --listen-client-http-urls");
+            return close_log::log(address, "HTTP/1 on a port for gRPC only: use --listen-client-http-urls");
         }
         let service =
             service_fn(move |request| ResponseFuture(respond(&handler, &client, &prefetch_queue, request)));
         let mut connection =
             pin!(http1::serve_connection(stream, HeaderTimeout::CLIENTS, service).with_upgrades());
         tokio::select! {
-            ended = connection.as_mut() => return ended.unwrap_or_else(|error| closed::log_error(address, &error)),
+            ended = connection.as_mut() => return ended.unwrap_or_else(|error| close_log::log_error(address, &error)),
             () = stopping.wait_for_drain() => connection.as_mut().graceful_shutdown(),
         }
         tokio::select! {
@@ -409,8 +409,8 @@ async fn respond_http(
         // A CORS preflight request.
         _ if request.method() == Method::OPTIONS => response::empty(StatusCode::OK).map(Body::new),
         (Some(response), _) => response.map(Body::new),
-        (_, Some(path)) if gateway && gateway::socket::is_upgrade(request.headers()) => {
-            gateway::socket::accept_upgrade(services, client_ip, path, request)
+        (_, Some(path)) if gateway && gateway::websocket::is_upgrade(request.headers()) => {
+            gateway::websocket::accept_upgrade(services, client_ip, path, request)
         }
         (_, Some(path)) if gateway => gateway::respond(services, client_ip, &path, request).await,
         _ if profile::serves_path(uri.path()) => crate::api::pprof::respond(request).await.map(Body::new),

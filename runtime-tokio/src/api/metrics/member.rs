@@ -3,7 +3,7 @@ use super::family::{Labels, MetricFamilies};
 use crate::{Tokio, peer::Net};
 use detcd_core::{
     Config, MemberId, StateUpdate, quota,
-    state::tally::{LEASE_TTL_BUCKETS, OPERATIONS},
+    state::counters::{LEASE_TTL_BUCKETS, OPERATIONS},
     version,
 };
 use detcd_driver::{

@@ -1,10 +1,10 @@
 //! `/metrics` in Prometheus's text format, under etcd's names. Each scrape collects the counters of the core, the
 //! driver and the runtime.
-mod absent;
 mod archive;
 mod family;
 mod member;
 mod memory;
+mod placeholders;
 mod process;
 mod proxy;
 mod snapshots;
@@ -128,7 +128,7 @@ impl Metrics {
         archive::add(&mut families, &self.node);
         memory::add(&mut families, &self.node);
         process::add(&mut families, self.start_time_secs);
-        absent::add(&mut families);
+        placeholders::add(&mut families);
         self.add_certificate_expiries(&mut families);
         families.0.extend(self.registry.gather());
         families.0

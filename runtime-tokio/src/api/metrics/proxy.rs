@@ -1,6 +1,6 @@
 //! The metrics of `etcd grpc-proxy`.
 use super::{family::MetricFamilies, metrics_response, process};
-use crate::{api::grpc::measure::CallMetrics, protocol::response::HttpResponse};
+use crate::{api::grpc::call_metrics::CallMetrics, protocol::response::HttpResponse};
 use prometheus::{IntCounter, IntGauge, Registry, core::Collector};
 
 pub struct ProxyMetrics {

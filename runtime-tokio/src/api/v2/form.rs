@@ -1,7 +1,7 @@
 //! Parses the parameters of a `/v2/keys` request. As in Go, form values in the body take precedence over the query
 //! string.
 use super::error::{Error, ErrorKind};
-use crate::{protocol::read_to_end::DrainOnDrop, transport::percent};
+use crate::{protocol::drain::DrainOnDrop, transport::percent};
 use http::{HeaderMap, Method, header, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
 

@@ -1,7 +1,7 @@
 //! `/v2/members` and `/v2/machines`.
 use super::{Session, error::is_unauthorized};
 use crate::protocol::{
-    read_to_end::DrainOnDrop,
+    drain::DrainOnDrop,
     response::{self, HttpResponse},
 };
 use detcd_core::{ClientError, Member, MemberId, urls};

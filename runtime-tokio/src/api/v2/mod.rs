@@ -24,7 +24,7 @@ use crate::{
     peer::Net,
     process::clock::wall_nanos,
     protocol::{
-        read_to_end::DrainOnDrop,
+        drain::DrainOnDrop,
         response::{self, HttpResponse},
     },
     transport::percent,

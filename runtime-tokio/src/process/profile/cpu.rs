@@ -1,5 +1,5 @@
 //! A sampling CPU profiler: every 10 ms of CPU time, a signal handler records the running thread's stack.
-use super::{Samples, heap, probe};
+use super::{Samples, allocator, heap};
 use std::{
     sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering},
     time::Duration,
@@ -65,7 +65,7 @@ fn record_sample(instruction: usize) {
     let mut is_handler_frame = true;
     // Stack unwinding is not reentrant in older C libraries, and the heap profiler may be unwinding.
     if !heap::is_sampling() {
-        probe::walk_stack(|address| {
+        allocator::walk_stack(|address| {
             if is_handler_frame {
                 is_handler_frame = address != instruction;
                 return true;

@@ -1,6 +1,6 @@
 //! The heap profiler: samples one allocation about every 512 KiB, with its stack. Each sample is weighted by the
 //! inverse of the probability that an allocation of its size is sampled.
-use super::{Samples, Stack, probe::walk_stack};
+use super::{Samples, Stack, allocator::walk_stack};
 use std::{
     cell::Cell,
     collections::BTreeMap,

@@ -1,11 +1,11 @@
 //! The sampling CPU and heap profilers behind `--enable-pprof`.
+mod allocator;
 pub(crate) mod cpu;
 pub(crate) mod encode;
 pub(crate) mod heap;
-mod probe;
 
+pub use allocator::SamplingAllocator;
 pub use heap::start;
-pub use probe::SamplingAllocator;
 
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //!
 //! Only connections are counted. The rest of the limit is left for the WAL, checkpoints, spill files, the archive, DNS
 //! lookups, and Raft's streams and outgoing links.
-use super::seats::{ConnectionLimiter, PortKind};
+use super::limiter::{ConnectionLimiter, PortKind};
 use rustix::process::{Resource, getrlimit};
 use std::sync::{Arc, OnceLock};
 

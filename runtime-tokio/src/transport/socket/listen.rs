@@ -1,7 +1,7 @@
 //! The listener of every port: binds as Go's `net.Listen` does, and accepts within the descriptor budget.
 use super::{
     SocketOptions, Stream, address, budget, go_error_message,
-    seats::{ConnectionLimiter, PortKind},
+    limiter::{ConnectionLimiter, PortKind},
 };
 use crate::transport::dns::Resolver;
 use socket2::{Domain, Socket, Type};

@@ -4,18 +4,18 @@
 mod address;
 mod budget;
 mod dial;
+mod limiter;
 mod listen;
 mod options;
-mod seats;
 #[cfg(test)]
 mod tests;
 
 pub use address::{parse_ip, split_host_port, unescape_zone, without_zone};
 pub use budget::{ConnectionBudget, RESERVED_FDS_MIN, descriptor_limit};
 pub use dial::{dial, dial_unix};
+pub use limiter::{ConnectionSlot, PortKind, SlotHandle};
 pub use listen::{Listener, bind, listen_address};
 pub use options::SocketOptions;
-pub use seats::{ConnectionSlot, PortKind, SlotHandle};
 
 use crate::transport::tls::SniFilter;
 use std::{

@@ -1,8 +1,8 @@
 //! The defaults of the listener and the dialer, read back from the kernel.
 use super::{
     dial::{interleave_families, race_addresses},
+    limiter::ConnectionLimiter,
     listen::create_socket,
-    seats::ConnectionLimiter,
     *,
 };
 use crate::peer::{

@@ -1,5 +1,5 @@
 //! The server side of a TLS connection.
-use super::{Tls, error::go_error_message, hello::SniFilter, san, verify::handshake};
+use super::{Tls, error::go_error_message, san, sni::SniFilter, verify::handshake};
 use crate::{process::clock, transport::socket::Stream, warn_throttled};
 use detcd_go_x509::Certificate;
 use rustls::{HandshakeKind, server::Acceptor};

@@ -1,5 +1,5 @@
 //! Cipher suites and protocol versions, by the names that etcd takes.
-use super::hello;
+use super::sni;
 use rustls::{
     ALL_VERSIONS, SupportedCipherSuite, SupportedProtocolVersion,
     crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs, aws_lc_rs::kx_group},
@@ -78,7 +78,7 @@ impl CipherSuites {
                 .filter(|suite| self.0.iter().any(|configured| matches_suite(configured, suite)));
             provider.cipher_suites = tls13_suites.into_iter().chain(chosen).collect();
         }
-        hello::with_sni_restoring_hashes(provider)
+        sni::with_sni_restoring_hashes(provider)
     }
 }
 

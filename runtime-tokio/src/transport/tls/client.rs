@@ -3,7 +3,7 @@ use super::{
     certified_key,
     ciphers::{CipherSuites, TlsVersions},
     files,
-    hello::SniFilter,
+    sni::SniFilter,
     verify::{AllowedNames, Verifier, handshake},
 };
 use crate::transport::socket::Stream;

@@ -7,9 +7,9 @@ mod ciphers;
 mod client;
 mod error;
 mod files;
-mod hello;
 mod issue;
 mod san;
+mod sni;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -32,7 +32,7 @@ use rustls::{
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 use verify::{AllowedNames, Verifier};
 
-pub(crate) use hello::SniFilter;
+pub(crate) use sni::SniFilter;
 
 /// The labels of peer and client traffic in log messages.
 pub const PEER: &str = "peer";

@@ -1,5 +1,5 @@
 //! Verifies the certificates of clients and servers.
-use super::hello;
+use super::sni;
 use crate::process::seeded_bugs;
 use detcd_go_x509::{Certificate, Hash, Purpose, Roots, Scheme};
 use rustls::{
@@ -162,7 +162,7 @@ impl Verifier {
             Purpose::Server => "server",
         };
         let verified = Certificate::parse(certificate).and_then(|certificate| {
-            certificate.verify_signature(scheme, &hello::with_original_sni(message), signed.signature())
+            certificate.verify_signature(scheme, &sni::with_original_sni(message), signed.signature())
         });
         verified.map(|()| HandshakeSignatureValid::assertion()).map_err(|error| {
             let reason = format!("tls: invalid signature by the {side} certificate: {error}");

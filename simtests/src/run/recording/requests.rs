@@ -2,7 +2,7 @@
 use super::recorder::asked_text;
 use detcd_core::{
     Outcome as Answer, Reply,
-    state::tally::{OPERATIONS, operation},
+    state::counters::{OPERATIONS, operation},
 };
 use detcd_jepsen_like::history::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Outcome, PutRequest, RangeRequest, Request,

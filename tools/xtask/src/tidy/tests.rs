@@ -265,13 +265,13 @@ fn a_constant_that_bounds_something_is_found() {
     for bound in
         ["pub const INBOX_MAX: usize = 9;", "const BATCH: u64 = 9;", "    const HASH_STEP: usize = 2;"]
     {
-        check("limits", "driver/src/member/turn.rs", &format!("//! m\n{bound}\n"), &[2]);
+        check("limits", "driver/src/member/event_loop.rs", &format!("//! m\n{bound}\n"), &[2]);
         check("limits", "src/run.rs", &format!("//! m\n{bound}\n"), &[]);
     }
     for other in
         ["const PAUSE_MAX: Span = Span::secs(1);", "const MAXIMAL: usize = 1;", "let batch: usize = 1;"]
     {
-        check("limits", "driver/src/member/turn.rs", &format!("//! m\n{other}\n"), &[]);
+        check("limits", "driver/src/member/event_loop.rs", &format!("//! m\n{other}\n"), &[]);
     }
     check("limits", "core/src/json.rs", "//! m\nconst DEPTH_MAX: u32 = 32;\n", &[]);
     check("limits", "core/src/json.rs", "//! m\n", &[0]);

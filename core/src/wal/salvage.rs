@@ -6,7 +6,7 @@ use super::{
     merge::{MergedLog, SupersededEntries, merge},
     origin::{RunOrigin, classify_runs},
     runs::{RecordContent, RecordRun, SegmentPosition, scan},
-    tear,
+    torn_write,
 };
 use crate::{SeededBug, SeededBugs};
 use alloc::vec::Vec;
@@ -249,7 +249,7 @@ impl<'a> ScannedWal<'a> {
             run.records.iter().rfind(|it| it.position.segment == segment && it.stamp.may_end_write());
         let indices =
             run.entries().map(|entry| entry.index).chain(run.checkpoint_marks().map(|mark| mark.index));
-        let end = tear::IntactPrefix {
+        let end = torn_write::IntactPrefix {
             end_offset,
             write_start_min: boundary.map_or(0, |record| record.end().offset),
             stamp: last.stamp,
@@ -285,7 +285,7 @@ impl<'a> ScannedWal<'a> {
             before.fold(from.max(start / BLOCK_BYTES * BLOCK_BYTES), usize::max)
                 ..after.fold(end.next_multiple_of(BLOCK_BYTES), usize::min)
         });
-        tear::is_torn_write(bytes, &end, &blocks.collect::<Vec<_>>(), SeededBugs::NONE)
+        torn_write::is_torn_write(bytes, &end, &blocks.collect::<Vec<_>>(), SeededBugs::NONE)
     }
 
     fn classify_end(

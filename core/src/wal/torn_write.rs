@@ -6,8 +6,8 @@
 //! records that may have been acknowledged.
 #![deny(clippy::indexing_slicing)]
 use super::{
+    bit_flip::corrected_record,
     frame::{self, FrameHeader, RECORD_PREFIX_BYTES_MAX, RecordType, SECTOR_BYTES, WORD_BYTES, WriteStamp},
-    mend::corrected_record,
 };
 use crate::{SeededBug, SeededBugs};
 use core::ops::Range;

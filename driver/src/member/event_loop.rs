@@ -3,8 +3,8 @@ use crate::{
     Runtime,
     member::{effect_executor::EffectExecutor, governor::Governor},
     observe::{
+        logging::{self, TurnStats},
         size_probe::SizeProbe,
-        telemetry::{self, TurnStats},
     },
     recorder::Recorder,
     runtime::milestones,
@@ -191,7 +191,7 @@ impl<R: Runtime> EventLoop<R> {
             let expected = self.executor.slow_apply_threshold;
             if let Some(time_per_entry) = self.executor.meters.record_applied(&before, after, took, expected)
             {
-                telemetry::warn_of_slow_apply(&self.executor.rt, time_per_entry, expected);
+                logging::warn_of_slow_apply(&self.executor.rt, time_per_entry, expected);
             }
         }
         let is_compacted = after.compactions != before.compactions;

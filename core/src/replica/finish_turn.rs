@@ -1,5 +1,5 @@
 //! The phases that finish every turn. They batch the work caused by the turn's inputs into a few large effects.
-use super::{Replica, persist::WritePurpose};
+use super::{Replica, wal_writes::WritePurpose};
 use crate::{Effect, Effects, MemberId, Moment, SeededBug, StateUpdate, raft::Write};
 use alloc::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! big-endian), the message, and the database. `POST /raft/snapshot/from/<byte>-<digest>` resumes at that byte.
 use super::{body::BodyReader, links::Net};
 use crate::protocol::{
-    read_to_end::DrainOnDrop,
+    drain::DrainOnDrop,
     response::{self, HttpResponse, json, text_line},
 };
 use bytes::Buf as _;

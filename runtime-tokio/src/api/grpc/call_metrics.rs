@@ -1,7 +1,7 @@
 //! gRPC metrics: counts and times every call by method, under the names of go-grpc-prometheus and etcd.
 use super::{
     encoded,
-    slow::{self, LoggedCall},
+    slow_log::{self, LoggedCall},
 };
 use crate::{
     observe::{CallOutcome, ObservedCall},
@@ -366,7 +366,7 @@ impl CallTracker {
             observed_call.record_request_data(bytes, data, !self.0.method.descriptor.is_client_streaming());
         }
         if self.0.method.loggable_request_type.is_some() && !data.is_empty() {
-            self.0.request_prefix.get_or_init(|| slow::truncate_request(data));
+            self.0.request_prefix.get_or_init(|| slow_log::truncate_request(data));
         }
         self.0.call_metrics.families.received_bytes.inc_by(bytes);
         self.0.counters().messages_received.inc_by(messages);

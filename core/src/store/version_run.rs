@@ -5,7 +5,7 @@
 //! compacted.
 use super::{
     Keyspace, Record,
-    head::SharedKey,
+    header::SharedKey,
     keyspace::VersionState,
     order::{ByKey, ByRevision, KeyRevision},
     tree::Key as _,

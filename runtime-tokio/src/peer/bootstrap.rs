@@ -1,9 +1,9 @@
 //! Fetches the member list and versions from peers before this member has joined the cluster.
 use super::{
     client::{Connection, ConnectionError, Dialer},
+    gate::bootstrap_header,
     headers::{CLUSTER_ID, Identity},
     members,
-    opening::bootstrap_header,
     version::VersionJson,
 };
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 use super::{JSON_EXPANSION_MAX, respond};
 use crate::{
     api::grpc::Services,
-    protocol::{read_to_end::DrainOnDrop, response as page},
+    protocol::{drain::DrainOnDrop, response as page},
 };
 use bytes::{Bytes, BytesMut};
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};

@@ -1,4 +1,4 @@
-//! Sends snapshots; [`super::download`] describes the request.
+//! Sends snapshots; [`super::snapshot_receive`] describes the request.
 use super::{
     client::{AbortOnDrop, ConnectionError},
     links::Net,
