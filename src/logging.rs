@@ -364,11 +364,11 @@ mod tests {
         let head = ["info", "1970-01-01T00:00:00.000001Z", &caller, "hello\n"];
         assert_eq!(
             json_line(head, &fields),
-            "{\"level\":\"info\",\"ts\":\"1970-01-01T00:00:00.000001Z\",\"caller\":\"net/dial.rs:12\",\
+            "{\"level\":\"info\",\"ts\":\"1970-01-01T00:00:00.000001Z\",\"caller\":\"peer/dial.rs:12\",\
              \"msg\":\"hello\\n\",\"name\":\"a\\\"b\",\"list\":[\"x\",\"y\"]}\n"
         );
         let head = ["info", "1970-01-01T00:00:00.000001Z", &caller, "hello"];
-        let start = "1970-01-01T00:00:00.000001Z\tinfo\tnet/dial.rs:12\thello";
+        let start = "1970-01-01T00:00:00.000001Z\tinfo\tpeer/dial.rs:12\thello";
         let none: [(&str, Value); 0] = [];
         assert_eq!(console_line(head, &none), format!("{start}\n"));
         let object = "{\"name\": \"a\\\"b\", \"list\": [\"x\", \"y\"]}";

@@ -1,5 +1,5 @@
 //! Identifies corrupt members by comparing state hashes. The driver fetches the hashes from the peers
-//! (`driver/corruption`).
+//! (`driver/src/member/corruption`).
 use crate::MemberId;
 use alloc::{collections::BTreeMap, vec::Vec};
 

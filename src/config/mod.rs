@@ -170,7 +170,7 @@ pub const FLAGS: &[Flag] = flags! {
     "distributed-tracing-sampling-rate" Signed "0" "number of traces to sample per million; traces sampled by a client are always continued";
     "unsafe-no-fsync" Switch "false" "disable fsync; unsafe, loses data when the machine fails";
     "version" Switch "false" "print the version and exit";
-    "max-wals" Unsigned "5" "no effect: the WAL is kept from the oldest checkpoint on";
+    "max-wals" Unsigned "5" "no effect: the log is kept from the oldest checkpoint on";
     "max-snapshots" Unsigned "5" "no effect: at most two checkpoints are kept";
     "initial-election-tick-advance" Switch "true" "hold the first election soon after the peers connect, not after a full election timeout";
     "backend-bbolt-freelist-type" Text "map" "no effect: there is no bbolt database";

@@ -82,7 +82,7 @@ fn a_forced_cluster_keeps_its_new_members_while_the_flag_stays() {
     let folder = TempDir::new("forced");
     let mut members = started_cluster(&folder, 3, &[]);
     retry(&members[0], &["put", "k", "v"]);
-    members.iter_mut().for_each(|member| member.kill());
+    members.iter_mut().for_each(Member::kill);
 
     members[0].flag("--force-new-cluster-once");
     members[0].start_healthy();

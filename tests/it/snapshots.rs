@@ -268,6 +268,6 @@ fn members_that_join_a_restored_cluster_get_its_state() {
             );
         }
         assert_eq!(hash_kv(&first), hash_kv(&third), "{from}");
-        [&mut first, &mut second, &mut third].into_iter().for_each(|member| member.kill());
+        [&mut first, &mut second, &mut third].into_iter().for_each(Member::kill);
     }
 }

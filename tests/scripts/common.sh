@@ -27,9 +27,9 @@ clean_up() {
 trap clean_up EXIT
 trap 'exit 2' INT TERM
 
-# The launcher of crates/test-cluster.
-launcher=$(cd "$(dirname "$this")/../.." && cargo build --quiet --locked --package detcd-test-cluster &&
-  absolute "${CARGO_TARGET_DIR:-target}/debug/test-cluster")
+# The launcher of crates/test-cluster. On a machine without cargo, TEST_CLUSTER names a build of it.
+launcher=${TEST_CLUSTER:-$(cd "$(dirname "$this")/../.." && cargo build --quiet --locked --package detcd-test-cluster &&
+  absolute "${CARGO_TARGET_DIR:-target}/debug/test-cluster")}
 
 ports=()
 free_port() { # sets $port, each time to another port that is free on loopback

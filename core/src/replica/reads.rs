@@ -57,7 +57,7 @@ pub struct Reads {
     /// The reads that wait for the next ReadIndex round.
     queued: VecDeque<PendingRead>,
     round: Option<ReadIndexRound>,
-    /// The reads that wait for their index to be applied; ascending by index.
+    /// The reads that wait for their index to be applied.
     confirmed_rounds: VecDeque<ConfirmedRound>,
     pending_count: usize,
 }

@@ -94,7 +94,7 @@ impl Redactor {
 impl fmt::Debug for Redactor {
     /// Omits the secret key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Hider")
+        f.write_str("Redactor")
     }
 }
 

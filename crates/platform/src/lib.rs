@@ -12,9 +12,9 @@ pub mod linux;
 pub mod portable;
 mod posix;
 
-#[cfg(all(target_os = "linux", not(feature = "portable")))]
+#[cfg(target_os = "linux")]
 pub use linux::*;
-#[cfg(any(not(target_os = "linux"), feature = "portable"))]
+#[cfg(not(target_os = "linux"))]
 pub use portable::*;
 pub use posix::{host_name, ignores_sighup, interface_index};
 pub use rustix::process::Signal;

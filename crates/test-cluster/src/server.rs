@@ -21,8 +21,10 @@ pub struct Server {
     pub args: Vec<String>,
     /// Added to the inherited environment.
     pub env: Vec<(String, String)>,
-    /// Inherit no variable. `ETCD_*` is never inherited, nor `AWS_*`, which could lead an archive to a real bucket.
+    /// Inherit no variable. `ETCD_*` is never inherited.
     pub clears_env: bool,
+    /// Further variables with this prefix are not inherited.
+    pub hidden_env_prefix: Option<&'static str>,
     /// Run in a new process group, which Ctrl-C does not reach, and die with the starting thread.
     pub is_detached: bool,
     /// The soft and the hard limit of file descriptors.
@@ -124,9 +126,8 @@ impl Server {
                 .arg(&self.program);
         }
         for (name, _) in std::env::vars_os() {
-            let is_setting =
-                ["ETCD_", "AWS_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix));
-            if self.clears_env || is_setting {
+            let has_prefix = |prefix: &str| name.as_encoded_bytes().starts_with(prefix.as_bytes());
+            if self.clears_env || has_prefix("ETCD_") || self.hidden_env_prefix.is_some_and(has_prefix) {
                 command.env_remove(name);
             }
         }

@@ -1,8 +1,8 @@
 //! Accounting for a member's memory and disk budgets (ADR 18).
 //!
-//! `unread` bounds the responses that clients have not read, and `node::admission` the requests in flight; both use the
-//! semaphore in `semaphore`. `member::monitor` measures memory and disk usage, `member::governor` compares it with the
-//! budgets before each turn, and `member::intake` holds back inputs that would exceed a budget.
+//! `unread` bounds the responses that clients have not read, and `node::admission` the requests in flight; both use
+//! `semaphore`. `member::monitor` measures memory and disk usage, `member::governor` compares it with the
+//! budgets before each turn, and `member::throttle` holds back inputs that would exceed a budget.
 pub mod semaphore;
 mod unread;
 

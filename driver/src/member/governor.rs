@@ -47,7 +47,7 @@ pub struct Governor<R> {
     last_lease_count: usize,
     /// The state has grown since the last sample of the disk.
     has_grown: bool,
-    /// [`Demand::compacted_metadata_bytes`] at the start of the running checkpoint, and at the start of the last completed
+    /// [`ResourceDemand::compacted_metadata_bytes`] at the start of the running checkpoint, and at the start of the last completed
     /// checkpoint.
     compacted_metadata_at_checkpoint: (Option<u64>, u64),
     /// When writes began to wait for the space of unlinked files that are still open or mmapped.

@@ -86,6 +86,11 @@ impl<R: Runtime> Node<R> {
         self.inner.latest_state.latest()
     }
 
+    /// Prefetches the tree paths of keys that are about to be read.
+    pub fn prefetch_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        self.latest().view.keyspace.prefetch_keys(keys);
+    }
+
     pub fn meters(&self) -> &Meters {
         &self.inner.meters
     }

@@ -55,10 +55,10 @@ pub(super) async fn serve_connection(
     mut stopping: StopSignal,
 ) {
     let close_signal = Arc::new(Notify::new());
-    let seat = stream.slot();
+    let slot = stream.slot();
     let service = service_fn(|request| {
         let (gate, close_signal, placement) = (gate.clone(), close_signal.clone(), placement.clone());
-        let (mut request, seat) = (DrainOnDrop::wrap(request), seat.clone());
+        let (mut request, slot) = (DrainOnDrop::wrap(request), slot.clone());
         async move {
             let is_subtree = |path: &str| matches!(path, "/raft/stream" | "/members/promote");
             if let Some(response) = target::normalize_or_respond(&mut request, is_subtree) {
@@ -69,10 +69,10 @@ pub(super) async fn serve_connection(
                 Some((net, handler)) => {
                     let is_raft_path = super::accept::is_raft_path(request.uri().path());
                     let is_from_our_cluster = || net.identity().mismatch_error(request.headers()).is_none();
-                    let _request = seat.begin_request(is_raft_path && is_from_our_cluster());
+                    let _request = slot.begin_request(is_raft_path && is_from_our_cluster());
                     let response = http_response(net, handler, close_signal, request).await;
                     if matches!(response.body(), Either::Right(_)) {
-                        seat.release();
+                        slot.release();
                     }
                     response
                 }

@@ -73,6 +73,12 @@ impl Member {
         self.0.start().unwrap();
     }
 
+    /// Sends SIGKILL.
+    pub fn kill(&mut self) {
+        assert!(self.is_running(), "not running");
+        self.0.kill();
+    }
+
     /// Sends SIGTERM, and waits for the exit.
     pub fn terminate(&mut self) {
         self.signal(Signal::TERM).unwrap();

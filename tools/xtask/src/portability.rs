@@ -1,4 +1,4 @@
-//! Checks with other targets, with the oldest supported Rust, and with the fallbacks of `crates/platform`.
+//! Checks with other targets and with the oldest supported Rust.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -52,16 +52,6 @@ pub fn minimum_rust(root: &Path) -> Result<(), Failure> {
     let mut check = Command::new("rustup");
     check.current_dir(root).env_remove("RUSTFLAGS").args(["run", toolchain, "cargo"]);
     cargo::run(check, &[CHECK, &["--all-targets"]].concat())
-}
-
-/// Tests of features that docs/reference/platforms.md lists as Linux-only.
-const LINUX_ONLY_TESTS: &[&str] = &[];
-
-/// Runs the tests with the fallbacks that macOS uses.
-pub fn fallbacks(root: &Path) -> Result<(), Failure> {
-    let mut tests = cargo::shared_build(root, "test");
-    tests.args(["--features", "detcd-platform/portable", "--no-fail-fast", "--"]);
-    cargo::run(tests, &Vec::from_iter(LINUX_ONLY_TESTS.iter().flat_map(|test| ["--skip", test])))
 }
 
 /// Whether rustc has the standard library for `target`, after asking rustup for a missing library.

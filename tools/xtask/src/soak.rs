@@ -39,7 +39,6 @@ const STEPS: &[(&str, Run)] = &[
     ("cross check for arm64", |root| {
         portability::cross_check(root, "aarch64-unknown-linux-gnu", "aarch64-linux-gnu")
     }),
-    ("fallbacks", portability::fallbacks),
     ("minimum Rust", portability::minimum_rust),
     ("semver", semver),
     ("chart", package::installed::chart),
@@ -132,9 +131,9 @@ fn kill_etcd(root: &Path, options: &Options) -> Result<(), Failure> {
 /// Checks that programs written for the last release of the public libraries still compile.
 fn semver(root: &Path) -> Result<(), Failure> {
     if !is_installed("cargo-semver-checks", "--version") {
-        return Err(Failure::new(
-            "cargo-semver-checks is missing: cargo install --locked cargo-semver-checks",
-        ));
+        return crate::skip(
+            "cargo-semver-checks is not installed: cargo install --locked cargo-semver-checks",
+        );
     }
     LIBRARIES.into_iter().try_for_each(|library| {
         let mut check = cargo_command(root);

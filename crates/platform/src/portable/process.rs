@@ -12,8 +12,8 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-/// Stands in for an unlimited number of open files.
-const OPEN_FILES_MAX: u64 = 1 << 20;
+/// Stands in for an unlimited number of open files, and bounds the descriptors that a watchdog closes.
+const OPEN_FILES_MAX: u64 = 1 << 16;
 
 /// The time of the first call, which a server makes during its start.
 pub fn start_time_seconds() -> f64 {
@@ -59,7 +59,7 @@ pub fn thread_cpu_time() -> Duration {
 /// Does nothing: outside Linux, `nice` would lower all threads.
 pub fn lower_thread_priority() {}
 
-/// Unknown, so `--memory-limit` relies on the member's own accounting.
+/// Unknown, so `--memory-limit-bytes` relies on the member's own accounting.
 pub fn memory_used() -> Option<u64> {
     None
 }

@@ -48,12 +48,12 @@ async fn accept_loop(
             accepted = listener.accept() => accepted,
             () = draining.wait_for_drain() => break,
         };
-        let seat = accepted.slot();
+        let slot = accepted.slot();
         let Ok(stream) = accepted.detach() else { continue };
         let (handler, mut stopping, connection_guard) =
             (handler.clone(), stopping.clone(), connection_guard.clone());
         let security = security.clone();
-        reactors.next_reactor().spawn(seat.until_evicted(async move {
+        reactors.next_reactor().spawn(slot.until_evicted(async move {
             if let Ok(stream) = stream.attach() {
                 let secured = tokio::select! {
                     secured = security.secure(stream) => secured,

@@ -197,8 +197,7 @@ impl Handler {
 
     fn prefetch_range_keys(&self, prefetch_queue: &PrefetchQueue) {
         if let Responder::Member(member) = &self.0 {
-            prefetch_queue
-                .take_keys(|keys| member.services.node().latest().view.keyspace.prefetch_keys(keys));
+            prefetch_queue.take_keys(|keys| member.services.node().prefetch_keys(keys));
         }
     }
 

@@ -39,6 +39,7 @@ impl MemberJson<'_> {
 
 /// The JSON body of a request that adds or updates a member.
 #[derive(Deserialize)]
+#[serde(expecting = "struct Urls")]
 struct PeerUrlsJson {
     #[serde(rename = "peerURLs", default)]
     peer_urls: Vec<String>,

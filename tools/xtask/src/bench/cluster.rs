@@ -65,6 +65,8 @@ impl Cluster {
 
     fn launch(&mut self, mut member: Server) -> Result<(), String> {
         member.args.extend(FLAGS.map(str::to_owned).into_iter().chain(self.own_flags.clone()));
+        // A variable of AWS could lead an archive to a real bucket.
+        member.hidden_env_prefix = Some("AWS_");
         member.env.clone_from(&self.variables);
         member.start()?;
         self.members.push(member);

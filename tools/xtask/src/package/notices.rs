@@ -19,6 +19,7 @@ const INTRODUCTION: &str = "\
 detcd is licensed under Apache-2.0. Its programs contain the software below. The licence texts follow the list.
 
 Rust's standard library (MIT OR Apache-2.0), The Rust Project Developers, https://github.com/rust-lang/rust
+The wire formats follow the APIs of etcd and gRPC (Apache-2.0), https://github.com/etcd-io, https://github.com/grpc
 ";
 
 /// Lists the crates that are linked for `target`, followed by each distinct licence text with the crates that ship it.
@@ -57,7 +58,7 @@ pub fn notices(root: &Path, target: &str) -> Result<String, Failure> {
     if let Err(Failure(error)) =
         add("the C library", Path::new(&format!("/usr/share/doc/{debian_package}/copyright")))
     {
-        println!("{NAME} names the C library's licence, but lacks its text: {error}");
+        eprintln!("warning: {NAME} names the C library's licence, but lacks its text: {error}");
     }
     for package in metadata["packages"].as_array().into_iter().flatten() {
         let field = |name: &str| package[name].as_str().unwrap_or_default();
@@ -68,6 +69,10 @@ pub fn notices(root: &Path, target: &str) -> Result<String, Failure> {
             let origin = Vec::from_iter(authors.chain([field("repository")])).join(", ");
             list += &format!("{name} ({}), {origin}\n", field("license"));
             let files = licence_files(&Path::new(field("manifest_path")).with_file_name(""))?;
+            // The text of Apache-2.0 is our own, and needs no copyright line.
+            if files.is_empty() && !field("license").contains("Apache-2.0") {
+                list += "  The crate ships no licence file; the standard text applies, with these authors.\n";
+            }
             files.iter().try_for_each(|file| add(&name, file))?;
         }
     }

@@ -35,6 +35,11 @@ pub fn links(tree: &Tree, report: Report) {
             if is_code {
                 continue;
             }
+            for quoted in line.split('`').skip(1).step_by(2).filter(|quoted| is_source_path(quoted)) {
+                if !tree.has_path(quoted.trim_end_matches('/')) {
+                    report(path, number + 1, format!("{quoted} does not exist"));
+                }
+            }
             let mut rest = line;
             while let Some(target) = linked(rest) {
                 rest = rest.split_once("](").map_or("", |(_, rest)| rest);
@@ -54,6 +59,12 @@ pub fn links(tree: &Tree, report: Report) {
             }
         }
     }
+}
+
+/// Whether a code span is a path below the `src` of a crate.
+fn is_source_path(text: &str) -> bool {
+    text.contains("/src/")
+        && text.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "/._-".contains(c))
 }
 
 /// The path of `target`, which is relative to the folder of `from`.
@@ -103,6 +114,12 @@ mod tests {
             faults(index, &[(ARCHITECTURE, &text)]),
             ["2: ../core/src/vote.rs has no `fn gran`", "3: ../core/src/votes.rs has no `fn grant`"]
         );
+    }
+
+    #[test]
+    fn quoted_source_paths_exist() {
+        let text = "`core/src/vote.rs`, `core/src/votes.rs` and `ls core/src/*.rs`";
+        assert_eq!(faults(links, &[("docs/a.md", text)]), ["1: core/src/votes.rs does not exist"]);
     }
 
     #[test]

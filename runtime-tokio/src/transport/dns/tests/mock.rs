@@ -73,7 +73,7 @@ impl NameServer {
             let mut query = [0; 512];
             while let Ok((length, client)) = udp.recv_from(&mut query) {
                 count.fetch_add(1, Ordering::Relaxed);
-                if let Some(answer) = response(&for_udp.lock().unwrap(), &query[..length], 1232) {
+                if let Some(response) = respond(&for_udp.lock().unwrap(), &query[..length], 1232) {
                     udp.send_to(&answer, client).unwrap();
                 }
             }
@@ -84,9 +84,9 @@ impl NameServer {
                 stream.read_exact(&mut length).unwrap();
                 let mut query = vec![0; u16::from_be_bytes(length).into()];
                 stream.read_exact(&mut query).unwrap();
-                let answer = response(&for_tcp.lock().unwrap(), &query, usize::from(u16::MAX)).unwrap();
-                stream.write_all(&(answer.len() as u16).to_be_bytes()).unwrap();
-                stream.write_all(&answer).unwrap();
+                let response = respond(&for_tcp.lock().unwrap(), &query, usize::from(u16::MAX)).unwrap();
+                stream.write_all(&(response.len() as u16).to_be_bytes()).unwrap();
+                stream.write_all(&response).unwrap();
             }
         });
         NameServer { address, udp_queries, zone }
@@ -108,7 +108,7 @@ impl NameServer {
     }
 }
 
-fn response(zone: &Zone, query: &[u8], length_max: usize) -> Option<Vec<u8>> {
+fn respond(zone: &Zone, query: &[u8], length_max: usize) -> Option<Vec<u8>> {
     let query = Packet::parse(query).unwrap();
     let mut reply = Packet::new_reply(query.id());
     reply.questions = query.questions.clone();
