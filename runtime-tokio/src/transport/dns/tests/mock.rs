@@ -74,7 +74,7 @@ impl NameServer {
             while let Ok((length, client)) = udp.recv_from(&mut query) {
                 count.fetch_add(1, Ordering::Relaxed);
                 if let Some(response) = respond(&for_udp.lock().unwrap(), &query[..length], 1232) {
-                    udp.send_to(&answer, client).unwrap();
+                    udp.send_to(&response, client).unwrap();
                 }
             }
         });
