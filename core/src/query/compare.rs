@@ -58,13 +58,13 @@ impl CompareCursor {
 }
 
 /// Evaluates a compare of a read-only transaction.
-pub(super) async fn evaluate(keyspace: &Keyspace, compare: &Compare, pace: &mut ReadBudget) -> bool {
-    pace.spend(1, 0).await;
+pub(super) async fn evaluate(keyspace: &Keyspace, compare: &Compare, budget: &mut ReadBudget) -> bool {
+    budget.spend(1, 0).await;
     let mut is_empty = true;
     for pair in keyspace.range(&KeyRange::new(compare.key.clone(), compare.range_end.clone()), 0) {
-        pace.spend(1, if reads_value(compare) { pair.value_len() } else { 0 }).await;
+        budget.spend(1, if reads_value(compare) { pair.value_len() } else { 0 }).await;
         if reads_value(compare) {
-            pace.yield_if_not_resident(pair).await;
+            budget.yield_if_not_resident(pair).await;
         }
         if !compare_holds(compare, Some(pair)) {
             return false;

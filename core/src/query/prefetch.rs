@@ -6,7 +6,7 @@ use super::encoded::ZERO_COPY_BYTES_MIN;
 use crate::prefetch::prefetch;
 use crate::store::Record;
 
-pub const PREFETCH_BATCH: usize = 32;
+pub const RECORD_BATCH: usize = 32;
 const CACHE_LINE_BYTES: usize = 64;
 /// After this many consecutive cache lines, the hardware prefetcher takes over.
 const PREFETCH_LINES: usize = 6;
@@ -27,7 +27,7 @@ pub fn prefetch_metadata(records: &[&Record]) {
 
 /// Prefetches the values of at most [`BATCH`] records. May wait for the disk.
 pub fn prefetch_values(records: &[&Record]) {
-    let mut values = [&[][..]; PREFETCH_BATCH];
+    let mut values = [&[][..]; RECORD_BATCH];
     values.iter_mut().zip(records).for_each(|(bytes, record)| *bytes = record.unverified_bytes());
     // Skip long values: responses share them instead of copying them.
     let short_values = values.into_iter().filter(|bytes| bytes.len() < ZERO_COPY_BYTES_MIN);

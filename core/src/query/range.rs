@@ -1,7 +1,7 @@
 //! Evaluates Range requests, including limits, sorting and revision filters.
 use super::{
     RangeSink, ReadBudget, header,
-    prefetch::{PREFETCH_BATCH, prefetch_metadata},
+    prefetch::{RECORD_BATCH, prefetch_metadata},
     run_to_completion, scan,
     sort::{Order, Sorter},
 };
@@ -72,7 +72,7 @@ pub async fn read<A: RangeSink>(keyspace: &Keyspace, request: &RangeRequest, bud
         if let Some(first) = records.first() {
             response.reserve_pairs(records.len(), first, request.keys_only);
         }
-        for batch in records.chunks(PREFETCH_BATCH) {
+        for batch in records.chunks(RECORD_BATCH) {
             prefetch_metadata(batch);
             meter::records(batch.len());
             budget.spend(batch.len(), 0).await;

@@ -132,7 +132,7 @@ proptest! {
                 let before = progress.records_visited();
                 let done = sliced.step();
                 // A slice may overshoot its budget by one batch, or by one key with a long history.
-                prop_assert!(progress.records_visited() - before < records + PREFETCH_BATCH + 1);
+                prop_assert!(progress.records_visited() - before < records + RECORD_BATCH + 1);
                 if let Some(done) = done {
                     break done;
                 }

@@ -1,7 +1,7 @@
 //! The budgeted steps of a range read: scanning keys, counting them, and adding records to a response.
 use super::{
     RangeSink, ReadBudget,
-    prefetch::{PREFETCH_BATCH, prefetch_metadata, prefetch_values},
+    prefetch::{RECORD_BATCH, prefetch_metadata, prefetch_values},
 };
 use crate::{
     KeyRange,
@@ -18,7 +18,7 @@ pub async fn next_batch<'a>(
     budget: &mut ReadBudget,
 ) {
     batch.clear();
-    while batch.len() < pairs_max.min(PREFETCH_BATCH) {
+    while batch.len() < pairs_max.min(RECORD_BATCH) {
         if budget.is_spent() {
             if !batch.is_empty() {
                 break;
@@ -82,7 +82,7 @@ pub async fn add_leading_pairs<'a, A: RangeSink>(
     bytes_left: &mut usize,
     budget: &mut ReadBudget,
 ) -> (usize, Option<&'a Record>) {
-    let (mut batch, mut total_added) = (Vec::with_capacity(PREFETCH_BATCH), 0);
+    let (mut batch, mut total_added) = (Vec::with_capacity(RECORD_BATCH), 0);
     let expected = pairs_max.min(pairs.keys_max());
     loop {
         next_batch(&mut pairs, (pairs_max - total_added).saturating_add(1), &mut batch, budget).await;

@@ -53,6 +53,7 @@ impl Member {
     }
 
     pub fn set(&mut self, name: &str, value: &str) {
+        assert!(self.args.iter().any(|arg| arg.starts_with(&format!("--{name}="))), "--{name} is not set");
         self.0.set(name, value);
     }
 
@@ -68,9 +69,15 @@ impl Member {
 
     /// Starts it with environment variables.
     pub fn start_with(&mut self, variables: &[(&str, &str)]) {
+        assert!(!self.is_running(), "still running, or its exit went unnoticed");
         self.env = variables.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
         self.clears_env = true;
         self.0.start().unwrap();
+    }
+
+    pub fn signal(&mut self, signal: Signal) -> Result<(), String> {
+        assert!(self.is_running(), "not running");
+        self.0.signal(signal)
     }
 
     /// Sends SIGKILL.

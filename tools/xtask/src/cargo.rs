@@ -14,6 +14,9 @@ pub const ALL_FEATURES: &[&str] = &[
     "detcd-jepsen-like/cli,detcd/seeded-bugs,detcd-simtests/seeded-bugs,detcd-driver/conformance",
 ];
 
+/// The features of the programs as they ship, without seeded bugs.
+pub const SHIPPED: &[&str] = &["--locked", "--workspace", "--features", "detcd-jepsen-like/cli"];
+
 /// Crates that dominate the run time of a simulation. Tests and simulator use them optimised; the others take longer to
 /// optimise than to run.
 const HOT: &[&str] = &[

@@ -3,12 +3,9 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::cargo::{self, cargo, cargo_command};
+use crate::cargo::{self, SHIPPED, cargo, cargo_command};
 use crate::soak::is_installed;
 use crate::{Failure, skip};
-
-/// Type-checks all libraries and programs as they ship.
-const CHECK: &[&str] = &["check", "--locked", "--workspace", "--features", "detcd-jepsen-like/cli"];
 
 /// Type-checks core for a target without std.
 pub fn core_without_std(root: &Path) -> Result<(), Failure> {
@@ -38,7 +35,7 @@ pub fn cross_check(root: &Path, target: &str, zig_target: &str) -> Result<(), Fa
         format!("{}:{}", root.join("tools/xtask").display(), std::env::var("PATH").unwrap_or_default()),
     );
     check.env("ZIG_TARGET", zig_target);
-    cargo::run(check, &[CHECK, &["--target", target]].concat())
+    cargo::run(check, &[&["check"], SHIPPED, &["--target", target]].concat())
 }
 
 /// Type-checks the workspace with the `rust-version` of Cargo.toml.
@@ -51,14 +48,17 @@ pub fn minimum_rust(root: &Path) -> Result<(), Failure> {
     }
     let mut check = Command::new("rustup");
     check.current_dir(root).env_remove("RUSTFLAGS").args(["run", toolchain, "cargo"]);
-    cargo::run(check, &[CHECK, &["--all-targets"]].concat())
+    cargo::run(check, &[&["check"], SHIPPED, &["--all-targets"]].concat())
 }
 
 /// Whether rustc has the standard library for `target`, after asking rustup for a missing library.
 fn install_target(target: &str) -> bool {
+    has_target(target) || rustup(&["target", "add", target])
+}
+
+pub fn has_target(target: &str) -> bool {
     let rustc = Command::new("rustc").args(["--print", "target-libdir", "--target", target]).output();
     rustc.is_ok_and(|output| Path::new(String::from_utf8_lossy(&output.stdout).trim()).is_dir())
-        || rustup(&["target", "add", target])
 }
 
 fn rustup(args: &[&str]) -> bool {

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Instant;
 
-use crate::cargo::{self, cargo};
+use crate::cargo::{self, SHIPPED, cargo};
 use crate::{Failure, clients, portability, purity, scripts, simulator, tidy};
 
 pub type Run = fn(&Path) -> Result<(), Failure>;
@@ -35,9 +35,6 @@ const TESTS: &[Step] = &[
     ("build, with clippy", |root| cargo::run(cargo::shared_build(root, "test"), &["--no-run"])),
     ("tests", |root| cargo::run(cargo::shared_build(root, "test"), &["--no-fail-fast"])),
 ];
-
-/// The features of the programs as they ship, without seeded bugs.
-const SHIPPED: &[&str] = &["--locked", "--workspace", "--features", "detcd-jepsen-like/cli"];
 
 /// The steps of `ci` besides `verify` and the tests.
 const SIMULATOR: &[Step] = &[

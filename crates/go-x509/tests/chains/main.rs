@@ -84,10 +84,8 @@ fn verdicts_are_those_of_go() {
             report.add(drawn, &go, ours);
         }
     }
-    if let Range { start, end } = seeds
-        && start + 1 == end
-    {
-        report::show(&Drawn::new(start));
+    if seeds.start + 1 == seeds.end {
+        report::show(&Drawn::new(seeds.start));
     }
     report.finish(&mut judge, seeds.end - seeds.start);
 }

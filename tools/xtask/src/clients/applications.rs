@@ -11,7 +11,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::language::Language;
-use super::process::{self, last_line};
+use super::process::{self, log_summary};
 use crate::Failure;
 use crate::cargo::{release, target_dir};
 
@@ -297,7 +297,7 @@ impl Runs<'_> {
         let before = tally.seeds;
         match tally.add(&summary, rule) {
             Ok(()) if tally.seeds == before + seeds => Ok(()),
-            _ => Err(Failure::new(format!("jepsen-like {}: {}", ended.describe(), last_line(&log)))),
+            _ => Err(Failure::new(format!("jepsen-like {}: {}", ended.describe(), log_summary(&log)))),
         }
     }
 }

@@ -72,12 +72,11 @@ pub fn step(command: &mut Command, log: &Path, max: Duration) -> Result<(), Fail
     if ended.succeeded() {
         return Ok(());
     }
-    Err(Failure::new(format!("{program} {}: {}", ended.describe(), last_line(log))))
+    Err(Failure::new(format!("{program} {}: {}", ended.describe(), log_summary(log))))
 }
 
 /// Returns the last line of a log that is not empty, and the path of the log.
-pub fn last_line(log: &Path) -> String {
-    let text = std::fs::read_to_string(log).unwrap_or_default();
-    let line = text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no output");
-    format!("{} (log: {})", line.trim(), log.display())
+pub fn log_summary(log: &Path) -> String {
+    let line = crate::bench::cluster::last_line(log);
+    format!("{} (log: {})", if line.is_empty() { "no output" } else { line.trim() }, log.display())
 }

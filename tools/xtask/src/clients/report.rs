@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::calls;
 use super::language::Language;
-use super::process::{Ended, last_line};
+use super::process::{Ended, log_summary};
 use crate::Failure;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,7 +44,7 @@ impl Outcome {
         let failed = outcome.0.iter().any(|line| line.verdict == Verdict::Fail);
         // The program may crash after successful areas, or test nothing.
         if !failed && (!ended.succeeded() || outcome.0.is_empty()) {
-            outcome.fail("program", format!("it {}: {}", ended.describe(), last_line(log)));
+            outcome.fail("program", format!("it {}: {}", ended.describe(), log_summary(log)));
         }
         outcome
     }

@@ -121,9 +121,7 @@ pub fn default_target() -> String {
 
 /// Fails early, and names the missing package.
 fn check_tools(target: &str) -> Result<(), Failure> {
-    let rustc = Command::new("rustc").args(["--print", "target-libdir", "--target", target]).output()?;
-    let library = String::from_utf8_lossy(&rustc.stdout).trim().to_owned();
-    if !rustc.status.success() || !Path::new(&library).is_dir() {
+    if !crate::portability::has_target(target) {
         return Err(Failure::new(format!(
             "Rust's standard library for {target} is not installed:\n  rustup target add {target}\n\
              Without it, `--target x86_64-unknown-linux-gnu` links this machine's glibc statically."

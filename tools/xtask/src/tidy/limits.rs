@@ -20,7 +20,7 @@ const FIXED: &[(&str, &str, &str)] = &[
     ("core/src/pacer.rs", "SPILL_FILES_MAX", "bounds the mmaps of a process"),
     (
         "core/src/query/prefetch.rs",
-        "PREFETCH_BATCH",
+        "RECORD_BATCH",
         "the length of an array, which every range exceeds or not",
     ),
     ("core/src/raft/message.rs", "TERM_MAX", "higher numbers are invalid"),
