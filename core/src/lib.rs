@@ -42,6 +42,8 @@ pub mod lease;
 pub mod limits;
 pub mod line;
 pub mod meter;
+#[cfg(feature = "meter")]
+pub mod mutant;
 pub mod note;
 mod old_names;
 pub mod pacer;

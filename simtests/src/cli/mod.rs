@@ -5,6 +5,7 @@ mod coverage;
 mod exit;
 mod explain;
 mod merge;
+mod mutant_worker;
 mod old_names;
 mod pool;
 mod recording;
@@ -76,6 +77,9 @@ enum Command {
     /// Run a fixed number of requests of each kind, for tools that count instructions
     #[command(hide = true)]
     Workload,
+    /// Run seeds for `cargo xtask mutants`
+    #[command(hide = true)]
+    MutantWorker,
 }
 
 pub fn main() -> ExitCode {
@@ -93,6 +97,7 @@ pub fn main() -> ExitCode {
         Command::Merge(merge) => merge.run(),
         Command::Corpus(corpus) => corpus.run(),
         Command::Workload => workload::run(),
+        Command::MutantWorker => mutant_worker::run(),
     };
     ExitCode::from(code.unwrap_or_else(|Error { code, text }| {
         eprintln!("error: {text}");

@@ -6,13 +6,16 @@ mod archive;
 mod bench;
 mod cargo;
 mod clients;
+mod coverage;
 mod fills;
 mod kills;
+mod mutants;
 mod package;
 mod pgo;
 mod portability;
 mod purity;
 mod scripts;
+mod shipped;
 mod simulator;
 mod soak;
 mod steps;
@@ -73,6 +76,12 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
+    /// Measure which code of core, driver and archive the simulator's default command runs
+    #[command(after_help = coverage::HELP)]
+    Coverage(coverage::Options),
+    /// Break core, driver and archive in small ways, and see whether the simulator notices
+    #[command(after_help = mutants::HELP)]
+    Mutants(mutants::Options),
     /// Run test programs of common etcd clients against this server or a released etcd
     #[command(after_help = clients::HELP)]
     Clients(clients::Options),
@@ -115,6 +124,12 @@ impl From<std::io::Error> for Failure {
     }
 }
 
+impl From<serde_json::Error> for Failure {
+    fn from(error: serde_json::Error) -> Self {
+        Failure(error.to_string())
+    }
+}
+
 impl From<String> for Failure {
     fn from(message: String) -> Self {
         Failure(message)
@@ -144,6 +159,8 @@ fn main() -> ExitCode {
         Task::Purity => purity::run(&root),
         Task::Scripts => scripts::run(&root),
         Task::Codegen { check } => steps::codegen(&root, check),
+        Task::Coverage(options) => coverage::run(&root, &options),
+        Task::Mutants(options) => mutants::run(&root, &options),
         Task::Clients(options) => clients::run(&root, &options),
         Task::Applications(options) => clients::applications::run(&root, &options),
         Task::Archive(options) => archive::run(&root, &options),
@@ -160,6 +177,10 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 fn workspace_root() -> PathBuf {

@@ -233,7 +233,7 @@ fn merger_of(host: &Path, target: &Path) -> Result<PathBuf, String> {
 }
 
 /// The folder of the standard library for `target`, or for this machine: `rustlib/TRIPLE/lib`.
-fn library(root: &Path, target: Option<&str>) -> Result<PathBuf, String> {
+pub fn library(root: &Path, target: Option<&str>) -> Result<PathBuf, String> {
     let mut rustc = Command::new("rustc");
     rustc.current_dir(root).args(["--print", "target-libdir"]);
     if let Some(target) = target {
