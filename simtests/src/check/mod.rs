@@ -1,6 +1,5 @@
 //! The checks of a run. They observe the world, and report violations.
 pub(crate) mod archive;
-pub(crate) mod budgets;
 pub mod checkers;
 pub(crate) mod epilogue;
 pub mod invariants;
@@ -11,7 +10,7 @@ pub(crate) mod quoted;
 pub mod recovery;
 pub mod reference;
 pub mod salvage;
+pub mod scenarios;
 pub mod spec;
 pub mod stalls;
-pub(crate) mod startup;
 pub mod verdict;

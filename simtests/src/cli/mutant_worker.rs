@@ -41,8 +41,9 @@ pub(super) fn run() -> Result<u8, Error> {
             Verdict::Fail { checker, .. } => Some(checker.as_str()),
             Verdict::Broken(_) => Some("panic"),
         };
-        // The checks that follow a run add counts, but no events.
-        let transcript = StableHasher::of(format!("{:?} {:?}", outcome.digest, outcome.counts).as_bytes());
+        let transcript = StableHasher::of(
+            format!("{} {} {:?}", outcome.digest, outcome.scenario_digest, outcome.counts).as_bytes(),
+        );
         let (cpu_us, reached) =
             (cpu_us() - begun, if enabled.is_empty() { mutant::select(&[]) } else { Vec::new() });
         println!(

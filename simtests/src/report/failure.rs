@@ -167,6 +167,9 @@ pub fn difference(one: &Outcome, two: &Outcome) -> Option<String> {
     if one.digest != two.digest {
         return Some(format!("transcript {}, then {}", one.digest, two.digest));
     }
+    if one.scenario_digest != two.scenario_digest {
+        return Some("the transcripts of a scenario differ".to_string());
+    }
     if let Some((what, n)) = one.counts.iter().find(|(what, n)| two.counts.get(*what) != Some(n)) {
         let then = two.counts.get(what).copied().unwrap_or_default();
         return Some(format!("{what}: {n} times, then {then}"));

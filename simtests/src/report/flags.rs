@@ -1,5 +1,6 @@
 //! The flags that change a run and are not part of its token. A saved failure holds them.
 use crate::{
+    check::scenarios,
     plan::{
         profile::Profile,
         token::{Engine, Token},
@@ -40,6 +41,10 @@ pub struct RunFlags {
     #[arg(long, conflicts_with = "spec")]
     #[serde(skip_serializing_if = "Not::not")]
     pub spec_only: bool,
+    /// Play only this scenario, in every seed
+    #[arg(long, value_name = "NAME", value_parser = Vec::from_iter(scenarios::all().map(|scenario| scenario.name)))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scenario: Option<String>,
 }
 
 impl RunFlags {
@@ -49,7 +54,11 @@ impl RunFlags {
             None => SeededBugs::NONE,
             Some(name) => seeded(name)?,
         };
+        let named = |name| {
+            scenarios::all().find(|it| it.name == name).ok_or_else(|| format!("there is no scenario {name}"))
+        };
         Ok(Options {
+            scenario: self.scenario.as_deref().map(named).transpose()?,
             engine,
             profile,
             bugs,
@@ -73,7 +82,10 @@ impl RunFlags {
     /// Names the kind of runs in a summary: a token without its seed, and the flags.
     pub fn label(&self, options: Options) -> String {
         let token = options.token(0).to_string();
-        let mut label = token.trim_start_matches("0-").to_string();
+        let mut label = match &self.scenario {
+            Some(name) => format!("the scenario {name}"),
+            None => token.trim_start_matches("0-").to_string(),
+        };
         if let Some(bug) = &self.bug {
             label.push_str(&format!(" with {bug}"));
         }
@@ -105,6 +117,9 @@ impl RunFlags {
     /// The flags as command-line arguments.
     pub fn arguments(&self) -> String {
         let mut arguments = String::new();
+        if let Some(name) = &self.scenario {
+            arguments.push_str(&format!(" --scenario {name}"));
+        }
         if let Some(bug) = &self.bug {
             arguments.push_str(&format!(" --seeded-bug {bug}"));
         }

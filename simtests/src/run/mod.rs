@@ -24,9 +24,9 @@ use crate::{
     },
     check::probes::{Probes, together},
     check::recovery::{ElectionPace, ProbePace},
+    check::scenarios,
     check::spec::{self, RaftSpec},
     check::stalls::{BoundedWork, NoElection},
-    check::{budgets, startup},
     plan::{Plan, auto_compaction::AutoCompaction, links::TightLinks, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
     world::cluster::Cluster,
@@ -89,6 +89,12 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
     if let Err(gap) = plan.check() {
         return broken(format!("the plan cannot be run: {gap}"));
     }
+    if options.scenario.is_some() {
+        let mut outcome = Outcome { seed, ..Outcome::default() };
+        play_scenarios(&mut outcome, options);
+        let outcome = Outcome { digest: outcome.scenario_digest, ..outcome };
+        return RecordedRun { outcome, choices: None, diverged: None };
+    }
     let records = matches!(source, Choices::Record);
     let compacts = plan.settings.auto_compaction != AutoCompaction::None;
     let scenario = move || {
@@ -116,22 +122,26 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
         Err(panic) => return broken(panic),
     };
     let before = thread_cpu_ns();
+    check_history(&mut outcome, evidence.seen(compacts), options.spec == SpecChecks::Only);
     if outcome.verdict == Verdict::Clean && options.spec != SpecChecks::Only {
-        let count = &mut |what| *outcome.counts.entry(what).or_default() += 1;
-        if let Err(text) = startup::check(seed, options.bugs, count) {
-            outcome.verdict = Verdict::Fail { checker: startup::CHECKER.into(), text };
-        } else if let Some(told) = budgets::check(seed, options.bugs, options.trace) {
-            outcome.counts.extend(told.counts);
-            if let Err(text) = told.result {
-                (outcome.verdict, outcome.text) =
-                    (Verdict::Fail { checker: budgets::CHECKER.into(), text }, told.transcript);
-            }
-        }
+        play_scenarios(&mut outcome, options);
     }
-    check_history(&mut outcome, evidence.seen(compacts), options.trace, options.spec == SpecChecks::Only);
+    if let Some(recording) = &mut outcome.recording {
+        recording.conclude(&outcome.verdict, outcome.digest);
+        outcome.text = options.trace.then(|| recording.text());
+    }
     outcome.cpu_ns += thread_cpu_ns() - before;
     let (recorded, diverged) = recorded.unzip();
     RecordedRun { outcome, choices: recorded.filter(|_| records), diverged: diverged.flatten() }
+}
+
+fn play_scenarios(outcome: &mut Outcome, options: Options) {
+    let played = scenarios::play(outcome.seed, options.scenario, options.bugs, options.trace);
+    if played.verdict != Verdict::Clean || options.scenario.is_some() {
+        outcome.text = played.transcript;
+    }
+    outcome.counts.extend(played.counts);
+    (outcome.verdict, outcome.scenario_digest) = (played.verdict, played.digest);
 }
 
 /// The CPU time of this thread, in nanoseconds.
@@ -139,7 +149,7 @@ fn thread_cpu_ns() -> u64 {
     detcd_platform::thread_cpu_time().as_nanos() as u64
 }
 
-fn check_history(outcome: &mut Outcome, seen: RunHistory, trace: bool, skips_history: bool) {
+fn check_history(outcome: &mut Outcome, seen: RunHistory, skips_history: bool) {
     if outcome.verdict == Verdict::Clean && !skips_history {
         match checkers::linearizable(seen) {
             Linearizability::Legal(stats) => outcome.stats = stats,
@@ -156,10 +166,6 @@ fn check_history(outcome: &mut Outcome, seen: RunHistory, trace: bool, skips_his
     let idle = outcome.idle().into_iter().map(|checker| (checker, 1));
     for (what, n) in outcome.work.lines().into_iter().filter(|(_, n)| *n > 0).chain(idle) {
         *outcome.counts.entry(what).or_default() += n;
-    }
-    if let Some(recording) = &mut outcome.recording {
-        recording.conclude(&outcome.verdict, outcome.digest);
-        outcome.text = trace.then(|| recording.text());
     }
 }
 

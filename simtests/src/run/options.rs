@@ -1,4 +1,5 @@
 //! The options of a run: all that decides it besides the seed.
+use crate::check::scenarios::Scenario;
 use crate::plan::{
     profile::Profile,
     token::{Engine, Token},
@@ -25,6 +26,8 @@ pub struct Options {
     pub canary: Option<u64>,
     /// Compare every step of Raft with its specification.
     pub spec: SpecChecks,
+    /// Play only this scenario, without the seed's cluster.
+    pub scenario: Option<&'static Scenario>,
 }
 
 /// When Raft is compared with its specification.
@@ -59,6 +62,7 @@ impl Default for Options {
             causes: true,
             canary: None,
             spec: SpecChecks::Planned,
+            scenario: None,
         }
     }
 }

@@ -17,6 +17,8 @@ pub struct Outcome {
     pub verdict: Verdict,
     /// Identifies the transcript. The same seed gives the same digest in every process.
     pub digest: Digest,
+    /// Identifies the transcripts of the scenarios that followed the run.
+    pub scenario_digest: Digest,
     pub events: u64,
     /// The length of the transcript when the first violation was reported; `events` if there was none.
     pub event: u64,

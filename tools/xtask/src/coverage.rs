@@ -60,6 +60,9 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
         .env("RUSTC_WORKSPACE_WRAPPER", root.join("tools/xtask/rustc-with-coverage.sh"));
     let settings = ["opt-level=1", "lto='off'", "debug=false", "incremental=true", "codegen-units=256"];
     build.args(settings.map(|setting| format!("--config=profile.release.{setting}")));
+    // Functions that nothing calls have their regions in one object file of the crate, which the linker must not drop.
+    let packages = ["detcd-core", "detcd-driver", "detcd-archive"];
+    build.args(packages.map(|package| format!("--config=profile.release.package.{package}.codegen-units=1")));
     cargo::run(build, &["build", "--locked", "--release", "--package=detcd-simtests", "--bin=etcdsim"])?;
     let (program, profile) = (out.join("release/etcdsim"), out.join("seeds.profdata"));
     let (counters, is_clean) = run_seeds(&program, &options.seeds, &out)?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 /// A violation that any run has after fifty events.
 const CANARY: Options = Options {
+    scenario: None,
     engine: Engine::Replica,
     profile: crate::plan::profile::Profile::Swarm,
     version: None,

@@ -24,6 +24,7 @@ pub enum Topic {
 
 use Topic::{Acknowledgements, Compaction, Heartbeats, Members, Messages, Start, Traffic, Users, Writes};
 
+#[derive(Clone, Copy)]
 pub struct Rule {
     checker: &'static str,
     pub sentence: &'static str,
@@ -59,12 +60,6 @@ const RULES: &[Rule] = &[
     rule("auth", &[Users], "a request succeeds exactly if its user's permissions allow it"),
     rule("access", &[Users], "a member refuses ended tokens, old passwords and calls without the right"),
     rule("status", &[Start, Messages], "a member's term, commit index and revision never fall"),
-    rule(
-        "budgets",
-        &[],
-        "a member stays within its memory and its disk, and deletes lead a full cluster back to writing",
-    ),
-    rule("start-up", &[], "after a failure at any step of a start, the next start serves the same data"),
     rule("same-state", &[Start], "members that applied the same entries show the same data"),
     rule("equal-state", &[Start], "members that applied the same entries show the same data"),
     rule("state-of-log", &[Start], "a member's data follow from its log"),
@@ -130,8 +125,9 @@ const RULES: &[Rule] = &[
     rule("bounded-queues", &[Messages], "no queue grows without limit"),
 ];
 
-pub fn of(checker: &str) -> Option<&'static Rule> {
-    RULES.iter().find(|rule| rule.checker == checker)
+pub fn of(checker: &str) -> Option<Rule> {
+    let of_scenarios = crate::check::scenarios::all().map(|scenario| rule(scenario.name, &[], scenario.rule));
+    RULES.iter().copied().chain(of_scenarios).find(|rule| rule.checker == checker)
 }
 
 /// A checker without a rule gets the last messages and writes.

@@ -6,7 +6,7 @@ pub use all::OF_ALL;
 pub use swarm::{FAULTS, SEEN};
 
 use super::Summary;
-use crate::plan::profile::Profile;
+use crate::{check::scenarios, plan::profile::Profile};
 
 impl Summary {
     /// Whether some of the seeds are of this profile.
@@ -18,6 +18,8 @@ impl Summary {
     pub fn never(&self) -> Vec<&'static str> {
         let more = if self.has_profile(Profile::All) { OF_ALL } else { &[] };
         let expected = FAULTS.into_iter().chain(SEEN).chain(more.iter().copied());
+        let scenarios = scenarios::all().filter(|_| self.has_profile(Profile::All));
+        let expected = expected.chain(scenarios.flat_map(|scenario| scenario.expected).copied());
         expected.filter(|what| !self.counts.contains_key(*what)).collect()
     }
 }

@@ -8,12 +8,12 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use super::rewrite::{self, Mutant};
+use super::rewrite::{self, Kind, Mutant};
 use crate::cargo::{self, cargo_command, target_dir};
 use crate::{Failure, shipped};
 
-/// The switches and ranges of the mutants in each rewritten file.
-type Sites = BTreeMap<String, Vec<(u16, Range<usize>)>>;
+/// The mutants of each rewritten file, with their ranges.
+type Sites<'a> = BTreeMap<String, Vec<(&'a Mutant, Range<usize>)>>;
 
 /// Writes the binary to `program`, and returns the mutants that compile, sorted by name.
 pub fn build(root: &Path, program: &Path) -> Result<Vec<Mutant>, Failure> {
@@ -36,10 +36,7 @@ pub fn build(root: &Path, program: &Path) -> Result<Vec<Mutant>, Failure> {
             let of_file = Vec::from_iter(mutants.iter().filter(|mutant| mutant.path == source.path));
             let (text, ranges) = rewrite::rewrite(source, &of_file);
             write_if_changed(&scratch.join(&source.path), text.as_bytes())?;
-            sites.insert(
-                source.path.clone(),
-                of_file.iter().map(|mutant| mutant.switch).zip(ranges).collect(),
-            );
+            sites.insert(source.path.clone(), of_file.into_iter().zip(ranges).collect());
         }
         let mut check = cargo();
         check.args(["check", "--quiet", "--package=detcd-driver", "--features=detcd-core/meter"]);
@@ -65,14 +62,24 @@ pub fn build(root: &Path, program: &Path) -> Result<Vec<Mutant>, Failure> {
 
 /// The mutant that most likely causes a compile error. A wrong guess costs a valid mutant and another round.
 fn blame(error: &Value, sites: &Sites) -> Option<u16> {
-    let span = error["spans"].as_array()?.iter().find(|span| span["is_primary"] == true)?;
-    let (start, end) = (span["byte_start"].as_u64()? as usize, span["byte_end"].as_u64()? as usize);
-    let sites = sites.get(span["file_name"].as_str()?)?.iter();
-    let last_within =
-        sites.clone().filter(|(_, it)| start <= it.start && it.end <= end).max_by_key(|(_, it)| it.end);
-    let around = sites.clone().filter(|(_, it)| it.contains(&start)).min_by_key(|(_, it)| it.len());
-    let before = sites.filter(|(_, it)| it.end <= start).max_by_key(|(_, it)| it.end);
-    last_within.or(around).or(before).map(|(switch, _)| *switch)
+    let spans = error["spans"].as_array()?;
+    let primary = spans.iter().find(|span| span["is_primary"] == true)?;
+    let range =
+        |span: &Value| Some(span["byte_start"].as_u64()? as usize..span["byte_end"].as_u64()? as usize);
+    let (start, sites) = (range(primary)?.start, sites.get(primary["file_name"].as_str()?)?.iter());
+    let spans =
+        Vec::from_iter(spans.iter().filter(|it| it["file_name"] == primary["file_name"]).filter_map(range));
+    let hull = spans.iter().map(|span| span.start).min()?..spans.iter().map(|span| span.end).max()?;
+    let within = sites.clone().filter(|(_, it)| it.end > hull.start && it.start < hull.end);
+    let around = within.clone().filter(|(_, it)| it.contains(&start)).min_by_key(|(_, it)| it.len());
+    // The compiler points at a deleted jump, or shortly before it.
+    let gap = |site: &&(&Mutant, Range<usize>)| spans.iter().map(|span| span.end.abs_diff(site.1.end)).min();
+    let nearest = sites.clone().min_by_key(gap)?;
+    let flow = sites.filter(|(it, _)| it.changes_flow() && it.function == nearest.0.function).min_by_key(gap);
+    let is_call_in_constant = error["code"]["code"] == "E0015";
+    let direct = around
+        .filter(|(it, _)| is_call_in_constant || matches!(it.kind, Kind::MoveBound | Kind::IgnoreError));
+    Some(direct.or(flow).or(within.min_by_key(gap)).unwrap_or(nearest).0.switch)
 }
 
 fn copy_workspace(root: &Path, scratch: &Path) -> Result<(), Failure> {

@@ -34,6 +34,18 @@ pub struct Mutant {
     operator: Range<usize>,
 }
 
+impl Mutant {
+    /// Whether it deletes a jump or an assignment to a variable, which can cause a compile error elsewhere.
+    pub fn changes_flow(&self) -> bool {
+        let words = Vec::from_iter(self.code.split([' ', ';']));
+        match words[..] {
+            ["return" | "break" | "continue", ..] => true,
+            [variable, "=", ..] => !variable.starts_with("self."),
+            _ => self.code.starts_with('(') && self.code.contains(") = "),
+        }
+    }
+}
+
 /// Appends the mutants of `source`, outer mutants first.
 pub fn find(source: &Source, mutants: &mut Vec<Mutant>) {
     Finder { source, mutants }.visit_file(&source.syntax);

@@ -2,13 +2,13 @@
 //!
 //! A seed draws a procedure, such as an import or a restore, and the driver's `startup` carries it out on a file system in memory.
 //! The power fails, the process is killed or the disk fills up at one step, and perhaps again in the next start. Then the member
-//! must start with the same flags and serve the expected data, also after one more power loss. This needs nothing of the
-//! seed's run, so it follows the run and adds no event to it.
+//! must start with the same flags and serve the expected data, also after one more power loss.
 mod host;
 mod join;
 mod member;
 mod procedure;
 
+use super::{Context, Scenario};
 use crate::world::origin::InitialStore;
 use detcd_core::{SeededBugs, checkpoint::snap};
 use detcd_driver::{
@@ -16,7 +16,7 @@ use detcd_driver::{
     startup::{self, Files, Flags, ForceMode, PreparedDataDir, ResolvedIdentity, restored},
 };
 use detcd_runtime_sim::{
-    Concern, Rng,
+    Rng,
     file_system::{Failure, MemoryDataDir, MemoryFileSystem},
 };
 use host::SimHost;
@@ -24,19 +24,30 @@ use member::Members;
 use procedure::{DATA_DIR, Procedure, Setup};
 use std::{fmt::Write as _, path::Path};
 
-pub const CHECKER: &str = "start-up";
+pub const SCENARIOS: &[Scenario] = &[Scenario {
+    name: "start-up",
+    rule: "after a failure at any step of a start, the next start serves the same data",
+    share: 10,
+    expected: &[
+        "start-up: a member without its data is refused",
+        "start-up: fails again",
+        "start-up: fails at a step",
+        "start-up: first start",
+        "start-up: forced cluster",
+        "start-up: import in place",
+        "start-up: peers asked",
+        "start-up: restore from the archive",
+        "start-up: snapshot restore",
+    ],
+    play,
+}];
 
-/// One of so many seeds has this check.
-const SHARE: u64 = 10;
 /// The steps at which a seed fails its procedure. Other seeds draw the other steps.
 const STEPS: usize = 20;
 
-/// Runs the check if the seed has it. `count` gets the names of what happened.
-pub fn check(seed: u64, bugs: SeededBugs, count: &mut dyn FnMut(&'static str)) -> Result<(), String> {
-    let rng = &mut Rng::named(seed, Concern::Faults, CHECKER);
-    if rng.below(SHARE) > 0 {
-        return Ok(());
-    }
+fn play(context: &mut Context) -> Result<(), String> {
+    let (rng, bugs) = (&mut context.rng, context.bugs);
+    let count = &mut |counter| *context.played.counts.entry(counter).or_default() += 1;
     join::check(rng, count)?;
     let procedure = *rng.pick(&Procedure::ALL);
     check_procedure(&Setup::draw(procedure, rng), bugs, STEPS, rng, count)
@@ -230,6 +241,7 @@ const FOLDERS: [&str; 2] = [snap::SNAP_DIR, "member/wal"];
 #[cfg(test)]
 mod tests {
     use super::*;
+    use detcd_runtime_sim::Concern;
 
     const SEEDS: u64 = 10;
 

@@ -1,0 +1,4 @@
+//! Scenarios of api.
+use super::Scenario;
+
+pub const SCENARIOS: &[Scenario] = &[];

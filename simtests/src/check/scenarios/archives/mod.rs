@@ -1,0 +1,4 @@
+//! Scenarios of archives.
+use super::Scenario;
+
+pub const SCENARIOS: &[Scenario] = &[];

@@ -1,0 +1,31 @@
+//! Members with tight memory limits and small disks, in a world of their own beside a seed's cluster.
+//!
+//! The story has four acts: one member is under pressure; clients fill the cluster until NOSPACE; the power fails; the
+//! operator deletes and compacts. Processes crash during the second act.
+mod cluster;
+mod draw;
+mod story;
+mod watcher;
+
+use super::{Context, Scenario};
+use cluster::Cluster;
+use draw::Draw;
+
+const CHECKER: &str = "budgets";
+
+pub const SCENARIOS: &[Scenario] = &[Scenario {
+    name: CHECKER,
+    rule: "a member stays within its memory and its disk, and deletes lead a full cluster back to writing",
+    share: 16,
+    expected: &["budgets: a cancelled watch resumes", "budgets: filled until NOSPACE"],
+    play,
+}];
+
+fn play(context: &mut Context) -> Result<(), String> {
+    let draw = Draw::new(&mut context.rng, context.bugs);
+    context
+        .in_world(draw.members, false, async move |stage, rng| {
+            story::play(&Cluster::start(stage, draw), rng).await
+        })
+        .map_err(|why| format!("{why} ({draw})"))
+}

@@ -1,0 +1,4 @@
+//! Scenarios of disks.
+use super::Scenario;
+
+pub const SCENARIOS: &[Scenario] = &[];

@@ -1,0 +1,4 @@
+//! Scenarios of operations.
+use super::Scenario;
+
+pub const SCENARIOS: &[Scenario] = &[];

@@ -1,0 +1,4 @@
+//! Scenarios of recordings.
+use super::Scenario;
+
+pub const SCENARIOS: &[Scenario] = &[];
