@@ -1,5 +1,5 @@
 //! Random numbers, with one generator per concern: a new consumer of one concern does not shift the draws of another.
-use crate::{choices, transcript::StableHasher};
+use crate::{choices, slot::Slot, transcript::StableHasher};
 use serde::{Deserialize, Serialize};
 use std::{fmt, panic::Location};
 
@@ -16,6 +16,8 @@ pub enum Concern {
     Faults,
     /// Cluster size, settings, workload mix.
     Plan,
+    /// The choices of machines and links.
+    World,
 }
 
 /// A random number generator. Seeds keep their meaning as long as its methods draw in the same way. Every draw can be
@@ -142,6 +144,52 @@ impl Rng {
             all.remove(self.index(all.len()));
         }
         all
+    }
+}
+
+/// The kinds of choices that the world makes. Saved failures depend on the order: append new kinds.
+#[derive(Clone, Copy)]
+pub(crate) enum Choice {
+    Entropy,
+    Secret,
+    AppendTime,
+    SyncTime,
+    AppendFault,
+    SyncFault,
+    LostWrites,
+    PacketTime,
+    CallTime,
+    MessageLoss,
+    Repetition,
+    Reordering,
+    ResponseLoss,
+    StreamReset,
+    HalfOpen,
+}
+
+/// A generator for each kind of choice and each machine or link, so that a new choice shifts no choice elsewhere.
+pub(crate) struct Generators {
+    seed: u64,
+    machines: usize,
+    used: Vec<Option<Box<Rng>>>,
+}
+
+impl Generators {
+    pub fn new(seed: u64, machines: usize) -> Generators {
+        Generators { seed, machines, used: Vec::new() }
+    }
+
+    pub fn machine(&mut self, choice: Choice, member: Slot) -> &mut Rng {
+        self.link(choice, member, member)
+    }
+
+    pub fn link(&mut self, choice: Choice, from: Slot, to: Slot) -> &mut Rng {
+        let index = (choice as usize * self.machines + from) * self.machines + to;
+        if index >= self.used.len() {
+            self.used.resize_with(index + 1, || None);
+        }
+        let number = (choice as usize) << 16 | from << 8 | to;
+        self.used[index].get_or_insert_with(|| Box::new(Rng::split(self.seed, Concern::World, number as u64)))
     }
 }
 

@@ -4,8 +4,8 @@
 //! A replay works as long as the code asks for the same choices, and reports the first one that differs. The choices of
 //! each generator are kept apart, so that a new consumer of one concern does not shift the others.
 //!
-//! Recording and replaying belong to the thread of a run. madsim's own choices (the order of ready tasks) follow from
-//! one number of the generator for [`Concern::Schedule`](crate::Concern::Schedule).
+//! Recording and replaying belong to the thread of a run. The order of ready tasks is not recorded: it follows from
+//! the seed.
 use crate::chance::mix;
 use serde::{Deserialize, Serialize};
 use std::{cell::RefCell, collections::BTreeMap, panic::Location};
@@ -46,6 +46,20 @@ enum Mode {
     Replay,
 }
 
+/// The point at which a replay left its recording.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Divergence {
+    /// The share of the recorded choices that were repeated until then.
+    pub percent: usize,
+    pub text: String,
+}
+
+impl std::fmt::Display for Divergence {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "after {} % of the recorded choices, {}", self.percent, self.text)
+    }
+}
+
 struct Session {
     mode: Mode,
     recorded: RecordedChoices,
@@ -54,7 +68,7 @@ struct Session {
     at: Vec<usize>,
     place_ids: BTreeMap<(&'static str, u32), u64>,
     /// The first choice that was not the recorded one.
-    diverged: Option<String>,
+    diverged: Option<Divergence>,
     /// The number of branches taken, and the seed of the last.
     branch: (u64, u64),
 }
@@ -118,8 +132,13 @@ pub(crate) fn reseed(generator: usize, followed: &mut u64) -> Option<u64> {
 }
 
 /// Ends recording or replaying. Returns the choices, and where a replay first diverged from them.
-pub fn finish() -> Option<(RecordedChoices, Option<String>)> {
-    SESSION.take().map(|session| (session.recorded, session.diverged))
+pub fn finish() -> Option<(RecordedChoices, Option<Divergence>)> {
+    let mut session = SESSION.take()?;
+    if session.mode == Mode::Replay && session.percent() < 100 {
+        let (percent, text) = (session.percent(), "the run ends".to_owned());
+        session.diverged.get_or_insert(Divergence { percent, text });
+    }
+    Some((session.recorded, session.diverged))
 }
 
 /// The index of a new generator; None if its choices are neither recorded nor replayed.
@@ -169,6 +188,12 @@ pub(crate) fn choose(
 }
 
 impl Session {
+    fn percent(&self) -> usize {
+        (100 * self.at.iter().sum::<usize>())
+            .checked_div(self.recorded.len())
+            .map_or(100, |percent| percent.min(100))
+    }
+
     fn place_id(&mut self, place: &'static Location<'static>) -> u64 {
         let places = &mut self.recorded.places;
         *self.place_ids.entry((place.file(), place.line())).or_insert_with(|| {
@@ -184,6 +209,7 @@ impl Session {
         self.at[generator] = at + 1;
         match next {
             Some(&[_, among, value]) if among == n => Some(value),
+            _ if self.diverged.is_some() => None,
             _ => {
                 let was = next.map_or_else(
                     || "the recording ends".to_owned(),
@@ -192,14 +218,14 @@ impl Session {
                         format!("the recorded one is among {} at {place}", next[1])
                     },
                 );
-                self.diverged.get_or_insert_with(|| {
-                    let (concern, number, _) = self.recorded.generators[generator].name;
-                    format!(
-                        "choice {at} of generator {concern}.{number} is one among {n} at {}:{}, and {was}",
-                        place.file(),
-                        place.line()
-                    )
-                });
+
+                let (concern, number, _) = self.recorded.generators[generator].name;
+                let text = format!(
+                    "choice {at} of generator {concern}.{number} is one among {n} at {}:{}, and {was}",
+                    place.file(),
+                    place.line()
+                );
+                self.diverged = Some(Divergence { percent: self.percent(), text });
                 None
             }
         }
@@ -237,7 +263,8 @@ mod tests {
         let other = draw(5, true);
         assert_eq!(other[..20], before[..20], "the other generator is not shifted");
         assert_eq!(other[21], before[20]);
-        let text = finish().unwrap().1.expect("one choice too many is reported");
+        let Divergence { percent, text } = finish().unwrap().1.expect("one choice too many is reported");
+        assert_eq!(percent, 91);
         assert!(text.starts_with("choice 0 of generator 3.3 is one among 7 at "), "{text}");
         assert!(finish().is_none());
     }

@@ -115,11 +115,11 @@ impl Runtime for Sim {
     }
 
     fn entropy(&self) -> u64 {
-        self.handle.enter(|world| world.draw_entropy())
+        self.handle.enter(|world| world.draw_entropy(self.life.member))
     }
 
     fn random_secret(&self) -> [u8; 32] {
-        self.handle.enter(|world| world.draw_secret())
+        self.handle.enter(|world| world.draw_secret(self.life.member))
     }
 
     async fn hash_password(&self, password: String, cost: u32) -> String {

@@ -1,6 +1,7 @@
 //! Disk operations of members: how long they take, and whether they fail.
 use super::Inode;
 use crate::{
+    chance::Choice,
     event::{Event, WorldEvent},
     slot::Slot,
     world::World,
@@ -11,17 +12,17 @@ use std::io;
 impl World {
     pub(crate) fn disk_ends(&mut self, member: Slot) -> u64 {
         let now = self.now();
-        self.members[member].disk.knobs.append_ends(now, &mut self.disk_rng)
+        self.members[member].disk.knobs.append_ends(now, self.generators.machine(Choice::AppendTime, member))
     }
 
     pub(crate) fn sync_ends(&mut self, member: Slot) -> (u64, u64) {
         let now = self.now();
-        self.members[member].disk.knobs.sync_ends(now, &mut self.disk_rng)
+        self.members[member].disk.knobs.sync_ends(now, self.generators.machine(Choice::SyncTime, member))
     }
 
     pub(crate) fn append(&mut self, member: Slot, file: Inode, bytes: Bytes) -> io::Result<()> {
-        let World { members, disk_rng, .. } = self;
-        let disk = &mut members[member].disk;
+        let (disk, disk_rng) =
+            (&mut self.members[member].disk, self.generators.machine(Choice::AppendFault, member));
         let full = disk.knobs.full || disk.is_in_full_folder(file) || disk.overflows(file, bytes.len());
         if full || disk_rng.permille(disk.knobs.append_fails_permille) {
             disk.fail_append(file, bytes, disk_rng);
@@ -35,8 +36,8 @@ impl World {
     }
 
     pub(crate) fn sync(&mut self, member: Slot, file: Inode) -> io::Result<()> {
-        let World { members, disk_rng, .. } = self;
-        let disk = &mut members[member].disk;
+        let (disk, disk_rng) =
+            (&mut self.members[member].disk, self.generators.machine(Choice::SyncFault, member));
         if disk.knobs.sync_lies {
             disk.lie(file);
             let name = disk.written_name(file);

@@ -74,10 +74,10 @@ impl Engine {
     }
 
     /// Starts a task of a member, or of the harness: a client, a nemesis.
-    pub fn spawn(&self, member: Option<Slot>, task: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn(&self, member: Option<Slot>, name: &str, task: impl Future<Output = ()> + Send + 'static) {
         match self {
             Engine::Madsim(nodes) => nodes.spawn(member, task),
-            Engine::Queue(queue) => queue.spawn(member, Box::pin(task)),
+            Engine::Queue(queue) => queue.spawn(member, name, Box::pin(task)),
         }
     }
 

@@ -1,24 +1,21 @@
 //! A plain executor: polls woken tasks in an order drawn from the seed. When no task is woken, the world's time jumps
 //! to the next timer.
 //!
+//! Each task draws its own place in that order, so a new task does not reorder the others.
+//!
 //! A run has one thread, which also calls the wakers of all its tasks. So the tasks belong to the thread and need no
 //! lock.
-use crate::{
-    chance::{Concern, Rng},
-    choices,
-    panics::panic_text,
-    slot::Slot,
-};
+use crate::{chance::mix, choices, panics::panic_text, slot::Slot, transcript::StableHasher};
 use std::{
     cell::RefCell,
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     future::Future,
     mem,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
 };
@@ -45,6 +42,7 @@ struct Shared {
     has_new_world: AtomicBool,
     /// Members take their turns when called, instead of running as tasks.
     calls_members: bool,
+    seed: u64,
 }
 
 #[derive(Default)]
@@ -52,6 +50,8 @@ struct Tasks {
     entries: Vec<Entry>,
     free: Vec<usize>,
     paused: BTreeSet<Slot>,
+    /// The number of spawned tasks, by the hash of their parent, member and name.
+    siblings: BTreeMap<u64, u64>,
 }
 
 struct Entry {
@@ -73,13 +73,16 @@ impl Entry {
 /// Wakes one task.
 struct Wakeup {
     number: usize,
+    /// Identifies the task in every run of the seed, whichever other tasks exist.
+    key: u64,
+    wakes: AtomicU64,
     /// Stays true once the task has ended, so that its old wakers do not wake the next task in this entry.
     is_ready: AtomicBool,
 }
 
 impl Wakeup {
-    fn new(number: usize) -> Arc<Wakeup> {
-        Arc::new(Wakeup { number, is_ready: AtomicBool::new(false) })
+    fn new(number: usize, key: u64) -> Arc<Wakeup> {
+        Arc::new(Wakeup { number, key, wakes: AtomicU64::new(0), is_ready: AtomicBool::new(false) })
     }
 }
 
@@ -91,8 +94,36 @@ impl Wake for Wakeup {
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.is_ready.load(Ordering::Relaxed) {
             self.is_ready.store(true, Ordering::Relaxed);
-            READY.with_borrow_mut(|ready| ready.push(self.number));
+            READY.with_borrow_mut(|ready| ready.push(self));
         }
+    }
+}
+
+/// Tasks that were woken and not polled since. Each waits for a random delay, in a time that only orders polls.
+struct Ready {
+    /// When each task is due, its key and its number.
+    tasks: Vec<(u64, u64, usize)>,
+    now: u64,
+    /// The key of the running task.
+    running: u64,
+}
+
+impl Ready {
+    const IDLE: Ready = Ready { tasks: Vec::new(), now: 0, running: 0 };
+
+    fn push(&mut self, wakeup: &Wakeup) {
+        let wakes = wakeup.wakes.load(Ordering::Relaxed);
+        wakeup.wakes.store(wakes + 1, Ordering::Relaxed);
+        // Most delays are short, so that a chain of tasks can overtake a single task.
+        let delay = (mix(wakeup.key.wrapping_add(wakes)) >> 48).pow(2);
+        self.tasks.push((self.now + delay, wakeup.key, wakeup.number));
+    }
+
+    fn pop(&mut self) -> Option<usize> {
+        let first =
+            (0..self.tasks.len()).min_by_key(|&at| self.tasks[at]).map(|at| self.tasks.swap_remove(at));
+        (self.now, self.running, _) = first.unwrap_or_default();
+        first.map(|(.., number)| number)
     }
 }
 
@@ -104,9 +135,8 @@ thread_local! {
     /// The queue of this thread's run.
     static CURRENT: RefCell<Option<Queue>> = const { RefCell::new(None) };
     static TASKS: RefCell<Tasks> =
-        const { RefCell::new(Tasks { entries: Vec::new(), free: Vec::new(), paused: BTreeSet::new() }) };
-    /// Tasks that were woken and not polled since.
-    static READY: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
+        const { RefCell::new(Tasks { entries: Vec::new(), free: Vec::new(), paused: BTreeSet::new(), siblings: BTreeMap::new() }) };
+    static READY: RefCell<Ready> = const { RefCell::new(Ready::IDLE) };
 }
 
 /// As [`super::perform`], on the queue, which calls members directly, and on the calling thread.
@@ -141,9 +171,10 @@ where
             world: Mutex::default(),
             has_new_world: AtomicBool::new(false),
             calls_members,
+            seed,
         }));
         CURRENT.set(Some(queue.clone()));
-        let result = queue.run(seed, scenario());
+        let result = queue.run(scenario());
         queue.kill_all();
         drop(TASKS.take());
         lock(&queue.0.world).take();
@@ -152,7 +183,7 @@ where
     // A run that panicked leaves the thread's state behind. Its tasks are not dropped, which could panic again.
     CURRENT.set(None);
     mem::forget(TASKS.take());
-    READY.with_borrow_mut(Vec::clear);
+    READY.set(Ready::IDLE);
     choices::finish();
     result.map_err(|panic| panic_text(panic.as_ref()))
 }
@@ -172,20 +203,14 @@ impl Queue {
         self.0.has_new_world.store(true, Ordering::Relaxed);
     }
 
-    fn run<T>(&self, seed: u64, scenario: impl Future<Output = T>) -> T {
-        let mut rng = Rng::new(seed, Concern::Schedule);
+    fn run<T>(&self, scenario: impl Future<Output = T>) -> T {
         let mut scenario = pin!(scenario);
-        let wakeup = Wakeup::new(SCENARIO);
+        let wakeup = Wakeup::new(SCENARIO, mix(self.0.seed));
         let waker = Waker::from(wakeup.clone());
         waker.wake_by_ref();
         let mut world: Option<Arc<dyn Clockwork>> = None;
         loop {
-            let next = READY.with_borrow_mut(|ready| match ready.len() {
-                0 => None,
-                1 => ready.pop(),
-                n => Some(ready.swap_remove(rng.index(n))),
-            });
-            match next {
+            match READY.with_borrow_mut(Ready::pop) {
                 Some(SCENARIO) => {
                     wakeup.is_ready.store(false, Ordering::Relaxed);
                     if let Poll::Ready(result) = scenario.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -239,10 +264,16 @@ impl Queue {
         });
     }
 
-    pub fn spawn(&self, member: Option<Slot>, task: Task) {
+    pub fn spawn(&self, member: Option<Slot>, name: &str, task: Task) {
+        let parent = READY.with_borrow(|ready| ready.running);
+        let family =
+            mix(parent ^ member.map_or(0, |member| member as u64 + 1)) ^ StableHasher::of(name.as_bytes());
         let wakeup = TASKS.with_borrow_mut(|tasks| {
+            let siblings = tasks.siblings.entry(family).or_default();
+            *siblings += 1;
+            let key = mix(mix(family ^ *siblings) ^ self.0.seed);
             let number = tasks.free.pop().unwrap_or(tasks.entries.len());
-            let wakeup = Wakeup::new(number);
+            let wakeup = Wakeup::new(number, key);
             let waker = Waker::from(wakeup.clone());
             let entry = Entry { member, wakeup: wakeup.clone(), task: Some((task, waker)) };
             if number == tasks.entries.len() {
@@ -294,8 +325,8 @@ impl Queue {
                 for (number, entry) in tasks.entries.iter().enumerate() {
                     let is_of_member = entry.member == Some(member) && entry.task.is_some();
                     let is_ready = entry.wakeup.is_ready.load(Ordering::Relaxed);
-                    if is_of_member && is_ready && !ready.contains(&number) {
-                        ready.push(number);
+                    if is_of_member && is_ready && ready.tasks.iter().all(|task| task.2 != number) {
+                        ready.push(&entry.wakeup);
                     }
                 }
             });
@@ -306,6 +337,40 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The order in which three tasks take ten steps each, beside tasks that only yield.
+    fn order(seed: u64, bystanders: usize) -> Vec<Slot> {
+        let steps = |mut left: u32, step: Box<dyn Fn() + Send>| {
+            std::future::poll_fn(move |cx| {
+                step();
+                cx.waker().wake_by_ref();
+                left -= 1;
+                if left == 0 { Poll::Ready(()) } else { Poll::Pending }
+            })
+        };
+        let scenario = move || async move {
+            let (queue, order) = (Queue::current().unwrap(), Arc::new(Mutex::new(Vec::new())));
+            (0..bystanders).for_each(|_| queue.spawn(Some(0), "new", Box::pin(steps(7, Box::new(|| ())))));
+            for (member, order) in (0..3).map(|member| (member, order.clone())) {
+                queue.spawn(
+                    Some(member),
+                    "old",
+                    Box::pin(steps(10, Box::new(move || lock(&order).push(member)))),
+                );
+            }
+            steps(1000, Box::new(|| ())).await;
+            lock(&order).clone()
+        };
+        perform(seed, scenario).unwrap()
+    }
+
+    #[test]
+    fn the_seed_orders_tasks_and_a_new_task_reorders_none() {
+        for seed in 0..20 {
+            assert_eq!(order(seed, 0), order(seed, 2));
+            assert_ne!(order(seed, 0), order(seed + 1, 0));
+        }
+    }
 
     #[test]
     fn a_run_that_panicked_leaves_nothing_to_the_next_on_its_thread() {

@@ -4,6 +4,7 @@ use super::{
     wire::{Command, SimWire},
 };
 use crate::{
+    chance::Choice,
     event::Event,
     mailbox::Mailbox,
     nodes::peer_url,
@@ -254,7 +255,11 @@ impl World {
         let sender = self.sender(client);
         let accepted = self.transport(member).accept_post(Some(&sender), body);
         if self.links.is_cut(member, client.member)
-            || (!self.is_calm && self.link_rng.permille(LOST_RESPONSE_PERMILLE))
+            || (!self.is_calm
+                && self
+                    .generators
+                    .link(Choice::ResponseLoss, member, client.member)
+                    .permille(LOST_RESPONSE_PERMILLE))
         {
             return self.reset(client);
         }

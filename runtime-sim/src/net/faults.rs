@@ -1,6 +1,6 @@
 //! Faults of links, and what they do to the connections on them.
 use super::{endpoint::State, packets::Packet};
-use crate::{event::Event, links::Frame, slot::Slot, world::World};
+use crate::{chance::Choice, event::Event, links::Frame, slot::Slot, world::World};
 
 /// Probability that no socket notices a cut or a death, in thousandths.
 const SILENT_PERMILLE: u64 = 250;
@@ -16,7 +16,7 @@ impl World {
             return;
         }
         self.record(&Event::Link { from, to, up: false });
-        if let Some(delay) = self.draw_notice() {
+        if let Some(delay) = self.draw_notice(from, to) {
             self.links.of_mut(from, to).rejects = true;
             self.after(delay, move |world| {
                 if world.links.of(from, to).rejects {
@@ -54,12 +54,12 @@ impl World {
     }
 
     /// The time until sockets notice a fault; None if they do not.
-    fn draw_notice(&mut self) -> Option<u64> {
-        if self.link_rng.permille(SILENT_PERMILLE) && !self.is_calm {
+    fn draw_notice(&mut self, from: Slot, to: Slot) -> Option<u64> {
+        if self.generators.link(Choice::HalfOpen, from, to).permille(SILENT_PERMILLE) && !self.is_calm {
             self.count("net: half-open link");
             return None;
         }
-        Some(self.link_rng.below(NOTICE_NS_MAX))
+        Some(self.generators.link(Choice::HalfOpen, from, to).below(NOTICE_NS_MAX))
     }
 
     /// Resets those sockets of `member` to `remote` that are chosen.
@@ -76,7 +76,8 @@ impl World {
             return;
         }
         self.release_packets(from, to);
-        if self.keeps_half_open && self.link_rng.permille(SILENT_PERMILLE) {
+        if self.keeps_half_open && self.generators.link(Choice::HalfOpen, from, to).permille(SILENT_PERMILLE)
+        {
             return;
         }
         let is_dead_writer =
@@ -116,7 +117,7 @@ impl World {
             }
         }
         for peer in (0..self.len()).filter(|&peer| peer != member) {
-            if let Some(delay) = self.draw_notice() {
+            if let Some(delay) = self.draw_notice(member, peer) {
                 self.after(delay, move |world| world.reset_where(peer, member, World::is_dead));
             }
         }

@@ -2,7 +2,8 @@
 //! permits although TCP has none of them. Messages are lost before the transport, and repeated, reordered and misdelivered
 //! after it.
 use crate::{
-    event::Event, event::WorldEvent, links::Frame, slot::Slot, transcript::StableHasher, world::World,
+    chance::Choice, event::Event, event::WorldEvent, links::Frame, slot::Slot, transcript::StableHasher,
+    world::World,
 };
 use detcd_core::MemberId;
 use detcd_driver::PeerEvent;
@@ -21,7 +22,9 @@ impl World {
         let Message { r#type: kind, term, index, .. } = *message;
         self.record(&Event::Send { from, to, kind, term, index, bytes, sum });
         let link = self.links.of_mut(from, to);
-        if self.link_rng.permille(link.loss_permille) {
+        if link.loss_permille > 0
+            && self.generators.link(Choice::MessageLoss, from, to).permille(link.loss_permille)
+        {
             return self.lose(from, to, "lost", "net: message lost");
         }
         *link.undelivered.entry(sum).or_default() += 1;
@@ -48,15 +51,19 @@ impl World {
         }
         let (latency, in_order) = (link.latency, link.in_order);
         // A forwarded proposal that arrives twice is proposed twice. Raft must tolerate the repetition of other messages.
-        if self.link_rng.permille(link.repeat_permille) && !is_proposal(&frame) {
+        if link.repeat_permille > 0
+            && self.generators.link(Choice::Repetition, from, to).permille(link.repeat_permille)
+            && !is_proposal(&frame)
+        {
             self.count("net: message repeated");
-            let (delay, copy) = (latency.draw(&mut self.link_rng), frame.clone());
+            let (delay, copy) =
+                (latency.draw(self.generators.link(Choice::Repetition, from, to)), frame.clone());
             self.after(delay, move |world| world.deliver(from, to, copy));
         }
         if in_order {
             return self.deliver(from, to, frame);
         }
-        let delay = latency.draw(&mut self.link_rng) - latency.floor_ns;
+        let delay = latency.draw(self.generators.link(Choice::Reordering, from, to)) - latency.floor_ns;
         self.after(delay, move |world| world.deliver(from, to, frame));
     }
 

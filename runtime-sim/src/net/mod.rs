@@ -11,6 +11,7 @@ pub(crate) use endpoint::Endpoint;
 pub(crate) use packets::Packet;
 
 use crate::{
+    chance::Choice,
     event::WorldEvent,
     oneshot::oneshot,
     slot::Slot,
@@ -139,7 +140,7 @@ impl World {
     /// Draws when a call or a piece of a snapshot arrives; None if it is lost.
     fn draw_arrival(&mut self, from: Slot, to: Slot) -> Option<u64> {
         let now = self.now();
-        self.links.send(now, from, to, &mut self.link_rng)
+        self.links.send(now, from, to, self.generators.link(Choice::CallTime, from, to))
     }
 
     /// The machine of a peer; None if `member` does not know it.

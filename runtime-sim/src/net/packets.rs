@@ -3,7 +3,7 @@
 //!
 //! A connection depends only on the link in the direction of its messages, so that a one-way cut stays one-way.
 use super::endpoint::{Socket, State};
-use crate::{slot::Slot, world::World};
+use crate::{chance::Choice, slot::Slot, world::World};
 use bytes::Bytes;
 use detcd_core::MemberId;
 use detcd_driver::transport::{ConnectionId, Failure, Stream};
@@ -59,7 +59,11 @@ impl World {
     pub(super) fn arrival(&mut self, from: Slot, to: Slot) -> u64 {
         let now = self.now();
         let link = self.links.of_mut(from, to);
-        if link.in_order { link.arrival(now, &mut self.link_rng) } else { now + link.delay_min() }
+        if link.in_order {
+            link.arrival(now, self.generators.link(Choice::PacketTime, from, to))
+        } else {
+            now + link.delay_min()
+        }
     }
 
     /// Starts a dial or a post.

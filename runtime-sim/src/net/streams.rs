@@ -2,6 +2,7 @@
 //! lost pieces are sent again until the link is cut, one of the two members dies, or the connection is reset.
 use super::{HELD_CHECK_NS, SimNet};
 use crate::{
+    chance::Choice,
     event::{Event, WorldEvent},
     slot::Slot,
     transcript::StableHasher,
@@ -124,7 +125,8 @@ impl SimNet {
             let kind = raftpb::MessageType::MsgSnap as i32;
             let (bytes, sum) = (piece.len() as u64, StableHasher::of(piece));
             world.record(&Event::Send { from, to, kind, term, index, bytes, sum });
-            let resets = !world.is_calm && world.link_rng.permille(RESET_PERMILLE);
+            let resets = !world.is_calm
+                && world.generators.link(Choice::StreamReset, from, to).permille(RESET_PERMILLE);
             (world.now(), resets)
         });
         let deadline = begun + GIVE_UP_NS;

@@ -1,7 +1,7 @@
 //! The handle through which tasks enter the world, and the tasks that keep it going.
 use super::{Deferred, Life, Machine, Pending, Setup, Slot, Task, Thread, World, observers::Observers};
 use crate::{
-    chance::{Concern, Rng},
+    chance::Generators,
     counters::Counters,
     engine::{Clockwork, Engine, Time},
     links::Links,
@@ -48,14 +48,11 @@ impl WorldHandle {
             deferred: Vec::new(),
             has_deferred: has_deferred.clone(),
             links: Links::new(n, setup.weather),
-            link_rng: Rng::new(seed, Concern::Links),
+            generators: Generators::new(seed, n),
             link_settings: transport::Settings::default(),
             keeps_half_open: false,
             delay_ns: None,
             hanging: Vec::new(),
-            disk_rng: Rng::new(seed, Concern::Disk),
-            entropy: Rng::new(seed, Concern::Entropy),
-            secrets: Rng::split(seed, Concern::Entropy, 1),
             transcript: Transcript::new(setup.keep),
             observers: Observers::default(),
             boot: None,
@@ -72,7 +69,7 @@ impl WorldHandle {
         };
         let handle = WorldHandle { world: Arc::new(Mutex::new(world)), engine };
         match &handle.engine {
-            Engine::Madsim(_) => handle.engine.spawn(None, handle.clone().clockwork()),
+            Engine::Madsim(_) => handle.engine.spawn(None, "clockwork", handle.clone().clockwork()),
             Engine::Queue(queue) => {
                 queue.attach(Arc::new(QueuedWorld { handle: handle.clone(), has_deferred }));
             }
@@ -118,7 +115,7 @@ impl WorldHandle {
 
     /// Starts a task that belongs to no member: a client, a nemesis.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.engine.spawn(None, task);
+        self.engine.spawn(None, "harness", task);
     }
 
     /// Starts a task in the current life of a member, as an arriving request would. False if the member is down.
@@ -150,7 +147,7 @@ impl WorldHandle {
             self.enter(|world| world.adopt(life, task));
         }
         let (handle, life, member) = (self.clone(), life.clone(), life.member);
-        self.engine.spawn(Some(member), Guarded { handle, life, task, future });
+        self.engine.spawn(Some(member), name, Guarded { handle, life, task, future });
     }
 
     /// Fires timers and does what was deferred, for as long as the run lasts.

@@ -1,6 +1,7 @@
 //! Lives of members: how their processes start, pause and die.
 use super::{Deferred, Life, Serve, Slot, Stop, Task, TransferLeadership, World};
 use crate::{
+    chance::Choice,
     clock::RunningClock,
     event::{Event, WorldEvent},
     fuse::{Effect, Fuse},
@@ -79,7 +80,7 @@ impl World {
     /// disk.
     pub fn crash(&mut self, member: Slot) {
         if self.end_life(member, false) {
-            self.members[member].disk.lose_process(&mut self.disk_rng);
+            self.members[member].disk.lose_process(self.generators.machine(Choice::LostWrites, member));
             self.observe(&WorldEvent::Died { member, power: false });
         }
     }
@@ -87,7 +88,7 @@ impl World {
     /// Cuts the machine's power, whether or not the process runs.
     pub fn lose_power(&mut self, member: Slot) {
         self.end_life(member, true);
-        let loss = self.members[member].disk.lose_power(&mut self.disk_rng);
+        let loss = self.members[member].disk.lose_power(self.generators.machine(Choice::LostWrites, member));
         self.record(&Event::PowerLoss {
             member,
             bytes: loss.bytes,
@@ -432,15 +433,15 @@ impl World {
         }
     }
 
-    pub(crate) fn draw_secret(&mut self) -> [u8; 32] {
+    pub(crate) fn draw_secret(&mut self, member: Slot) -> [u8; 32] {
         let mut secret = [0; 32];
         for eight in secret.chunks_exact_mut(8) {
-            eight.copy_from_slice(&self.secrets.u64().to_le_bytes());
+            eight.copy_from_slice(&self.generators.machine(Choice::Secret, member).u64().to_le_bytes());
         }
         secret
     }
 
-    pub(crate) fn draw_entropy(&mut self) -> u64 {
-        self.entropy.u64()
+    pub(crate) fn draw_entropy(&mut self, member: Slot) -> u64 {
+        self.generators.machine(Choice::Entropy, member).u64()
     }
 }

@@ -13,7 +13,7 @@ pub use observers::Observer;
 pub use threads::{Task, Thread};
 
 use crate::{
-    chance::Rng,
+    chance::Generators,
     clock::{Clock, RunningClock},
     counters::Counters,
     disk::DiskContents,
@@ -180,7 +180,7 @@ pub struct World {
     /// Whether `deferred` has items: the queue engine checks that after each poll, without the lock.
     has_deferred: Arc<AtomicBool>,
     pub links: Links,
-    pub(crate) link_rng: Rng,
+    pub(crate) generators: Generators,
     /// For members that start from now on.
     pub link_settings: transport::Settings,
     /// When a cut ends, some streams that have lost bytes stay open until the transport's timeouts end them.
@@ -189,9 +189,6 @@ pub struct World {
     pub(crate) delay_ns: Option<u64>,
     /// The writing ends of streams whose readers must not notice that the connection is lost.
     pub(crate) hanging: Vec<PipeWriter>,
-    pub(crate) disk_rng: Rng,
-    entropy: Rng,
-    secrets: Rng,
     transcript: Transcript,
     observers: Observers,
     pub(crate) boot: Option<Boot>,

@@ -103,6 +103,14 @@ impl Form {
         }
     }
 
+    /// Ends the output with a failure and its replay command. Scripts read the transcript from the last line of standard
+    /// output, so this goes to standard error.
+    pub fn repeat_failure(self, summary: &Summary) {
+        if let (Form::Text, Some(failure)) = (self, summary.first_failure()) {
+            eprintln!("\nstart with: {failure}");
+        }
+    }
+
     pub fn show(self, summary: &Summary) -> String {
         match self {
             Form::Text => summary.to_string(),

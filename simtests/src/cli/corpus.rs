@@ -159,19 +159,31 @@ fn run(folder: &Path, what: &[String], jobs: Option<usize>, form: Form) -> Resul
     let mut pool = Pool::new(jobs.unwrap_or_else(args::cores).min(runs.len().max(1)))?;
     pool.keep_going = true;
 
+    let mut followed = 0;
     let each = |done: TaskResult| {
-        let TaskResult { number, options, outcome, .. } = done;
+        let TaskResult { number, options, outcome, diverged, .. } = done;
         summary.add(&outcome);
-        let (location, _, flags) = &runs[number as usize];
+        let (location, task, flags) = &runs[number as usize];
+        match task.run.as_ref().map_or(0, |run| run.choices.len()) {
+            0 => eprintln!("{location}: only its plan is saved"),
+            choices => {
+                let percent = diverged.map_or(100, |divergence| divergence.percent);
+                followed += usize::from(percent == 100);
+                eprintln!("{location}: followed {percent} % of its {choices} choices");
+            }
+        }
         if let Some(failure) = Failure::of(&outcome, options, flags) {
             summary.add_failure(&failure);
-            eprintln!("{location}");
             form.print_failure(&failure);
         }
         Ok(())
     };
     let task = |number: u64| runs.get(usize::try_from(number).ok()?).map(|(_, task, _)| task.clone());
     pool.run(task, each)?;
+    eprintln!(
+        "{followed} of {} runs followed a recording to its end; the others may no longer reach their bug",
+        runs.len()
+    );
     pool.finish(&mut summary);
     match form {
         // The counters of a full summary mean little for so few runs.

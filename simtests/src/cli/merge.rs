@@ -27,13 +27,19 @@ Examples:
   cargo etcdsim merge --summary junit out > junit.xml       every summary.json under a directory
 
 Counts, failures and the transcript are what one machine would have seen; CPU seconds add up, wall-clock time is
-the slowest machine's. The exit code is the same as for `run`.";
+the slowest machine's. The exit code is the same as for `run`, but 2 instead of 0 if a shard is missing.";
 
 impl Merge {
     pub(super) fn run(&self) -> Result<u8, Error> {
         let summary = read(&self.files)?;
         println!("{}", self.summary.show(&summary));
-        Ok(exit::of_summary(&summary))
+        let missing = summary.missing_shards();
+        missing.iter().for_each(|line| eprintln!("inconclusive: {line}"));
+        self.summary.repeat_failure(&summary);
+        Ok(match exit::of_summary(&summary) {
+            exit::CLEAN if !missing.is_empty() => exit::UNKNOWN,
+            code => code,
+        })
     }
 }
 

@@ -1,9 +1,9 @@
 //! Threads that run seeds until none is left or the process is interrupted.
 use crate::{
     report::{SavedRun, Summary, difference},
-    run::{self, Choices, Options, Outcome, Verdict},
+    run::{self, Choices, Options, Outcome, RecordedRun, Verdict},
 };
-use detcd_runtime_sim::transcript::StableHasher;
+use detcd_runtime_sim::{choices::Divergence, transcript::StableHasher};
 use signal_hook::{
     consts::{SIGINT, SIGTERM},
     flag,
@@ -26,14 +26,12 @@ pub struct Task {
 }
 
 impl Task {
-    fn run_plan(&self) -> Outcome {
-        match &self.run {
-            None => run::run(self.seed, self.options),
-            Some(run) => {
-                let choices = Choices::Replay(run.choices.clone());
-                run::run_plan_with(run.plan.clone(), self.options, choices).outcome
-            }
-        }
+    fn run_plan(&self) -> RecordedRun {
+        let (plan, choices) = match &self.run {
+            None => (run::plan(self.seed, self.options), Choices::Draw),
+            Some(run) => (run.plan.clone(), Choices::Replay(run.choices.clone())),
+        };
+        run::run_plan_with(plan, self.options, choices)
     }
 }
 
@@ -42,6 +40,7 @@ pub struct TaskResult {
     pub number: u64,
     pub options: Options,
     pub outcome: Outcome,
+    pub diverged: Option<Divergence>,
     /// A second run, if this seed is verified.
     pub again: Option<Outcome>,
 }
@@ -102,14 +101,15 @@ impl Pool {
                 }
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 let Some(task) = task(number) else { return };
-                let outcome = task.run_plan();
-                let again = is_chosen(task.seed, self.verify).then(|| task.run_plan());
+                let RecordedRun { outcome, diverged, .. } = task.run_plan();
+                let again = is_chosen(task.seed, self.verify).then(|| task.run_plan().outcome);
                 let bad = matches!(outcome.verdict, Verdict::Fail { .. } | Verdict::Broken(_))
                     || again.as_ref().is_some_and(|again| difference(&outcome, again).is_some());
                 if bad && !self.keep_going {
                     stop.store(true, Ordering::Relaxed);
                 }
-                if done.send(TaskResult { number, options: task.options, outcome, again }).is_err() {
+                if done.send(TaskResult { number, options: task.options, outcome, diverged, again }).is_err()
+                {
                     return;
                 }
             }

@@ -136,6 +136,10 @@ impl Replay {
 
 /// Describes how the run differs from the saved one.
 fn differs(saved: &Failure, outcome: &Outcome, now: Option<&Failure>) -> Option<String> {
+    // A file that was written by hand has only a plan.
+    if saved.digest.is_empty() {
+        return None;
+    }
     let digest = outcome.digest.to_string();
     if saved.digest != digest {
         return Some(format!("its transcript was {}, and is {digest}", saved.digest));

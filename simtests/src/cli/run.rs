@@ -11,7 +11,7 @@ use crate::{
         profile::Profile,
         token::{Engine, parse_seed},
     },
-    report::{Failure, Mode, Progress, RunFlags, SavedRun, Summary, files},
+    report::{Failure, Mode, Progress, RunFlags, SavedRun, Shards, Summary, files},
     run::{self, Choices, Options},
     search::shrink,
 };
@@ -133,6 +133,10 @@ impl Run {
         };
 
         reporter.summary.runs.insert(flags.label(options));
+        if shard.of > 1 {
+            let run = format!("{} shards of {}", shard.of, flags.label(options));
+            reporter.summary.shards.insert(run, Shards { of: shard.of, present: [shard.index + 1].into() });
+        }
 
         let task = |number: u64| {
             let index = number.checked_mul(shard.of)?.checked_add(shard.index)?;
@@ -156,6 +160,7 @@ impl Run {
             let verdict = if summary.failed > 0 { "found" } else { "NOT found" };
             println!("seeded bug {bug}: {verdict} within {} seeds", summary.seeds);
         }
+        self.summary.repeat_failure(&summary);
         Ok(exit::of_summary(&summary))
     }
 

@@ -5,7 +5,9 @@ use super::{
     subject::Subject,
 };
 use crate::{
+    plan::token::Engine,
     report::{Failure, files},
+    run::{self, Verdict},
     search::shrink::{self, faults, in_one_line},
 };
 use clap::Args;
@@ -26,12 +28,25 @@ pub struct Shrink {
     /// Where to save the shrunk failure [default: NAME.small.json in this directory]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// First find the failure again with `--sim queue`, where a new task in the members does not reorder the others
+    #[arg(long)]
+    stable: bool,
 }
 
 impl Shrink {
     /// Returns `BROKEN` if the small run is not deterministic.
     pub(super) fn run(&self) -> Result<u8, Error> {
-        let case = self.subject.case()?;
+        let mut case = self.subject.case()?;
+        if self.stable
+            && case.options.engine == Engine::Member
+            && let Verdict::Fail { checker, .. } = run::run_plan(case.plan.clone(), case.options).verdict
+        {
+            case.options.engine = Engine::Queue;
+            case.plan =
+                shrink::find_again(&case.plan, &checker, case.options, self.budget).ok_or_else(|| {
+                    "the failure did not recur on the queue; raise --budget, or omit --stable".to_owned()
+                })?;
+        }
         let is_terminal = stderr().is_terminal();
         println!("from  {}", in_one_line(&case.plan));
         let shrunk = shrink::shrink(&case.plan, case.options, self.budget, |plan, tried| {

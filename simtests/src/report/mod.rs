@@ -20,4 +20,4 @@ pub use flags::{RunFlags, seeded};
 pub use never::{FAULTS, OF_ALL, SEEN};
 pub use outputs::Outputs;
 pub use progress::{Mode, Progress};
-pub use summary::{Summary, is_fault};
+pub use summary::{Shards, Summary, is_fault};

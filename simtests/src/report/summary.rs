@@ -1,5 +1,6 @@
 //! The summary of many runs. Summaries can be merged in any order, also across machines.
 use super::failure::{Failure, Kind};
+use crate::check::scenarios;
 use crate::run::{Outcome, Verdict};
 use detcd_runtime_sim::Digest;
 use serde::{Deserialize, Serialize};
@@ -81,6 +82,16 @@ pub struct Summary {
     /// The time that runs took, by the initial number of members.
     #[serde(default)]
     pub paces: BTreeMap<usize, Pace>,
+    /// The shards in this summary, by the run that they divide.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub shards: BTreeMap<String, Shards>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shards {
+    pub of: u64,
+    /// Counted from 1.
+    pub present: BTreeSet<u64>,
 }
 
 impl Pace {
@@ -168,6 +179,9 @@ impl Summary {
         for (fingerprint, group) in &part.failures {
             self.add_group(fingerprint, group);
         }
+        for (run, shards) in &part.shards {
+            self.shards.entry(run.clone()).or_insert_with(|| shards.clone()).present.extend(&shards.present);
+        }
         self.wall_ns = self.wall_ns.max(part.wall_ns);
         self.cpu_ns += part.cpu_ns;
         self.jobs += part.jobs;
@@ -188,6 +202,15 @@ impl Summary {
 
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).expect("numbers, strings and maps of them can be written")
+    }
+
+    /// A line for each divided run of which shards are missing.
+    pub fn missing_shards(&self) -> Vec<String> {
+        let describe = |(run, Shards { of, present }): (&String, &Shards)| {
+            let first = (1..=*of).find(|shard| !present.contains(shard))?;
+            Some(format!("only {} of {run} are here; the first missing shard is {first}/{of}", present.len()))
+        };
+        self.shards.iter().filter_map(describe).collect()
     }
 
     pub fn clean(&self) -> u64 {
@@ -213,6 +236,7 @@ pub fn is_fault(what: &str) -> bool {
         && !what.starts_with("seen together: ")
         && !what.starts_with("judged: ")
         && !what.starts_with("idle: ")
+        && !scenarios::all().any(|scenario| what.split(':').next() == Some(scenario.name))
 }
 
 /// Digests as text: JSON numbers do not hold 128 bits.

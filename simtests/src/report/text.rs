@@ -1,12 +1,13 @@
 //! The summary as text.
-use super::summary::{Summary, is_fault};
+use super::summary::Summary;
+use crate::check::verdict;
 use std::fmt;
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.what_happened(f)?;
-        self.what_failed(f)?;
         self.how_fast(f)?;
+        self.what_failed(f)?;
         writeln!(
             f,
             "{} clean, {} failed, {} unknown, {} broken",
@@ -20,15 +21,20 @@ impl fmt::Display for Summary {
 }
 
 impl Summary {
+    /// The line of the failure to look at first: the most severe kind, and the most basic rule.
+    pub fn first_failure(&self) -> Option<&str> {
+        let first =
+            self.failures.values().min_by_key(|it| (it.kind, verdict::depth(&it.checker), it.first_seed));
+        first.map(|group| group.first.as_str())
+    }
+
     fn what_happened(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (title, faults) in [("what went wrong", true), ("what was done", false)] {
-            writeln!(f, "{title:<34} {:>12} {:>12}", "times", "in seeds")?;
-            for (what, count) in self.counts.iter().filter(|(what, _)| is_fault(what) == faults) {
-                writeln!(f, "  {what:<32} {:>12} {:>12}", count.times, count.seeds)?;
-            }
-        }
         let per_seed = |n: u64| n as f64 / self.seeds.max(1) as f64;
-        for (what, n) in [("requests answered", self.acked), ("answers judged", self.checked)] {
+        for (what, n) in [
+            ("faults injected", self.faults()),
+            ("requests answered", self.acked),
+            ("answers judged", self.checked),
+        ] {
             writeln!(f, "  {what:<32} {n:>12} {:>12.1} per seed", per_seed(n))?;
         }
         writeln!(f, "  {:<32} {:>12}", "writes of unknown fate", self.unknown_fate)?;
@@ -39,7 +45,11 @@ impl Summary {
         }
         let never = self.never();
         if !never.is_empty() {
-            writeln!(f, "never happened: {}", never.join(", "))?;
+            writeln!(
+                f,
+                "{} kinds of faults and moments never happened; `etcdsim coverage` lists them",
+                never.len()
+            )?;
         }
         Ok(())
     }

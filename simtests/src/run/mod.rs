@@ -76,7 +76,7 @@ pub struct RecordedRun {
     /// The choices of the run, with [`Choices::Record`].
     pub choices: Option<RecordedChoices>,
     /// Where a replay first asked for a choice that was not recorded.
-    pub diverged: Option<String>,
+    pub diverged: Option<choices::Divergence>,
 }
 
 pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> RecordedRun {

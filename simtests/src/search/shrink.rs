@@ -98,6 +98,15 @@ pub fn shrink(
     Some(Shrunk { plan: best, ran, tried: tried + 3, is_stable })
 }
 
+/// Looks for a seed with which the plan breaks the same rule under other options.
+pub fn find_again(plan: &Plan, checker: &str, options: Options, budget: Duration) -> Option<Plan> {
+    let begun = std::time::Instant::now();
+    let attempts = (0..).take_while(|_| begun.elapsed() < budget);
+    attempts.map(|attempt| Plan { seed: plan.seed.wrapping_add(attempt), ..plan.clone() }).find(|plan| {
+        matches!(run::run_plan(plan.clone(), options).verdict, Verdict::Fail { checker: found, .. } if found == checker)
+    })
+}
+
 struct Shrinker<P> {
     trials: Trials,
     best: Plan,

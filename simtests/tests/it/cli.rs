@@ -13,6 +13,7 @@ fn a_clean_run_prints_its_digest() {
     assert!(text(&one.stdout).contains("4 clean, 0 failed, 0 unknown, 0 broken"), "{}", text(&one.stdout));
     assert!(last(&one).is_some_and(|line| line.starts_with("transcript ")));
     assert_eq!(last(&one), last(&two), "the number of jobs changes what happens");
+    assert!(text(&one.stdout).lines().count() < 20, "{}", text(&one.stdout));
     assert!(one.stderr.is_empty() && !two.stderr.is_empty());
     assert!(text(&one.stdout).contains("seeds per CPU second"), "{}", text(&one.stdout));
     let twice = text(&two.stdout);
@@ -87,6 +88,7 @@ fn a_token_of_another_version_is_rejected() {
 /// The summary without the fields that depend on the machine.
 fn timeless(mut summary: Summary) -> Summary {
     (summary.wall_ns, summary.cpu_ns, summary.jobs) = (0, 0, 0);
+    summary.shards.clear();
     summary.paces.values_mut().for_each(|pace| pace.cpu_ns = 0);
     summary
 }
@@ -130,6 +132,18 @@ fn merged_shards_equal_one_run_of_all_seeds() {
     assert!(junit.starts_with("<?xml") && junit.trim_end().ends_with("</testsuites>"), "{junit}");
     let written = fs::read_to_string(folder.file("whole/junit.xml")).unwrap();
     assert!(written.contains("tests=\"2\" failures=\"1\" errors=\"0\" skipped=\"0\""), "{written}");
+}
+
+#[test]
+fn a_missing_shard_makes_a_merge_inconclusive() {
+    let folder = TempDir::new("missing-shard");
+    for (shard, code) in [("2/2", 2), ("1/2", 0)] {
+        let out = folder.file(&format!("out/{shard}"));
+        assert!(etcdsim(&["run", "--seeds", "2", "--shard", shard, "--out", &out]).status.success());
+        let merged = etcdsim(&["merge", &folder.file("out")]);
+        assert_eq!(merged.status.code(), Some(code));
+        assert_eq!(text(&merged.stderr).contains("the first missing shard is 1/2"), code == 2);
+    }
 }
 
 /// Runs a seed that fails, and returns the file that is saved.
@@ -193,7 +207,7 @@ fn coverage_counts_and_names_what_never_happened() {
     of_swarm.runs = ["swarm-m7".to_owned()].into();
     assert_eq!(of_swarm.never(), [""; 0]);
 
-    for what in detcd_simtests::report::OF_ALL {
+    for what in summary.never() {
         summary.counts.entry(what.to_string()).or_default().seeds = 10;
     }
     fs::write(folder.file("out/summary.json"), summary.to_json()).unwrap();
@@ -214,6 +228,7 @@ fn a_run_ends_by_time_by_failure_or_by_a_signal() {
     let args = ["run", "--until-failure", "--canary", "20000", "--progress", "none", "--jobs", "1"];
     let failed = etcdsim(&args);
     assert_eq!(failed.status.code(), Some(1), "{}", text(&failed.stderr));
+    assert!(text(&failed.stderr).trim_end().ends_with(text(&failed.stdout).lines().next().unwrap()));
     assert!(text(&failed.stdout).starts_with("FAIL canary seed=0x"), "{}", text(&failed.stdout));
 
     let out = folder.file("out");
@@ -272,6 +287,7 @@ fn a_corpus_can_be_extended_run_and_pruned() {
     assert_eq!(run.status.code(), Some(1), "the canary fails");
     let said = text(&run.stdout);
     assert!(said.starts_with("FAIL canary seed=0x9") && said.contains("2 of 3 runs"), "{said}");
+    assert!(text(&run.stderr).contains(".json: followed 100 % of its "), "{}", text(&run.stderr));
     assert!(text(&run.stderr).contains("tale.txt:6: "), "{}", text(&run.stderr));
 
     fs::write(folder.file("corpus/tale.txt"), "# Old and new.\n7-all-m9\n8-swarm-m0\n").unwrap();
