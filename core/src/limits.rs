@@ -1,7 +1,7 @@
-//! A member's internal limits: sizes of batches, queues and budgets that no flag sets.
+//! A member's internal limits: sizes of batches, queues and budgets, and timers, that no flag sets.
 //!
 //! Bugs hide at batch boundaries, and a short run never fills a large batch, so the simulator picks small random
-//! limits. A new limit needs only an entry here; the simulator randomizes, saves and prints it automatically.
+//! limits. A test fails until a version of its plans draws a new limit.
 use alloc::{format, string::String};
 
 macro_rules! limits {
@@ -144,6 +144,41 @@ limits! {
     lease_renewal_batches: 4, at least 1;
     /// The maximum number of single lease renewals in flight to a leader that does not support batches.
     lease_renewal_calls: 256, at least 4;
+
+    /// This many spill files trigger a checkpoint, which replaces them: each file costs an mmap.
+    spill_files: 64, at least 2;
+    /// In a write burst, the WAL may grow to the checkpoint's size, up to this many segments. etcd always keeps five.
+    burst_wal_segments: 4, at least 1;
+    /// Election timeouts between two samples of the write rate.
+    burst_sample_timeouts: 5, at least 1;
+    /// How often the backoff after failed checkpoints doubles.
+    checkpoint_backoff_doublings: 6, at least 1;
+    /// Election timeouts before a failed spill is retried.
+    spill_backoff_timeouts: 5, at least 1;
+    /// A ReadIndex request without a response is retried after this time, as in etcd.
+    read_index_retry_ms: 500, at least 200;
+    /// For this time after a start, a member may campaign early.
+    first_election_window_ms: 5000, at least 20;
+    /// The backoff after the revocation of an expired lease was rejected.
+    lease_revoke_retry_ms: 500, at least 50;
+    /// This many mmapped values use up a watch hub's turn, because each may cause a page fault.
+    watch_cold_values: 8, at least 1;
+    /// Without a memory limit, a response of up to this many slices is buffered whole, which saves a second pass.
+    range_buffered_slices: 8, at least 1;
+    /// The backoff before a lease request is forwarded to the leader again.
+    lease_forward_retry_ms: 50, at least 10;
+    /// The interval at which a leader asks for the versions of its peers, as in etcd.
+    version_poll_ms: 4000, at least 500;
+    /// Election timeouts between two leadership transfers for lack of resources.
+    pressure_transfer_timeouts: 30, at least 5;
+    /// The timeout for sending or receiving one chunk of a snapshot.
+    snapshot_piece_timeout_ms: 30_000, at least 1000;
+    /// How long a peer may take to install a complete snapshot.
+    snapshot_install_timeout_ms: 300_000, at least 2000;
+    /// How long to wait for the checksums of a peer's partial snapshot, before the whole image is sent.
+    snapshot_resume_timeout_ms: 2000, at least 5;
+    /// How long the partial file of a broken snapshot transfer is kept.
+    snapshot_partial_ttl_ms: 600_000, at least 20;
 }
 
 /// Describes one field of [`Limits`], for code that iterates over all limits.

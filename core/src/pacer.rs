@@ -19,15 +19,8 @@ const WAL_GROWTH_DIVISOR: u64 = 4;
 /// Replaces `WAL_GROWTH_DIVISOR` during a write burst, when a checkpoint would compete with the writes for disk and
 /// CPU.
 const BURST_WAL_GROWTH_DIVISOR: u64 = 2;
-/// During a write burst, the WAL may also grow to the checkpoint's full size, up to this many segments. etcd always
-/// keeps five segments, so a disk sized for etcd has that space.
-const BURST_WAL_SEGMENTS_MAX: u64 = 4;
-/// This many spill files trigger a checkpoint, which replaces them: each file costs an mmap.
-const SPILL_FILES_MAX: u32 = 64;
 /// An idle member spills its heap values to disk once they reach 1/`IDLE_SPILL_DIVISOR` of `Config::cold_from_bytes`.
 const IDLE_SPILL_DIVISOR: u64 = 8;
-/// The interval at which a write burst is sampled, in election timeouts.
-const BURST_SAMPLE_ELECTION_TIMEOUTS: u64 = 5;
 /// A write burst is over when the bytes written between two samples are at most 1/`BURST_END_DIVISOR` of the backlog.
 const BURST_END_DIVISOR: u64 = 16;
 
@@ -154,7 +147,7 @@ impl Pacer {
         backlog: Option<CheckpointBacklog>,
     ) -> bool {
         let is_overdue = backlog.is_some_and(|backlog| {
-            backlog.spill_file_count >= SPILL_FILES_MAX
+            backlog.spill_file_count >= config.limits.spill_files as u32
                 || config.memory.is_some_and(|budget| backlog.entries > budget.checkpoint_entries)
         });
         let count = if is_overdue { 0 } else { config.snapshot_count };
@@ -166,7 +159,7 @@ impl Pacer {
             return false;
         };
         let wal_bytes_max = bytes
-            .min(config.segment_bytes.saturating_mul(BURST_WAL_SEGMENTS_MAX))
+            .min(config.segment_bytes.saturating_mul(config.limits.burst_wal_segments as u64))
             .max(bytes / BURST_WAL_GROWTH_DIVISOR);
         let is_urgent =
             bytes < config.limits.checkpoint_small_bytes as u64 || log_bytes >= wal_bytes_max || is_overdue;
@@ -224,8 +217,10 @@ impl BurstDetector {
         if self.next_sample_at().is_some_and(|at| now < at) {
             return false;
         }
-        let last =
-            self.0.replace((now + config.election_timeout.times(BURST_SAMPLE_ELECTION_TIMEOUTS), counter));
+        let last = self.0.replace((
+            now + config.election_timeout.times(config.limits.burst_sample_timeouts as u64),
+            counter,
+        ));
         last.is_some_and(|(_, before)| counter.saturating_sub(before) <= backlog_bytes / BURST_END_DIVISOR)
     }
 

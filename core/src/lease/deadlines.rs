@@ -11,8 +11,6 @@ use crate::{
 use alloc::{collections::BTreeMap, vec::Vec};
 use detcd_proto::etcdserverpb::LeaseCheckpoint;
 
-/// The backoff before retrying a lease revocation that could not be proposed.
-const REVOKE_RETRY_BACKOFF: Span = Span::millis(500);
 /// A new leader spreads lease deadlines to at most this rate. A lower rate extends leases further.
 const EXPIRIES_PER_SEC: u64 = 750;
 /// The pause after a full batch of lease checkpoints, so that a million leases do not flood the log.
@@ -158,7 +156,7 @@ impl Deadlines {
 
     /// Schedules a retry of a lease revocation that could not be proposed.
     pub fn on_revocation_rejected(&mut self, now: Moment, lease: i64) {
-        self.reschedule_revocation(lease, now + REVOKE_RETRY_BACKOFF);
+        self.reschedule_revocation(lease, now + Span::millis(self.limits.lease_revoke_retry_ms as u64));
     }
 
     fn reschedule_revocation(&mut self, lease: i64, at: Moment) {

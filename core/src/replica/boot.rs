@@ -31,10 +31,6 @@ use detcd_proto::{etcdserverpb::Metadata, raftpb};
 /// The revision of an empty keyspace.
 const FIRST_REVISION: i64 = 1;
 
-/// How long after startup new peer connections still shorten the first election timeout, as in etcd. A member that
-/// connects later was partitioned.
-const FIRST_ELECTION_WINDOW: Span = Span::secs(5);
-
 /// A member's data as read back from its disk.
 #[derive(Debug)]
 pub struct RecoveredData {
@@ -214,7 +210,9 @@ impl Replica {
             read_ids: IdGenerator::new(config.me.id, &mut rng),
             lease_ids: IdGenerator::new(config.me.id, &mut rng),
             peers_connected_since: BTreeMap::new(),
-            fast_election_until: config.advance_first_election.then(|| now + FIRST_ELECTION_WINDOW),
+            fast_election_until: config
+                .advance_first_election
+                .then(|| now + Span::millis(config.limits.first_election_window_ms as u64)),
             applied: log_position.index,
             applied_term: log_position.term,
             paused_entry: None,

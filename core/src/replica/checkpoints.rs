@@ -13,7 +13,6 @@ use detcd_proto::{raftpb::SnapshotMetadata, walpb};
 const CHECKPOINTS_RETAINED: usize = 2;
 /// The initial backoff after a failed checkpoint, in election timeouts. Doubles with each further failure.
 const BACKOFF_ELECTION_TIMEOUTS: u64 = 5;
-const RETRY_DOUBLINGS_MAX: u32 = 6;
 
 #[derive(Clone, Debug)]
 pub struct Checkpoints {
@@ -302,7 +301,7 @@ impl Replica {
             matches!(&self.checkpoints.phase, Phase::Writing { log_position, .. } if log_position.index == index),
             "only a checkpoint that is being written can fail"
         );
-        let doublings = self.checkpoints.failures.min(RETRY_DOUBLINGS_MAX);
+        let doublings = self.checkpoints.failures.min(self.config.limits.checkpoint_backoff_doublings as u32);
         let wait = self.config.election_timeout.times(BACKOFF_ELECTION_TIMEOUTS << doublings);
         self.checkpoints.failures = self.checkpoints.failures.saturating_add(1);
         self.checkpoints.phase = Phase::Backoff { until: now + wait };

@@ -11,8 +11,6 @@ use alloc::boxed::Box;
 
 /// The bytes that a record takes on the heap in addition to its size in a file.
 const HEAP_RECORD_OVERHEAD_BYTES: u64 = 32;
-/// The backoff after a failure to write a spill file, in election timeouts.
-const BACKOFF_ELECTION_TIMEOUTS: u64 = 5;
 
 #[derive(Clone, Debug, Default)]
 pub struct MemoryState {
@@ -161,7 +159,8 @@ impl Replica {
             }
             None => {
                 self.memory.hot_bytes += bytes;
-                let until = now + self.config.election_timeout.times(BACKOFF_ELECTION_TIMEOUTS);
+                let until = now
+                    + self.config.election_timeout.times(self.config.limits.spill_backoff_timeouts as u64);
                 self.memory.spill = SpillPhase::Backoff { until };
             }
         }

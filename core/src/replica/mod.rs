@@ -299,9 +299,9 @@ impl Replica {
         wake_at(self.proposals.oldest_arrival().map(|since| since + timeout));
         wake_at(self.reads.oldest_arrival().map(|since| since + timeout));
         wake_at(
-            self.reads
-                .requested_at()
-                .map(|requested_at| requested_at + read_point::READ_INDEX_RETRY_INTERVAL),
+            self.reads.requested_at().map(|requested_at| {
+                requested_at + Span::millis(self.config.limits.read_index_retry_ms as u64)
+            }),
         );
         wake_at(self.lease_deadline());
         wake_at(self.promotion_due());

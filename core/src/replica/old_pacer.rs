@@ -61,6 +61,11 @@ pub fn limits_of_layout(layout: u32) -> Limits {
         compactions_joined: 1 << 16,
         upkeep: 3,
         checkpoint_small_bytes: 4 << 20,
+        checkpoint_backoff_doublings: 6,
+        spill_backoff_timeouts: 5,
+        read_index_retry_ms: 500,
+        first_election_window_ms: 5000,
+        lease_revoke_retry_ms: 500,
         apply_slice_records: usize::MAX,
         ..Limits::default()
     };

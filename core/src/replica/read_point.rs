@@ -4,9 +4,6 @@ use super::{Replica, reads::ReadWaiter};
 use crate::{ClientError, Moment, Reply, Span};
 use alloc::vec::Vec;
 
-/// A ReadIndex request without a response is retried after this time, as in etcd.
-pub const READ_INDEX_RETRY_INTERVAL: Span = Span::millis(500);
-
 impl Replica {
     pub(super) fn enqueue_read(&mut self, now: Moment, reader: ReadWaiter) {
         if self.is_at_request_limit() {
@@ -83,11 +80,9 @@ impl Replica {
                 self.reply(reader.ticket(), Err(ClientError::Timeout));
             }
         }
-        if self
-            .reads
-            .requested_at()
-            .is_some_and(|requested_at| requested_at + READ_INDEX_RETRY_INTERVAL <= now)
-        {
+        if self.reads.requested_at().is_some_and(|requested_at| {
+            requested_at + Span::millis(self.config.limits.read_index_retry_ms as u64) <= now
+        }) {
             self.retry_read_round(now);
         }
     }

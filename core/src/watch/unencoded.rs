@@ -14,8 +14,6 @@ use bytes::Bytes;
 
 /// Encoding this many bytes costs one unit of the turn's budget, the same as visiting one change.
 const BYTES_PER_BUDGET_UNIT: usize = 128;
-/// Reading a cold (mmapped) value may cause a page fault, so this many cold values use up a turn's budget.
-const COLD_VALUES_PER_TURN: usize = 8;
 
 /// The subset of a list of changes that goes into one response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,7 +76,8 @@ impl ChangeSelection {
                 + usize::from(prev.is_some_and(Record::is_cold));
         }
         budget.spend(sampled);
-        let cost = size / BYTES_PER_BUDGET_UNIT + cold_values * (inline_cost_max / COLD_VALUES_PER_TURN);
+        let cost =
+            size / BYTES_PER_BUDGET_UNIT + cold_values * (inline_cost_max / config.limits.watch_cold_values);
         if len + cost > inline_cost_max && !config.bugs.has(SeededBug::FanOutInOneTurn) {
             return Err((len, size + size / sampled * (len - sampled)));
         }

@@ -121,3 +121,19 @@ fn a_leader_with_a_stuck_disk_transfers_to_an_active_peer() {
     }
     assert_eq!(transfer_targets, [3]);
 }
+
+#[test]
+fn a_rejected_candidate_does_not_postpone_the_election() {
+    let entries = vec![Entry { index: 1, term: 1, ..Entry::default() }];
+    let mut raft = raft(&[1, 2, 3], HardState { term: 1, ..HardState::default() }, entries);
+    turn(&mut raft, Moment(0));
+    let (due, now) = (raft.deadline(), Moment(0) + Span::millis(999));
+    let request =
+        Message { r#type: MessageType::MsgVote as i32, from: 2, to: 1, term: 2, ..Message::default() };
+    raft.step(now, MemberId(2), Box::new(request));
+    turn(&mut raft, now);
+    let write = raft.take_write().unwrap();
+    raft.on_persisted(now, write.sequence);
+    turn(&mut raft, now);
+    assert_eq!(raft.deadline(), due);
+}

@@ -14,9 +14,6 @@ use detcd_proto::{
 };
 use std::{convert::Infallible, iter::once};
 
-/// Pause between two attempts to reach the leader.
-pub(super) const RETRY_BACKOFF: Span = Span::millis(50);
-
 impl<R: Runtime> Node<R> {
     pub async fn lease_grant(&self, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, ClientError> {
         self.require_non_learner()?;
@@ -193,7 +190,9 @@ impl<R: Runtime> Node<R> {
     /// Backs off before the next attempt to reach the leader. A leader change cuts the wait short. Returns false if the
     /// member is stopping.
     pub(super) async fn pause_before_retry(&self, leadership: &Leadership) -> bool {
-        let pause = self.inner.rt.sleep_until(self.inner.rt.now() + RETRY_BACKOFF);
+        let pause = self.inner.rt.sleep_until(
+            self.inner.rt.now() + Span::millis(self.config().limits.lease_forward_retry_ms as u64),
+        );
         self.inner.stopping.run_until_open(leadership.changed.run_until_open(pause)).await.is_some()
     }
 

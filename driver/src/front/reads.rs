@@ -15,9 +15,6 @@ use detcd_core::{
 use detcd_proto::etcdserverpb::RangeRequest;
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-/// Without a memory limit, a response of up to this many times `range_slice_bytes` is buffered whole, which saves a
-/// second pass to compute its length.
-const BUFFERED_SLICES_MAX: usize = 8;
 /// A keyspace no larger than the memory limit divided by this is assumed to stay in the page cache.
 const PAGE_CACHE_SHARE_DIVISOR: u64 = 4;
 /// An inline read slower than this may have hit a major page fault.
@@ -169,7 +166,8 @@ impl<R: Runtime> Node<R> {
             return self.read_buffered(keyspace, request).await;
         }
         let slice = self.config().limits.range_slice_bytes;
-        let buffered_bytes_max = slice * if self.config().memory.is_some() { 1 } else { BUFFERED_SLICES_MAX };
+        let buffered_bytes_max = slice
+            * if self.config().memory.is_some() { 1 } else { self.config().limits.range_buffered_slices };
         let placement = self.place_range(&keyspace, &request);
         let read = |mut pace| async move {
             EncodedRange::read_prefix(keyspace, request, (buffered_bytes_max, slice), &mut pace).await

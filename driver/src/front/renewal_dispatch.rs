@@ -2,7 +2,6 @@
 //!
 //! The core confirms all pending renewals with one ReadIndex round. Renewals are idempotent, so a failed renewal is
 //! retried, and a leader change abandons every call in flight. Timeouts are enforced by each renewal's stream.
-use super::lease::RETRY_BACKOFF;
 use crate::{CallFailed, Net, Node, PeerCall, PeerResponse, Runtime, node::renewals::Renewal};
 use detcd_core::{Input, MemberId, Moment, Reply, SeededBug, Span};
 use detcd_proto::etcdserverpb::LeaseKeepAliveRequest;
@@ -242,7 +241,10 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
             RenewalOutcome::Batch(batch, _) => self.failed_renewals.extend(batch),
         }
         if !self.failed_renewals.is_empty() && self.retry_at.is_none() {
-            self.retry_at = Some(self.node.inner.rt.now() + RETRY_BACKOFF);
+            self.retry_at = Some(
+                self.node.inner.rt.now()
+                    + Span::millis(self.node.config().limits.lease_forward_retry_ms as u64),
+            );
         }
     }
 }

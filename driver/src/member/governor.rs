@@ -24,9 +24,6 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 const DISK_PER_LOG_BYTE: u64 = 4;
 /// The interval between turns while inputs are held back.
 const HELD_INPUT_RETRY_INTERVAL: Span = Span::millis(5);
-/// Minimum time between leadership transfers, in election timeouts. If this member is re-elected sooner, its peers are
-/// short of space too.
-const TRANSFER_COOLDOWN_ELECTION_TIMEOUTS: u64 = 30;
 /// Election timeouts after which unlinked files that are still pinned count as lost capacity. Stalled streams, which
 /// may pin them, are cancelled after one.
 const PINNED_FILE_ELECTION_TIMEOUTS: u64 = 4;
@@ -376,7 +373,7 @@ impl<R: Runtime> Governor<R> {
         }
         if let Some(last) = self
             .last_transfer_at
-            .filter(|last| now - *last < timeout.times(TRANSFER_COOLDOWN_ELECTION_TIMEOUTS))
+            .filter(|last| now - *last < timeout.times(self.config.limits.pressure_transfer_timeouts as u64))
         {
             return now - last < self.config.heartbeat_interval;
         }

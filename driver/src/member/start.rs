@@ -294,7 +294,7 @@ fn start_snapshot_transfer<R: Runtime>(
         received_snapshots: received_snapshots.clone(),
         me: config.me.id,
         bytes_max: transfer::bytes_max(config.quota_backend_bytes),
-        sync_interval_bytes: config.limits.snapshot_synced_bytes as u64,
+        limits: config.limits,
         inbound_streams: node.inner.inbound_streams.clone(),
     };
     let installer = transfer::SnapshotInstaller {

@@ -15,7 +15,6 @@ use std::{
     task::Poll,
 };
 
-const VERSION_POLL_INTERVAL: Span = Span::secs(4);
 /// How long the version check at startup waits for peers. A peer that is itself starting does not respond.
 const STARTUP_CHECK_TIMEOUT: Span = Span::secs(1);
 
@@ -27,7 +26,14 @@ pub async fn run<R: Runtime>(node: Node<R>, wakeup: Mailbox<()>) {
         || node.config().downgrade_check_interval.map_or(Moment(u64::MAX), |interval| rt.now() + interval);
     let mut wakeups = Vec::new();
     let mut check_due = next_check();
-    while wakeup.recv_until(&rt, Some(check_due.min(rt.now() + VERSION_POLL_INTERVAL)), &mut wakeups, 1).await
+    while wakeup
+        .recv_until(
+            &rt,
+            Some(check_due.min(rt.now() + Span::millis(node.config().limits.version_poll_ms as u64))),
+            &mut wakeups,
+            1,
+        )
+        .await
     {
         let is_due = !wakeups.is_empty() || check_due <= rt.now();
         let checks_downgrade = is_due && node.config().downgrade_check_interval.is_some();

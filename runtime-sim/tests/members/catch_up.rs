@@ -1,17 +1,74 @@
 //! A member that lags far behind gets a snapshot over a bad link.
-use crate::{cluster::simulate, corruption::three};
+use crate::{
+    cluster::{Cluster, TestNode, simulate},
+    corruption::three,
+};
+use detcd_core::{Config, Limits, Span, checkpoint::snap::SNAP_DIR};
+use detcd_driver::PeerCall;
+use detcd_runtime_sim::Latency;
 
 /// Bytes of a snapshot that pass before the link breaks; the snapshot has several times that.
 const PASSES: u64 = 10_000;
 
+/// The third member is down, and needs a snapshot from the first.
+async fn with_lagging_member(cluster: &Cluster, limits: Limits) -> Vec<Config> {
+    let (configs, nodes) = three(cluster, |config| Config { limits, ..config }).await;
+    cluster.kill(configs[2].me.id);
+    for at in 0..200 {
+        cluster.put(&nodes[0], &format!("later{at}"), &"x".repeat(200)).await.unwrap();
+    }
+    configs
+}
+
+async fn start_on_slow_disk(cluster: &Cluster, config: &Config) -> TestNode {
+    cluster.change_disk(config.me.id, |knobs| knobs.append = Latency::new(50_000, 0, 0, 0));
+    cluster.start(config).await.unwrap()
+}
+
+async fn until_logged(cluster: &Cluster, text: &str) {
+    cluster.until(async || cluster.lines().iter().any(|line| line.contains(text))).await;
+}
+
+#[test]
+fn a_failed_installation_leaves_no_files() {
+    simulate(async |cluster| {
+        let config = &with_lagging_member(cluster, Limits::default()).await[2];
+        let images = || {
+            Vec::from_iter(cluster.files(config.me.id).into_keys().filter(|name| name.ends_with(".snap.db")))
+        };
+        start_on_slow_disk(cluster, config).await;
+        until_logged(cluster, "received and saved database snapshot").await;
+        let before = images();
+        cluster.change_disk(config.me.id, |knobs| knobs.full_folder = Some(SNAP_DIR.into()));
+        until_logged(cluster, "failed to apply snapshot").await;
+        assert_eq!(images(), before);
+    });
+}
+
+#[test]
+fn an_aborted_snapshot_stream_releases_its_sender() {
+    simulate(async |cluster| {
+        let configs =
+            with_lagging_member(cluster, Limits { snapshot_piece_bytes: 1024, ..Limits::default() }).await;
+        let node = start_on_slow_disk(cluster, &configs[2]).await;
+        until_logged(cluster, "receiving database snapshot").await;
+        cluster.sleep(Span::millis(300)).await;
+        let newest =
+            cluster.files(configs[0].me.id).into_keys().rfind(|name| name.ends_with(".snap")).unwrap();
+        let mut numbers = newest.split(['/', '-', '.']).filter_map(|hex| u64::from_str_radix(hex, 16).ok());
+        let late_query = PeerCall::Draft { term: numbers.next().unwrap(), index: numbers.next().unwrap() };
+        node.serve_peer_call(late_query).await.unwrap();
+        until_logged(cluster, "the snapshot is sent anew").await;
+        let aborted = cluster.now();
+        until_logged(cluster, "received and saved database snapshot").await;
+        assert!(cluster.now() - aborted < Span::secs(20));
+    });
+}
+
 #[test]
 fn a_snapshot_continues_where_the_broken_stream_ended() {
     simulate(async |cluster| {
-        let (configs, nodes) = three(cluster, |config| config).await;
-        cluster.kill(configs[2].me.id);
-        for at in 0..200 {
-            cluster.put(&nodes[0], &format!("later{at}"), &"x".repeat(200)).await.unwrap();
-        }
+        let configs = with_lagging_member(cluster, Limits::default()).await;
         cluster.break_streams(PASSES);
         let node = cluster.start(&configs[2]).await.unwrap();
         let skipped = || -> Vec<u64> {

@@ -38,7 +38,7 @@ const CHECKS: [Check; 21] = [
     |run| Box::pin(ready(named("membership", run.membership.lost_change(&run.cluster)))),
     |run| Box::pin(ready(named("same-state", checkers::same_everywhere(&run.cluster)))),
     |run| Box::pin(ready(named("fencing", checkers::fenced(&run.revisions.records())))),
-    |run| Box::pin(ready(state_follows_from_log(run))),
+    |run| Box::pin(ready(state_follows_from_log(run, run.plan.has_model))),
     |run| Box::pin(ready(named("turns", run.lock_grants.granted(&run.revisions.records())))),
     |run| Box::pin(watchers_heard_everything(run)),
     |run| Box::pin(compactions_end(run)),
@@ -288,12 +288,12 @@ async fn members_showed_one_state(run: &FinalChecks<'_>) -> Option<Finding> {
 
 /// Applying the log from its first entry must give the state of the members; automatic compactions must keep to their
 /// settings.
-fn state_follows_from_log(run: &FinalChecks<'_>) -> Option<Finding> {
+fn state_follows_from_log(run: &FinalChecks<'_>, has_model: bool) -> Option<Finding> {
     let log = run.written_logs.log(&run.cluster)?;
     if let Some(text) = run.written_logs.differs(&run.cluster, &log) {
         return Some(("state-of-log", text));
     }
-    if run.plan.has_model {
+    if has_model {
         let past = run.written_logs.past().last().map_or(0, |entry| entry.index);
         match run.model_comparison.compare(&run.cluster, &log, past) {
             Ok(n) => run.cluster.handle().enter(|world| world.count_many("judged: states by a model", n)),
@@ -337,10 +337,9 @@ async fn archive_restores(run: &FinalChecks<'_>) -> Option<Finding> {
     let check = run.archive.as_ref()?;
     let log = run.written_logs.log(&run.cluster);
     let late = check.await_entries(&run.cluster).await;
-    named(
-        archive::CHECKER,
-        late.or_else(|| check.judge(&run.cluster, &run.model_comparison, log.as_ref()).err()),
-    )
+    let text = late.or_else(|| check.judge(&run.cluster, &run.model_comparison, log.as_ref()).err())?;
+    // Restores apply entries with the core, so they share a bug of all members.
+    state_follows_from_log(run, true).or(Some((archive::CHECKER, text)))
 }
 
 /// A learner that serves reads must notice that it is cut off, and answer a linearizable read when it is back.

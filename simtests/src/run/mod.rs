@@ -24,9 +24,9 @@ use crate::{
     },
     check::probes::{Probes, together},
     check::recovery::{ElectionPace, ProbePace},
-    check::scenarios,
     check::spec::{self, RaftSpec},
     check::stalls::{BoundedWork, NoElection},
+    check::{scenarios, verdict::depth},
     plan::{Plan, auto_compaction::AutoCompaction, links::TightLinks, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
     world::cluster::Cluster,
@@ -237,7 +237,8 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
     }
     let outcome = handle.enter(|world| {
         let mut event = world.events();
-        if let Some(violation) = world.violations().first() {
+        // One step can break several rules.
+        if let Some(violation) = world.violations().iter().min_by_key(|it| (it.at, depth(&it.checker))) {
             event = violation.event;
             verdict = Verdict::Fail { checker: violation.checker.clone(), text: violation.text.clone() };
         }

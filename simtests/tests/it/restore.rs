@@ -6,6 +6,7 @@ use detcd_simtests::{
 };
 
 const OPTIONS: Options = Options {
+    scenario: None,
     engine: Engine::Replica,
     profile: Profile::Restore,
     version: None,

@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use crate::cargo::{self, cargo_command, target_dir};
 use crate::shipped::{self, CRATES, Source};
-use crate::{Failure, pgo};
+use crate::{Failure, pgo, reasons};
 
 pub const HELP: &str = "\
 Writes a browsable report and the list of regions that never ran to target/coverage. Needs llvm-cov and llvm-profdata
@@ -165,21 +165,12 @@ impl Tally {
                 continue;
             }
             let function = source.function(offset);
-            let reason = reason(reasons, path, function);
+            let reason = reasons::find(reasons, path, function);
             *if reason.is_some() { &mut self.listed } else { &mut self.unlisted } += 1;
             writeln!(list, "{path}:{line}:{column} {function}: {}", reason.unwrap_or("UNLISTED"))?;
         }
         Ok(())
     }
-}
-
-/// A reason is a line without indentation. Each indented line below it has a path and names of functions.
-fn reason<'a>(reasons: &'a str, path: &str, function: &str) -> Option<&'a str> {
-    let is_entry = |line: &str| {
-        let mut words = line.split_whitespace();
-        words.next() == Some(path) && words.any(|name| name == function)
-    };
-    reasons.lines().rev().skip_while(|line| !is_entry(line)).find(|line| !line.starts_with(' '))
 }
 
 fn llvm_tool(root: &Path, name: &str) -> Result<Command, Failure> {

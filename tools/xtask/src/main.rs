@@ -14,6 +14,7 @@ mod package;
 mod pgo;
 mod portability;
 mod purity;
+mod reasons;
 mod scripts;
 mod shipped;
 mod simulator;

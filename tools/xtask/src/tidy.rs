@@ -5,6 +5,7 @@ mod arrows;
 mod comments;
 mod documents;
 mod limits;
+mod regressions;
 mod rules;
 mod source;
 #[cfg(test)]

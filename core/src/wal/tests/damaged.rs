@@ -198,3 +198,11 @@ fn salvage_drops_a_corrupt_entry_after_a_hole_in_its_sector() {
         }
     }
 }
+
+#[test]
+fn a_misplaced_segment_header_does_not_prove_the_end() {
+    let mut files = wal_with_varied_writes(true);
+    let block = files.0[0].1.clone();
+    files.0[0].1 = [vec![0xff; 4096], block].concat();
+    assert_ne!(salvage(&files).end, crate::wal::WalEnd::Intact);
+}

@@ -13,14 +13,11 @@ pub use receive::{InboundStreams, Receiver};
 pub use send::{Sender, SenderCommand};
 
 use crate::{runtime::pipe::Ack, storage::checkpoint_files as files};
-use detcd_core::{Span, checkpoint::Checksums};
+use detcd_core::checkpoint::Checksums;
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
 };
-
-/// Timeout for sending or receiving one chunk of a snapshot.
-const CHUNK_TIMEOUT: Span = Span::secs(30);
 
 /// Lower bound of the size limit for received snapshots, whatever the member's quota.
 const IMAGE_SIZE_LIMIT_MIN: u64 = 16 << 30;

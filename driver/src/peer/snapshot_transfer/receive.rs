@@ -1,6 +1,6 @@
 //! Receives snapshots into temporary files, one at a time: a new stream supersedes the current stream unless its term
 //! is older. The partial file of a broken stream is kept for a while, so that the next stream can resume it.
-use super::{CHUNK_TIMEOUT, ReceivedSnapshot, ReceivedSnapshots, temporary_path};
+use super::{ReceivedSnapshot, ReceivedSnapshots, temporary_path};
 use crate::{
     Disk, File, InboundSnapshot, Level, Net, Runtime,
     observe::meters::{Direction, Meters},
@@ -11,7 +11,7 @@ use crate::{
     sync::{latch::Latch, mailbox::Mailbox},
 };
 use detcd_core::{
-    Input, Line, MemberId, Span,
+    Input, Limits, Line, MemberId, Span,
     checkpoint::{Checksummer, Checksums, ImagePrefix},
 };
 use detcd_proto::raftpb::Message;
@@ -20,8 +20,6 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-/// How long the partial file of a broken stream is kept.
-const PARTIAL_TTL: Span = Span::secs(600);
 /// How long to wait for an aborted stream to stop. It may be blocked in an fsync.
 const ABORT_TIMEOUT: Span = Span::secs(1);
 const POLL_INTERVAL: Span = Span::millis(20);
@@ -35,8 +33,7 @@ pub struct Receiver<R: Runtime> {
     pub received_snapshots: ReceivedSnapshots,
     pub me: MemberId,
     pub bytes_max: u64,
-    /// Bytes to write between two fsyncs of the snapshot file.
-    pub sync_interval_bytes: u64,
+    pub limits: Limits,
     pub inbound_streams: InboundStreams,
 }
 
@@ -201,7 +198,8 @@ impl<R: Runtime> Receiver<R> {
         // Unblock the sender, which may still be waiting for space in the pipe.
         drop(body);
         if is_kept {
-            let expired = self.rt.sleep_until(self.rt.now() + PARTIAL_TTL);
+            let expired =
+                self.rt.sleep_until(self.rt.now() + Span::millis(self.limits.snapshot_partial_ttl_ms as u64));
             if self.stopping.run_until_open(expired).await.is_none()
                 || !self.inbound_streams.discard_partial(number)
             {
@@ -252,7 +250,12 @@ impl<R: Runtime> Receiver<R> {
     ) -> Result<(), ReceiveError> {
         let mut synced = checksummer.bytes_fed();
         loop {
-            let chunk = with_timeout(&self.rt, CHUNK_TIMEOUT, aborted.run_until_open(body.pull())).await;
+            let chunk = with_timeout(
+                &self.rt,
+                Span::millis(self.limits.snapshot_piece_timeout_ms as u64),
+                aborted.run_until_open(body.pull()),
+            )
+            .await;
             let chunk = chunk.ok_or(ReceiveError::Broken("i/o timeout"))?;
             let chunk = chunk.ok_or(ReceiveError::Broken("the snapshot is sent anew"))?;
             let Some(chunk) = chunk.map_err(|BrokenPipe| ReceiveError::Broken("unexpected EOF"))? else {
@@ -266,7 +269,7 @@ impl<R: Runtime> Receiver<R> {
             }
             file.append(chunk.clone()).await?;
             checksummer.feed(&chunk);
-            if checksummer.bytes_fed() - synced >= self.sync_interval_bytes {
+            if checksummer.bytes_fed() - synced >= self.limits.snapshot_synced_bytes as u64 {
                 file.sync().await?;
                 synced = checksummer.bytes_fed();
             }

@@ -1,5 +1,4 @@
 //! Streams a checkpoint from this member's disk to a peer.
-use super::CHUNK_TIMEOUT;
 use crate::{
     Disk, File, Level, Net, PeerCall, PeerResponse, Runtime, StreamFailed,
     budget::Budgets,
@@ -26,10 +25,6 @@ use std::{
     task::Poll,
 };
 
-/// How long the peer may take to install a complete snapshot.
-const ACK_TIMEOUT: Span = Span::secs(300);
-/// How long to wait for the checksums of the peer's partial snapshot. Without a response, the whole image is sent.
-const RESUME_QUERY_TIMEOUT: Span = Span::secs(2);
 /// Longest pause between two chunks of a snapshot.
 const PAUSE_MAX: Span = Span::millis(20);
 
@@ -179,7 +174,12 @@ impl<R: Runtime> Sender<R> {
         image: &mut <R::Disk as Disk>::File,
     ) -> Result<ImagePrefix, SendError> {
         let call = PeerCall::Draft { term: requested.term, index: requested.index };
-        let response = with_timeout(&self.rt, RESUME_QUERY_TIMEOUT, self.rt.net().call(to, call)).await;
+        let response = with_timeout(
+            &self.rt,
+            Span::millis(self.limits.snapshot_resume_timeout_ms as u64),
+            self.rt.net().call(to, call),
+        )
+        .await;
         let Some(Ok(PeerResponse::Draft(peer_checksums))) = response else {
             return Ok(ImagePrefix::default());
         };
@@ -222,7 +222,13 @@ impl<R: Runtime> Sender<R> {
                 }
                 let chunk = bytes.split_to(bytes.len().min(self.limits.snapshot_piece_bytes));
                 let begun = self.rt.now();
-                match with_timeout(&self.rt, CHUNK_TIMEOUT, pipe_writer.push(chunk)).await {
+                match with_timeout(
+                    &self.rt,
+                    Span::millis(self.limits.snapshot_piece_timeout_ms as u64),
+                    pipe_writer.push(chunk),
+                )
+                .await
+                {
                     Some(Ok(())) => {}
                     // The stream broke. Its own future reports the reason.
                     Some(Err(_)) => return std::future::pending().await,
@@ -234,7 +240,9 @@ impl<R: Runtime> Sender<R> {
             }
         }
         pipe_writer.finish();
-        self.rt.sleep_until(self.rt.now() + ACK_TIMEOUT).await;
+        self.rt
+            .sleep_until(self.rt.now() + Span::millis(self.limits.snapshot_install_timeout_ms as u64))
+            .await;
         SendError::Broken("the peer does not say what it made of it".to_string())
     }
 

@@ -31,6 +31,8 @@ pub struct ArchiveCheck {
     store: SimStore,
     gaps: Gaps,
     samples: Shared<Vec<Memory>>,
+    /// Reported after the checks of the members: a wrong state also makes a wrong archive.
+    early_finding: Shared<Option<String>>,
 }
 
 /// The result of a future that only uses a store in memory.
@@ -52,6 +54,7 @@ impl ArchiveCheck {
             gaps: Gaps::new(plan, &store, cluster),
             store,
             samples: Shared::default(),
+            early_finding: Shared::default(),
         }
     }
 
@@ -86,7 +89,7 @@ impl ArchiveCheck {
             cluster.handle().sleep_until(at).await;
             self.samples.lock().push(self.store.ever.copy());
             if let Some(text) = self.false_report(&cluster) {
-                cluster.handle().enter(|world| world.report_violation(CHECKER, text));
+                self.early_finding.lock().get_or_insert(text);
             }
         }
     }
@@ -111,6 +114,9 @@ impl ArchiveCheck {
 
     /// Waits until the archive has the entries that the cluster has applied, and the uploaders know it.
     pub async fn await_entries(&self, cluster: &Cluster) -> Option<String> {
+        if let Some(text) = self.early_finding.lock().take() {
+            return Some(text);
+        }
         let applied = cluster.updates().map(|(_, update)| update.log_position.index).max()?;
         let interval_ns = Span::millis(self.plan.interval_ms).as_nanos();
         // A request from the storm may be on its way, and a read index may have to time out.

@@ -66,6 +66,26 @@ pub const OF_VERSION_10: &[Drawn] = &[
     ("reads_after_cache_miss", 1, 20),
 ];
 
+pub const OF_VERSION_13: &[Drawn] = &[
+    ("spill_files", 2, 10),
+    ("burst_wal_segments", 1, 2),
+    ("burst_sample_timeouts", 1, 2),
+    ("checkpoint_backoff_doublings", 1, 2),
+    ("spill_backoff_timeouts", 1, 2),
+    ("read_index_retry_ms", 200, 400),
+    ("first_election_window_ms", 20, 400),
+    ("lease_revoke_retry_ms", 50, 250),
+    ("watch_cold_values", 1, 4),
+    ("range_buffered_slices", 1, 4),
+    ("lease_forward_retry_ms", 10, 20),
+    ("version_poll_ms", 500, 1000),
+    ("pressure_transfer_timeouts", 5, 10),
+    ("snapshot_piece_timeout_ms", 1000, 2000),
+    ("snapshot_install_timeout_ms", 2000, 4000),
+    ("snapshot_resume_timeout_ms", 5, 100),
+    ("snapshot_partial_ttl_ms", 20, 400),
+];
+
 pub fn draw_basic(plan: &mut Plan) {
     draw_in_order(plan, PACING, &[0, 1, 3]);
 }

@@ -122,6 +122,7 @@ const STEPS: &[Step] = &[
     step(10, Every, heavy::add_to_some),
     step(11, Every, |plan, _| epilogue::add_to_some(plan)),
     step(12, Every, |plan, _| links::tighten_some(plan)),
+    step(13, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_13)),
 ];
 
 /// The plan of a seed in this version of a profile.

@@ -48,8 +48,13 @@ pub const ALL: &[Rule] = &[
     },
     Rule { name: "links", summary: "links in documents lead to existing files and headings", check: links },
     Rule {
+        name: "guards",
+        summary: "each fixed bug of the corpus names a test or a seeded bug",
+        check: super::regressions::guards,
+    },
+    Rule {
         name: "limits",
-        summary: "bounds of core and driver are in `Limits`, so that the simulator draws them",
+        summary: "sizes and timers of core, driver and archive are in `Limits`, so that the simulator draws them",
         check: limits,
     },
     Rule { name: "texts", summary: "recognized texts exist: etcd's errors, log lines", check: texts },

@@ -268,13 +268,23 @@ fn a_constant_that_bounds_something_is_found() {
         check("limits", "driver/src/member/event_loop.rs", &format!("//! m\n{bound}\n"), &[2]);
         check("limits", "src/run.rs", &format!("//! m\n{bound}\n"), &[]);
     }
-    for other in
-        ["const PAUSE_MAX: Span = Span::secs(1);", "const MAXIMAL: usize = 1;", "let batch: usize = 1;"]
-    {
-        check("limits", "driver/src/member/event_loop.rs", &format!("//! m\n{other}\n"), &[]);
-    }
-    check("limits", "core/src/json.rs", "//! m\nconst DEPTH_MAX: u32 = 32;\n", &[]);
-    check("limits", "core/src/json.rs", "//! m\n", &[0]);
+    check("limits", "core/src/json.rs", "let batch: usize = 1;\nconst PAUSE: Span = Span::secs(1);", &[2]);
+    let list = ("simtests/constants.txt".to_owned(), "Reason.\n  core/src/a.rs DEPTH GONE".to_owned());
+    let tree = Tree {
+        rust: vec![Source::new("core/src/a.rs", "const DEPTH: u32 = 32;")],
+        other: vec![list],
+        names: vec![],
+    };
+    assert!(matches!(&found(&tree, "limits")[..], [fault] if fault.text.contains("GONE")));
+}
+
+#[test]
+fn a_fixed_bug_needs_a_guard_that_exists() {
+    let list =
+        "# A bug.\n# Guard: kept\n1\n# A bug.\n# Guard: gone\n2\n# False alarm: a checker.\n3\n# A bug.\n4";
+    let other = vec![("simtests/regressions/a.txt".to_owned(), list.to_owned())];
+    let tree = Tree { rust: vec![Source::new("core/src/a.rs", "fn kept() {}")], other, names: vec![] };
+    assert_eq!(Vec::from_iter(found(&tree, "guards").iter().map(|fault| fault.line)), [4, 9]);
 }
 
 #[test]
