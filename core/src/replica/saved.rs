@@ -1,7 +1,7 @@
 //! Serializes a replica between two turns, for recordings; see [`crate::saved`].
 use super::{LegacyPacer, Replica, memory::MemoryState};
 use crate::{
-    Pace, RaftStatus, Reply, StateUpdate, Ticket,
+    ClientError, Pace, RaftStatus, Reply, StateUpdate, Ticket,
     raft::Status,
     saved::{Reader, Saved, SavedStateError, Writer},
     store::WriteStats,
@@ -85,6 +85,8 @@ impl Saved for Replica {
         to.write_field("parked_renewals", parked_renewals);
         let compaction_waiters = compaction_waiters.iter().map(|(bound, ticket, outcome)| match outcome {
             Ok(Reply::Compaction(response)) => (*bound, *ticket, *response),
+            // A repeated compaction waits too. It is saved as a response without a header.
+            Err(ClientError::Compacted) => (*bound, *ticket, CompactionResponse { header: None }),
             _ => unreachable!("only compactions that were applied wait for their records to go"),
         });
         to.write_field("compactions", &compaction_waiters.collect::<Vec<_>>());
@@ -131,7 +133,10 @@ impl Saved for Replica {
             parked_renewals: Saved::load(from)?,
             compaction_waiters: Vec::<(i64, Ticket, CompactionResponse)>::load(from)?
                 .into_iter()
-                .map(|(bound, ticket, response)| (bound, ticket, Ok(Reply::Compaction(response))))
+                .map(|(bound, ticket, response)| match response.header {
+                    Some(_) => (bound, ticket, Ok(Reply::Compaction(response))),
+                    None => (bound, ticket, Err(ClientError::Compacted)),
+                })
                 .collect(),
             is_disk_full: from.load_after_removed_field(1..=4, &mut old.compaction_due)?,
             is_dirty: Saved::load(from)?,
