@@ -2,7 +2,7 @@
 //!
 //! Redaction preserves length and equality. Equality compares therefore give the same result in a replay; ordering
 //! compares and ranges sorted by value may not.
-use crate::{Rng, varint};
+use crate::{Rng, auth::base64, varint};
 use alloc::vec::Vec;
 use core::fmt;
 use sha1::{Digest, Sha1};
@@ -69,6 +69,18 @@ impl Redactor {
         }
     }
 
+    /// Redacts a password hash. A request fails if its hash is not base64, so the result is base64 only if `hash` was.
+    fn redact_password_hash(&self, hash: &mut [u8]) {
+        let is_base64 = core::str::from_utf8(hash).ok().and_then(base64::decode).is_some();
+        self.redact_string(hash);
+        if is_base64 {
+            // The decoder skips line breaks, and needs groups of four symbols.
+            hash.chunks_exact_mut(4).into_remainder().fill(b'\n');
+        } else {
+            hash.fill(b'!');
+        }
+    }
+
     /// Redacts in place the fields that `schema` lists in an encoded protobuf message. Malformed bytes stay unchanged.
     pub(super) fn redact_message(&self, mut message: &mut [u8], schema: &'static RedactionSchema) {
         let mut has_requests = true;
@@ -79,6 +91,7 @@ impl Redactor {
             match schema.0.iter().find(|(number, _)| *number == field) {
                 Some((_, FieldRule::Value)) => self.redact_value(bytes),
                 Some((_, FieldRule::Text)) => self.redact_string(bytes),
+                Some((_, FieldRule::PasswordHash)) => self.redact_password_hash(bytes),
                 Some((_, FieldRule::Nested(schema))) => self.redact_message(bytes, schema),
                 Some((_, FieldRule::TypesWithoutRequests(types))) => {
                     has_requests = encoded_field.last().is_none_or(|number| !types.contains(number));
@@ -122,6 +135,7 @@ pub(super) struct RedactionSchema(&'static [(u32, FieldRule)]);
 enum FieldRule {
     Value,
     Text,
+    PasswordHash,
     Nested(&'static RedactionSchema),
     /// A type field that precedes the payload. If it has one of these values, the payload holds no requests.
     TypesWithoutRequests(&'static [u8]),
@@ -147,8 +161,9 @@ static COMPARE: RedactionSchema = RedactionSchema(&[(7, FieldRule::Value)]);
 static REQUEST_OP: RedactionSchema =
     RedactionSchema(&[(2, FieldRule::Nested(&PUT)), (4, FieldRule::Nested(&TXN))]);
 static AUTHENTICATE: RedactionSchema = RedactionSchema(&[(2, FieldRule::Text), (3, FieldRule::Text)]);
-static USER_ADD: RedactionSchema = RedactionSchema(&[(2, FieldRule::Text), (4, FieldRule::Text)]);
-static CHANGE_PASSWORD: RedactionSchema = RedactionSchema(&[(2, FieldRule::Text), (3, FieldRule::Text)]);
+static USER_ADD: RedactionSchema = RedactionSchema(&[(2, FieldRule::Text), (4, FieldRule::PasswordHash)]);
+static CHANGE_PASSWORD: RedactionSchema =
+    RedactionSchema(&[(2, FieldRule::Text), (3, FieldRule::PasswordHash)]);
 
 /// Entry types 1 and 2 are membership changes, which hold no client request.
 pub(super) static ENTRY: RedactionSchema =
