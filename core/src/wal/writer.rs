@@ -197,6 +197,8 @@ impl Writer {
             writer.write_segment_header();
             writer.state();
         }
+        // That may change the header's length, but the offsets of checkpoints count the real header.
+        writer.written = self.written().saturating_sub(writer.buffer.len() as u64);
         writer.limit = self.limit;
         writer
     }
