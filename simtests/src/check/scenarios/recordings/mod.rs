@@ -1,4 +1,52 @@
-//! Scenarios of recordings.
-use super::Scenario;
+//! Recordings of members: they replay as they ran, survive damage, and stay readable for later versions.
+mod checksums;
+mod cluster;
+mod codec;
+mod damage;
+mod file;
+mod member;
+mod old_layouts;
+mod old_pacing;
+mod redaction;
+mod replay;
+mod tape;
+mod workload;
 
-pub const SCENARIOS: &[Scenario] = &[];
+use super::Scenario;
+use std::fmt::Debug;
+
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "recordings",
+        rule: "a recording replays as its member ran, hides redacted values, and reports damage and divergence",
+        share: 16,
+        expected: &[
+            "recordings: a damaged snapshot",
+            "recordings: a file waits for a large entry",
+            "recordings: redacted",
+        ],
+        play: replay::play,
+    },
+    Scenario {
+        name: "recorded-member",
+        rule: "each life of a member is recorded, and a sink that fails stops only the recording",
+        share: 40,
+        expected: &["recorded-member: the sink fails"],
+        play: member::play,
+    },
+    Scenario {
+        name: "old-recordings",
+        rule: "recordings of every earlier layout replay without divergence",
+        share: 50,
+        expected: &[],
+        play: old_layouts::play,
+    },
+];
+
+fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(otherwise.to_owned()) }
+}
+
+fn ensure_eq<T: PartialEq + Debug>(what: &str, found: T, expected: T) -> Result<(), String> {
+    if found == expected { Ok(()) } else { Err(format!("{what}: {found:?}, expected {expected:?}")) }
+}

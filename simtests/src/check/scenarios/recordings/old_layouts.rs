@@ -1,0 +1,27 @@
+//! Replays the recordings that earlier versions wrote.
+use super::{
+    codec, ensure_eq,
+    file::{File, replay},
+    old_pacing,
+};
+use crate::check::scenarios::Context;
+use detcd_core::saved::LAYOUT_VERSION;
+
+macro_rules! fixtures {
+    ($($name:literal),*) => {
+        [$(include_bytes!(concat!("../../../../../runtime-sim/tests/members/", $name, ".recording"))),*]
+    };
+}
+
+/// A new layout does not compile without its fixture.
+const FIXTURES: [&[u8]; LAYOUT_VERSION as usize] =
+    fixtures!("format-1", "layout-2", "layout-3", "layout-4", "layout-5", "layout-6");
+
+pub fn play(context: &mut Context) -> Result<(), String> {
+    for (layout, bytes) in (1..).zip(FIXTURES) {
+        let file = File::parse(bytes);
+        ensure_eq(&format!("the replay of layout {layout}"), replay(bytes), Ok(file.clean_replay()))?;
+        codec::check_state(&file, &mut context.rng)?;
+    }
+    old_pacing::check()
+}

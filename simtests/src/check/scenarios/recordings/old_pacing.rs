@@ -1,0 +1,117 @@
+//! Pins the decisions of `old_pacer` and `old_alarms` under fixed workloads, because the fixtures reach few of them.
+//!
+//! That code is frozen, so it has no specification but its own behaviour: another decision breaks old recordings.
+use super::{
+    codec::{cold_records, saved},
+    ensure_eq,
+};
+use crate::check::scenarios::Stage;
+use detcd_core::{
+    Config, Effect, Effects, Input, Limits, MemoryBudget, Moment, Replica, Rng, Span, Ticket, crc32c,
+    saved::{Reader, Saved as _},
+};
+use detcd_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest, PutRequest};
+
+/// A layout, the bytes of values that may stay on the heap, and the digest of the decisions.
+const PINNED: [(u32, Option<u64>, u32); 5] = [
+    (2, None, 930243740),
+    (3, None, 3992773118),
+    (3, Some(3000), 1640164797),
+    (4, None, 421118674),
+    (4, Some(9000), 1699338919),
+];
+const REQUESTS: u64 = 120;
+/// Ends a run in which a deadline stays in the past.
+const TURNS_MAX: usize = 3000;
+
+pub fn check() -> Result<(), String> {
+    let found = PINNED.map(|(layout, hot, _)| (layout, hot, decisions(layout, hot)));
+    ensure_eq("the frozen pacing", found, PINNED)
+}
+
+fn config(layout: u32, hot: Option<u64>) -> Config {
+    let memory =
+        |hot| MemoryBudget { hot, state: 3000, checkpoint_entries: 25, ..MemoryBudget::from_limit(1 << 30) };
+    Config {
+        heartbeat_interval: Span::millis(50),
+        election_timeout: Span::millis(100),
+        snapshot_count: 4,
+        compaction_batch: 5,
+        compaction_pause: Span::millis(10),
+        relocation_batch: 8,
+        upkeep_pause: Span::millis(3),
+        cold_from_bytes: (layout >= 3).then_some(2000),
+        memory: hot.map(memory),
+        limits: Limits { compaction_slice: 2, upkeep: 3, checkpoint_small_bytes: 4000, ..Limits::default() },
+        ..Stage::config(0, 1)
+    }
+}
+
+/// Only loading makes a legacy replica, so this replaces the last fields of a saved state.
+fn as_legacy(replica: &Replica, layout: u32) -> Replica {
+    let bytes = saved(replica);
+    let common =
+        bytes.strip_suffix(&[1, 0, 0, 0]).expect("a new replica is governed, and has no legacy pacer");
+    let (ungoverned, waits_for_write_burst_end) = ([0, 0, 0], u8::from(layout == 4));
+    let pacer = [1, 0, 0, 0, 0, waits_for_write_burst_end, 0, 0, 0];
+    Replica::load(&mut Reader::new(&[common, &ungoverned, &pacer].concat())).expect("the state is complete")
+}
+
+/// Sends bursts of requests. Returns the digest of the times at which background work and the alarm change.
+fn decisions(layout: u32, hot: Option<u64>) -> u32 {
+    let (mut rng, mut effects, mut now) = (Rng::from_seed(layout.into()), Effects::default(), Moment(0));
+    let mut replica = as_legacy(&Replica::boot(config(layout, hot), None, 0, now, &mut effects), layout);
+    let (mut sent, mut next_request, mut digest, mut last) = (0, now + Span::millis(300), 0, Vec::new());
+    for _ in 0..TURNS_MAX {
+        let mut inputs = Vec::from_iter(effects.drain().filter_map(complete));
+        if next_request <= now {
+            inputs.push(request(Ticket(sent), &replica, &mut rng));
+            next_request = now + Span::millis(if rng.below(16) == 0 { 1100 } else { rng.below(8) });
+            sent += 1;
+        }
+        let wake = replica.turn(now, inputs.into_iter(), &mut effects);
+        let demand = replica.resource_demand();
+        let flags =
+            [demand.disk.is_checkpointing, demand.is_relocating, demand.is_spilling, demand.has_alarm];
+        let state = saved(&(flags, replica.counters().compacted_records));
+        if state != last {
+            digest = crc32c::chain(crc32c::chain(digest, &saved(&now)), &state);
+            last = state;
+        }
+        if sent == REQUESTS {
+            break;
+        }
+        let completion = (!effects.is_empty()).then(|| now + Span::millis(1));
+        now = wake.into_iter().chain(completion).fold(next_request, Moment::min).max(now);
+    }
+    digest
+}
+
+fn request(ticket: Ticket, replica: &Replica, rng: &mut Rng) -> Input {
+    let mut request = Box::new(InternalRaftRequest::default());
+    if matches!(ticket.0, 90 | 95) {
+        return Input::MemoryTight { is_tight: ticket.0 == 90 };
+    } else if ticket.0 % 28 == 27 {
+        let revision = replica.last_update().view.keyspace.revision();
+        request.compaction = Some(CompactionRequest { revision, physical: false });
+    } else {
+        let (key, value) = (vec![1 + rng.below(9) as u8].into(), vec![0; rng.below(400) as usize].into());
+        request.put = Some(PutRequest { key, value, ..Default::default() });
+    }
+    Input::Propose { ticket, request }
+}
+
+fn complete(effect: Effect) -> Option<Input> {
+    match effect {
+        Effect::Persist { upto, .. } => Some(Input::Persisted { upto }),
+        Effect::WriteCheckpoint { view, log_position } => Some(Input::CheckpointDone {
+            index: log_position.index,
+            bytes: 2 * view.keyspace.bytes_total(),
+            cold: cold_records(true, view.keyspace.record_count()),
+        }),
+        Effect::Spill { keyspace } => {
+            Some(Input::Spilled { cold: cold_records(true, keyspace.record_count()) })
+        }
+        _ => None,
+    }
+}
