@@ -71,7 +71,7 @@ observer! {
     }
 }
 
-fn backend(world: &World, member: Slot) -> &[u8] {
+pub(super) fn backend(world: &World, member: Slot) -> &[u8] {
     let mut files = world.disk(member).cached(snap::SNAP_DIR);
     files
         .find(|(name, _)| name.rsplit('/').next() == Some(snap::BACKEND_FILE))
