@@ -119,6 +119,12 @@ impl Net for SimNet {
 }
 
 impl SimNet {
+    /// The port of a booted member, for a script that speaks in its name.
+    pub fn of(handle: &WorldHandle, member: Slot) -> Option<SimNet> {
+        let (_, life) = handle.enter(|world| world.server_of(member))?;
+        Some(SimNet { handle: handle.clone(), life })
+    }
+
     /// Carries a request or its answer over a link. A loss is noticed only at the deadline.
     async fn hop(&self, from: Slot, to: Slot, deadline: u64) -> Result<(), CallFailed> {
         let arrival = self.handle.enter(|world| world.draw_arrival(from, to));
