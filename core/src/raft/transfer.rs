@@ -71,12 +71,18 @@ impl Raft {
     }
 
     /// Picks the best allowed voter for a leadership transfer: by recent activity, then match index, then lowest ID.
+    ///
+    /// A live voter with all committed entries comes first. Each quorum check clears `active`, and the first peer to
+    /// respond afterwards may have a hung disk.
     pub fn transfer_target(&self, is_allowed: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let Role::Leader(leader) = &self.role else { return None };
         let is_allowed = |member: MemberId| self.membership.is_voter(member) && is_allowed(member);
         let voters = leader.progress.iter().filter(|(member, _)| is_allowed(*member));
         // `max_by_key` returns the last maximum, so iterate in reverse to prefer the lowest ID.
-        let rank = |(_, peer): &(MemberId, &Progress)| (peer.active, peer.was_active, peer.matched);
+        let rank = |(_, peer): &(MemberId, &Progress)| {
+            let is_current = peer.is_recently_active() && peer.matched >= self.commit;
+            (is_current, peer.active, peer.was_active, peer.matched)
+        };
         voters.rev().max_by_key(rank).map(|(member, _)| member)
     }
 
