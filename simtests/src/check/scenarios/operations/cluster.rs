@@ -61,8 +61,13 @@ impl Cluster {
     }
 
     /// Starts the voters, and the learner if it has a machine.
-    pub async fn complete(stage: &Stage, voters: usize, bugs: SeededBugs) -> Checked<Cluster> {
-        let cluster = Cluster::found(stage, voters, bugs, |_| {}).await?;
+    pub async fn complete(
+        stage: &Stage,
+        voters: usize,
+        bugs: SeededBugs,
+        tune: fn(&mut Config),
+    ) -> Checked<Cluster> {
+        let cluster = Cluster::found(stage, voters, bugs, tune).await?;
         if cluster.slots().len() > voters {
             cluster.add_learner().await?;
             cluster.boot(cluster.slots()).await?;

@@ -14,6 +14,7 @@ pub enum Kind {
     /// The member is connected to only one follower.
     Bridged,
     HungDisk,
+    FullDisk,
     Paused,
     Crashed,
 }
@@ -21,7 +22,7 @@ pub enum Kind {
 impl Kind {
     pub fn draw(rng: &mut Rng) -> Kind {
         use Kind::*;
-        *rng.pick(&[Isolated, Deaf, Mute, OneLink, Bridged, HungDisk, HungDisk, Paused, Crashed])
+        *rng.pick(&[Isolated, Deaf, Mute, OneLink, Bridged, HungDisk, FullDisk, Paused, Crashed])
     }
 }
 
@@ -46,11 +47,12 @@ impl Fault {
                 rng.pick(&[&link[..1], &link[1..], &link[..]]).to_vec()
             }
             Kind::Bridged => peers.filter(|peer| *peer != follower).flat_map(both_ways).collect(),
-            Kind::HungDisk | Kind::Paused | Kind::Crashed => Vec::new(),
+            Kind::HungDisk | Kind::FullDisk | Kind::Paused | Kind::Crashed => Vec::new(),
         };
         cluster.note(&format!("m{} is {kind:?} from now on", victim + 1));
         cluster.handle.enter(|world| match kind {
             Kind::HungDisk => world.disk_mut(victim).knobs.stuck_until_ns = u64::MAX / 2,
+            Kind::FullDisk => world.disk_mut(victim).knobs.full = true,
             Kind::Paused => world.pause(victim),
             Kind::Crashed => world.crash(victim),
             _ => cuts.iter().for_each(|(from, to)| world.cut(*from, *to)),
@@ -78,6 +80,7 @@ impl Fault {
             if matches!(self.kind, Kind::HungDisk | Kind::Crashed) {
                 world.start(self.victim);
             }
+            world.disk_mut(self.victim).knobs.full = false;
             world.heal_links();
             world.resume(self.victim);
         });

@@ -10,6 +10,7 @@ use crate::{
     check::scenarios::{Context, Scenario},
     world::shared::Shared,
 };
+use detcd_core::Config;
 use detcd_runtime_sim::{Rng, Slot, observer};
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ const REPLACED: &str = "lasting-faults: the leader is replaced";
 pub const SCENARIO: Scenario = Scenario {
     name: "lasting-faults",
     rule: "while a fault lasts, a connected quorum keeps one leader and serves its clients without retries",
-    share: 32,
+    share: 12,
     expected: &[KEPT, REPLACED],
     play,
 };
@@ -56,9 +57,14 @@ fn play(context: &mut Context) -> Checked {
     // Among three voters, a bridge is the same as one cut link.
     let voters = if kind == Kind::Bridged { 5 } else { 3 };
     let machines = voters + usize::from(role == Role::Learner || rng.permille(150));
+    // With a short log, the victim soon needs a snapshot.
+    let short_log: fn(&mut Config) = |config| {
+        (config.snapshot_count, config.snapshot_catchup_entries, config.max_inflight_messages) = (5, 3, 2)
+    };
+    let tune = if rng.permille(300) { short_log } else { |_: &mut Config| {} };
     context
         .in_world(machines, false, async move |stage, rng| {
-            let cluster = Cluster::complete(stage, voters, bugs).await?;
+            let cluster = Cluster::complete(stage, voters, bugs, tune).await?;
             endure(&Clients::start(&cluster, rng).await?, role, kind, rng).await
         })
         .map_err(|why| format!("{why} ({kind:?} {role:?}, {voters} voters)"))
@@ -88,8 +94,8 @@ async fn endure(clients: &Clients, role: Role, kind: Kind, rng: &mut Rng) -> Che
             "a transfer succeeds, but its target does not lead"
         );
     }
-    // A leader whose disk hangs names its successor, so nobody waits for an election timeout.
-    let is_handed_over = (role, kind) == (Role::Leader, Kind::HungDisk);
+    // A leader whose disk stalls names its successor, so nobody waits for an election timeout.
+    let is_handed_over = role == Role::Leader && matches!(kind, Kind::HungDisk | Kind::FullDisk);
     let patience_ns = if is_handed_over { 3 * ELECTION_NS + 2 * HEARTBEAT_NS } else { RECOVERY_NS };
     let (leader, served) = cluster.eventually(patience_ns, || settled(cluster, &fault)).await?;
     let term = cluster.status(leader)?.term;
@@ -101,6 +107,10 @@ async fn endure(clients: &Clients, role: Role, kind: Kind, rng: &mut Rng) -> Che
     cluster.count(if leader == first { KEPT } else { REPLACED });
 
     fault.heal(cluster);
+    let missed = cluster.status(leader)?.commit;
+    let has_caught_up =
+        || same("the victim catches up under load", cluster.status(victim)?.applied >= missed, true);
+    cluster.eventually(RECOVERY_NS, has_caught_up).await?;
     clients.finish().await?;
     ensure!(
         needs_election || cluster.status(leader)?.term == term,

@@ -36,7 +36,7 @@ errors! {
 pub const SCENARIO: Scenario = Scenario {
     name: "peer-requests",
     rule: "a peer's request gets the error that names its cause, and a member exits at an entry that it cannot apply",
-    share: 100,
+    share: 40,
     expected: ERRORS,
     play,
 };

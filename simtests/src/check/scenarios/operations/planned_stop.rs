@@ -13,7 +13,7 @@ use crate::{
     },
     world::origin::try_load,
 };
-use detcd_core::{ClientError, KeyRange, StateUpdate};
+use detcd_core::{ClientError, Config, KeyRange, StateUpdate};
 use detcd_driver::{Connections, shut_down};
 use detcd_runtime_sim::{Rng, Slot};
 
@@ -23,7 +23,7 @@ const WITHOUT_QUORUM: &str = "planned-stop: without a quorum";
 pub const SCENARIO: Scenario = Scenario {
     name: "planned-stop",
     rule: "a stopping member responds to its calls, ends its watches, transfers its leadership and saves its state, in bounded time",
-    share: 24,
+    share: 8,
     expected: &[HANDED_OVER, WITHOUT_QUORUM],
     play,
 };
@@ -37,6 +37,8 @@ enum Peers {
     Healthy,
     OneFails(Kind),
     Unreachable,
+    /// The whole cluster shuts down.
+    Stopping,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,16 +90,18 @@ impl Connections for Server {
 fn play(context: &mut Context) -> Checked {
     let (rng, bugs) = (&mut context.rng, context.bugs);
     let role = [Role::Leader, Role::Follower, Role::Learner][rng.weighted(&[6, 1, 1])];
-    let peers =
-        [Peers::Healthy, Peers::OneFails(Kind::draw(rng)), Peers::Unreachable][rng.weighted(&[3, 4, 1])];
+    let peers = [Peers::Healthy, Peers::OneFails(Kind::draw(rng)), Peers::Unreachable, Peers::Stopping]
+        [rng.weighted(&[3, 5, 1, 1])];
     let drain = [Drain::Orderly, Drain::Skipped, Drain::Never][rng.weighted(&[5, 5, 1])];
     let voters =
         if peers == Peers::Healthy { 1 + usize::from(role == Role::Follower) + rng.index(2) } else { 3 };
     let (machines, has_tasks) =
         (voters + usize::from(role == Role::Learner || rng.permille(200)), rng.permille(250));
+    let checkpointing: fn(&mut Config) = |config| config.snapshot_count = 4;
+    let tune = if rng.permille(250) { checkpointing } else { |_: &mut Config| {} };
     context
         .in_world(machines, has_tasks, async move |stage, rng| {
-            let cluster = Cluster::complete(stage, voters, bugs).await?;
+            let cluster = Cluster::complete(stage, voters, bugs, tune).await?;
             let (clients, slot) = (Clients::start(&cluster, rng).await?, cluster.member_in(role, rng)?);
             stop(Server { clients, slot, drain, open_at_close: None }, peers, rng).await
         })
@@ -113,13 +117,19 @@ async fn stop(mut server: Server, peers: Peers, rng: &mut Rng) -> Checked {
     handle.sleep(1 << rng.between(10, 22)).await;
 
     cluster.note(&format!("m{} is asked to stop", slot + 1));
-    let (began, has_quorum) = (handle.now(), peers != Peers::Unreachable);
+    let (began, has_quorum) = (handle.now(), matches!(peers, Peers::Healthy | Peers::OneFails(_)));
     let mut stopped = cluster.spawn_on(slot, async move {
         shut_down(&node, &mut server).await;
         (server.open_at_close, node.latest())
     });
     let lingering_ns = if drain == Drain::Never { REQUEST_NS + FINAL_FLUSH_NS } else { 0 };
-    let allowed_ns = PROMPT_NS + if has_quorum { lingering_ns } else { REQUEST_NS + FINAL_FLUSH_NS };
+    let allowed_ns = PROMPT_NS
+        + match peers {
+            Peers::Healthy | Peers::OneFails(_) => lingering_ns,
+            Peers::Unreachable => REQUEST_NS + FINAL_FLUSH_NS,
+            // The successor can exit in the middle of its campaign, so the transfer can time out too.
+            Peers::Stopping => 2 * REQUEST_NS + FINAL_FLUSH_NS,
+        };
     let stopped = stopped.until(handle, began + allowed_ns).await;
     let (open, last) =
         stopped.ok_or_else(|| format!("the stop takes more than {} ms", allowed_ns / 1_000_000))?;
@@ -142,9 +152,11 @@ async fn stop(mut server: Server, peers: Peers, rng: &mut Rng) -> Checked {
         cluster.count(WITHOUT_QUORUM);
     }
 
+    let stopping = || cluster.slots().find(|peer| handle.enter(|world| world.is_stopping(*peer)));
+    cluster.eventually(allowed_ns, || same("the slot of a peer that still stops", stopping(), None)).await?;
     fault.iter().for_each(|fault| fault.heal(cluster));
     clients.beliefs.lock().draining = None;
-    handle.enter(|world| world.start(slot));
+    cluster.slots().for_each(|slot| handle.enter(|world| world.start(slot)));
     clients.finish().await
 }
 
@@ -166,6 +178,10 @@ async fn prepare(clients: &Clients, slot: Slot, peers: Peers, rng: &mut Rng) -> 
     cluster.handle.sleep(rng.below(ELECTION_NS)).await;
     if peers == Peers::Unreachable {
         fault = Some(Fault::begin(cluster, *rng.pick(&[Kind::Isolated, Kind::Deaf]), slot, leader, rng));
+    }
+    for peer in cluster.slots().filter(|peer| peers == Peers::Stopping && *peer != slot) {
+        cluster.handle.enter(|world| world.stop(peer));
+        cluster.handle.sleep(1 << rng.between(10, 23)).await;
     }
     Ok(fault)
 }

@@ -11,7 +11,7 @@ use rig::Rig;
 pub const SCENARIO: Scenario = Scenario {
     name: "peer-links",
     rule: "the transport frames as etcd does, keeps its limits and timeouts, and releases each connection once",
-    share: 10,
+    share: 5,
     expected: &[],
     play,
 };

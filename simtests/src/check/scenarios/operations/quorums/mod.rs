@@ -8,7 +8,7 @@ use crate::check::scenarios::{Context, Scenario};
 use detcd_core::{ClientError, MemberId, SeededBugs, Span, raft::RoleKind};
 use detcd_proto::{
     Message as _,
-    raftpb::{ConfChangeV2, EntryType, Message, MessageType},
+    raftpb::{ConfChangeV2, EntryType, Message, MessageType, SnapshotMetadata},
 };
 use detcd_runtime_sim::Rng;
 use group::{BASE, ELECTION, Group, HEARTBEAT};
@@ -17,7 +17,7 @@ use model::{IDS, Ids, Model, draw_change, draw_ids};
 pub const SCENARIO: Scenario = Scenario {
     name: "quorums",
     rule: "elections, commits and reads need exactly a quorum, also of a joint configuration; an invalid message changes nothing",
-    share: 10,
+    share: 3,
     expected: &[],
     play,
 };
@@ -60,10 +60,14 @@ fn lead(model: Model, leader: u64, bugs: SeededBugs, rng: &mut Rng) -> Checked {
     };
     same(&format!("the role with the votes of {supporters:?}"), group.raft(leader).status().role, expected)?;
     if expected != RoleKind::Leader {
-        return Ok(());
+        return interrupt_campaign(group, leader, rng);
     }
     group.run(leader, HEARTBEAT, &all)?;
-    commit_and_read(group, leader, &draw_ids(leader, rng))?;
+    let current = draw_ids(leader, rng);
+    commit_and_read(group, leader, &current)?;
+    if group.model.is_quorum(&current) {
+        choose_successor(group, leader, &current, rng)?;
+    }
     group.run(leader, HEARTBEAT, &all)?;
     let peer = *rng.pick(&Vec::from_iter(group.model.members()));
     if peer != leader {
@@ -80,6 +84,46 @@ fn lead(model: Model, leader: u64, bugs: SeededBugs, rng: &mut Rng) -> Checked {
     let stays = group.model.voters().contains(&leader) && group.model.is_quorum(&connected);
     (0..2).try_for_each(|_| group.run(leader, ELECTION, &connected))?;
     same(&format!("the leader stays with {connected:?}"), group.raft(leader).is_leader(), stays)
+}
+
+/// A campaign ends with a snapshot, and with a change that takes the candidate's vote.
+fn interrupt_campaign(group: &mut Group, candidate: u64, rng: &mut Rng) -> Checked {
+    let (now, model, change) = (group.now, group.model.clone(), draw_change(rng));
+    let raft = group.raft(candidate);
+    let before = raft.role();
+    let goes_on = if rng.permille(200) {
+        let snapshot = SnapshotMetadata { index: BASE.0 + 1, term: BASE.1, conf_state: model.conf_state() };
+        ensure!(raft.restore(now, &snapshot), "a candidate rejects a newer snapshot");
+        false
+    } else {
+        raft.apply_conf_change(now, &change);
+        model.after(&change).unwrap_or(model).voters().contains(&candidate)
+    };
+    same("the role after an interruption", raft.role(), if goes_on { before } else { RoleKind::Follower })
+}
+
+/// The successor has all committed entries, whichever peers respond first after a quorum check. The transfer lasts only
+/// while its target is a voter.
+fn choose_successor(group: &mut Group, leader: u64, current: &Ids, rng: &mut Rng) -> Checked {
+    let (now, mut raft, change) = (group.now + ELECTION, group.raft(leader).clone(), draw_change(rng));
+    raft.tick(now);
+    for from in draw_ids(0, rng) {
+        let kind = MessageType::MsgHeartbeatResp.into();
+        let response = Message { r#type: kind, from, to: leader, term: raft.term(), ..Message::default() };
+        raft.step(now, MemberId(from), Box::new(response));
+    }
+    let target = raft.transfer_leadership(now, None).ok();
+    ensure!(
+        target.is_none_or(|target| current.contains(&target.0)),
+        "the successor {target:?} lags behind {current:?}"
+    );
+    raft.apply_conf_change(now, &change);
+    let voters = group.model.after(&change).as_ref().unwrap_or(&group.model).voters();
+    same(
+        "the target after a change",
+        raft.status().transferee,
+        target.filter(|target| voters.contains(&target.0)),
+    )
 }
 
 fn commit_and_read(group: &mut Group, leader: u64, connected: &Ids) -> Checked {
