@@ -96,7 +96,7 @@ fn row(key: &[u8], value: &[u8]) -> Option<Row> {
 }
 
 /// All buckets by name.
-fn buckets(file: &[u8]) -> Option<BTreeMap<Vec<u8>, Rows>> {
+pub fn buckets(file: &[u8]) -> Option<BTreeMap<Vec<u8>, Rows>> {
     // Both meta pages begin with a magic number, version, page size and flags. The newer transaction counts.
     let page_size = number::<4>(file, PAGE_HEADER + 8)? as usize;
     let metas = [0, page_size].map(|page| page + PAGE_HEADER);
