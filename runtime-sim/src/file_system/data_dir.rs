@@ -28,13 +28,16 @@ impl Disk for MemoryDataDir {
 
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         let folder = self.root.join(folder);
-        let mut names = match self.system.list(&folder) {
+        let listed = match self.system.list(&folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             names => names?,
         };
-        names.retain(|name| {
-            self.system.lstat(&folder.join(name)).is_ok_and(|facts| facts.kind == FileType::File)
-        });
+        let mut names = Vec::new();
+        for name in listed {
+            if self.system.lstat(&folder.join(&name))?.kind == FileType::File {
+                names.push(name);
+            }
+        }
         names.sort();
         Ok(names)
     }

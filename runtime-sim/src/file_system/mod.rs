@@ -2,18 +2,25 @@
 //!
 //! It promises what POSIX does and no more. A power loss keeps any subset of the names that no fsync of their directory has
 //! covered, and any beginning of unsynced content. Operations that change something are counted, and one of them can fail.
+//! Any call can also return an [`Errno`].
 mod data_dir;
+mod errors;
+mod file;
 mod tree;
 
 pub use data_dir::MemoryDataDir;
+pub use errors::{CallError, Errno};
 
 use crate::Rng;
 use bytes::Bytes;
 use detcd_driver::startup::{FileSystem, FileType, Metadata, OpenFile, OpenMode, Scratch};
+use errors::Calls;
+use file::MemoryFile;
 use std::{
+    collections::BTreeMap,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 use tree::{Inode, Tree};
 
@@ -48,6 +55,8 @@ struct State {
     fuse: Option<(u64, Failure)>,
     /// The operation of that step, once it has come.
     failed: Option<String>,
+    calls: Calls,
+    locks: BTreeMap<Inode, Weak<()>>,
 }
 
 impl State {
@@ -79,13 +88,23 @@ impl MemoryFileSystem {
             steps: 0,
             fuse: None,
             failed: None,
+            calls: Calls::default(),
+            locks: BTreeMap::new(),
         })))
     }
 
     /// An independent file system with the same content, which does not fail.
     pub fn fork(&self) -> MemoryFileSystem {
-        let state = State { steps: 0, fuse: None, failed: None, ..self.state().clone() };
-        MemoryFileSystem(Arc::new(Mutex::new(state)))
+        let state = self.state();
+        let fork = MemoryFileSystem::new(state.features);
+        fork.state().tree = state.tree.clone();
+        fork
+    }
+
+    /// Copies as `cp -a` does: only modification times are preserved.
+    pub fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let tree = &mut self.state().tree;
+        tree.copy(tree.find(from, false)?.existing()?, to)
     }
 
     /// Creates a directory that is the root of another device.
@@ -107,6 +126,21 @@ impl MemoryFileSystem {
         state.fuse = Some((state.steps + steps, failure));
     }
 
+    pub fn fail_call(&self, error: CallError) {
+        self.state().calls.planned = Some(error);
+    }
+
+    /// The methods that were called since the last repair, in order.
+    pub fn calls(&self) -> Vec<&'static str> {
+        self.state().calls.trace.clone()
+    }
+
+    /// Whether a failure has begun that lasts until the repair.
+    pub fn is_broken(&self) -> bool {
+        let state = self.state();
+        state.calls.is_denied || state.fuse.is_some() && state.failed.is_some()
+    }
+
     /// The operation at which the failure began, if it has.
     pub fn failed(&self) -> Option<String> {
         self.state().failed.clone()
@@ -115,16 +149,17 @@ impl MemoryFileSystem {
     /// Runs operations that are not counted and do not fail.
     pub fn reliably<T>(&self, work: impl FnOnce() -> T) -> T {
         let (steps, fuse) = (self.steps(), self.state().fuse.take());
+        let calls = std::mem::take(&mut self.state().calls);
         let result = work();
         let mut state = self.state();
-        (state.steps, state.fuse) = (steps, fuse);
+        (state.steps, state.fuse, state.calls) = (steps, fuse, calls);
         result
     }
 
     /// Ends the failure, for the next process.
     pub fn repair(&self) {
         let mut state = self.state();
-        (state.fuse, state.failed) = (None, None);
+        (state.fuse, state.failed, state.calls) = Default::default();
     }
 
     pub fn lose_power(&self, rng: &mut Rng) {
@@ -145,19 +180,29 @@ impl MemoryFileSystem {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Begins a call of a port's method.
+    fn call(&self, method: &'static str, path: &Path) -> io::Result<MutexGuard<'_, State>> {
+        let mut state = self.state();
+        if let Err(errno) = state.calls.enter(method) {
+            state.failed.get_or_insert_with(|| format!("{method} {}", path.display()));
+            return Err(errno.error());
+        }
+        Ok(state)
+    }
+
     fn facts(&self, path: &Path, follows: bool) -> io::Result<Metadata> {
-        let state = self.state();
+        let state = self.call(if follows { "FileSystem::stat" } else { "FileSystem::lstat" }, path)?;
         Ok(state.facts(state.tree.find(path, follows)?.existing()?))
     }
 
-    fn create(&self, what: &str, path: &Path, kind: FileType, data: Bytes) -> io::Result<()> {
-        let mut state = self.state();
+    fn create(&self, what: &'static str, path: &Path, kind: FileType, data: Bytes) -> io::Result<()> {
+        let mut state = self.call(what, path)?;
         let tree = state.step(what, path, true)?;
         tree.create(&tree.find(path, false)?, kind, data).map(drop)
     }
 
-    fn remove(&self, what: &str, path: &Path, is_directory: bool) -> io::Result<()> {
-        let mut state = self.state();
+    fn remove(&self, what: &'static str, path: &Path, is_directory: bool) -> io::Result<()> {
+        let mut state = self.call(what, path)?;
         let found = state.tree.find(path, false)?;
         let inode = found.existing()?;
         let tree = state.step(what, path, false)?;
@@ -167,8 +212,9 @@ impl MemoryFileSystem {
     }
 
     fn relocate(&self, from: &Path, to: &Path, swaps: bool) -> io::Result<()> {
-        let mut state = self.state();
-        let tree = state.step(if swaps { "exchange" } else { "rename" }, from, false)?;
+        let what = if swaps { "FileSystem::exchange" } else { "FileSystem::rename" };
+        let mut state = self.call(what, from)?;
+        let tree = state.step(what, from, false)?;
         let (from, to) = (tree.find(from, false)?, tree.find(to, false)?);
         let (inode, place) = (from.existing()?, to.place()?);
         if tree.nodes[inode].facts.device != tree.nodes[place.0].facts.device {
@@ -201,26 +247,26 @@ impl FileSystem for MemoryFileSystem {
     }
 
     fn realpath(&self, path: &Path) -> io::Result<PathBuf> {
-        let found = self.state().tree.find(path, true)?;
+        let found = self.call("FileSystem::realpath", path)?.tree.find(path, true)?;
         found.existing().map(|_| found.path())
     }
 
     fn read_link(&self, link: &Path) -> io::Result<PathBuf> {
-        let tree = &self.state().tree;
+        let tree = &self.call("FileSystem::read_link", link)?.tree;
         tree.target(tree.find(link, false)?.existing()?).ok_or(ErrorKind::InvalidInput.into())
     }
 
     fn symlink(&self, target: &Path, link: &Path) -> io::Result<()> {
-        self.create("symlink", link, FileType::Symlink, target.display().to_string().into())
+        self.create("FileSystem::symlink", link, FileType::Symlink, target.display().to_string().into())
     }
 
     fn list(&self, directory: &Path) -> io::Result<Vec<String>> {
-        let tree = &self.state().tree;
+        let tree = &self.call("FileSystem::list", directory)?.tree;
         Ok(tree.nodes[tree.directory(&tree.find(directory, true)?)?].entries.keys().rev().cloned().collect())
     }
 
     fn mkdir(&self, path: &Path) -> io::Result<()> {
-        self.create("mkdir", path, FileType::Directory, Bytes::new())
+        self.create("FileSystem::mkdir", path, FileType::Directory, Bytes::new())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -233,22 +279,22 @@ impl FileSystem for MemoryFileSystem {
     }
 
     fn unlink(&self, path: &Path) -> io::Result<()> {
-        self.remove("unlink", path, false)
+        self.remove("FileSystem::unlink", path, false)
     }
 
     fn rmdir(&self, path: &Path) -> io::Result<()> {
-        self.remove("rmdir", path, true)
+        self.remove("FileSystem::rmdir", path, true)
     }
 
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.call("FileSystem::sync_dir", directory)?;
         let tree = state.step("fsync", directory, false)?;
         tree.sync(tree.find(directory, true)?.existing()?);
         Ok(())
     }
 
     fn open(&self, path: &Path, access: OpenMode) -> io::Result<Box<dyn OpenFile>> {
-        let mut state = self.state();
+        let mut state = self.call("FileSystem::open", path)?;
         let found = state.tree.find(path, true)?;
         let inode = match (found.inode, access) {
             (None, OpenMode::Create | OpenMode::Truncate) => {
@@ -260,53 +306,22 @@ impl FileSystem for MemoryFileSystem {
             }
             _ => found.existing()?,
         };
-        Ok(Box::new(MemoryFile { system: self.clone(), inode, path: path.to_path_buf() }))
+        Ok(Box::new(MemoryFile {
+            system: self.clone(),
+            inode,
+            path: path.to_path_buf(),
+            token: Arc::default(),
+        }))
     }
 
-    fn free_bytes(&self, _: &Path) -> io::Result<u64> {
-        Ok(if self.failed().is_some() { 0 } else { u64::MAX })
+    fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
+        let state = self.call("FileSystem::free_bytes", directory)?;
+        Ok(if state.fuse.is_some_and(|(at, _)| state.steps > at) { 0 } else { u64::MAX })
     }
 
-    fn scratch(&self, _: &Path, _: Option<detcd_core::MemoryBudget>) -> io::Result<Box<dyn Scratch>> {
+    fn scratch(&self, directory: &Path, _: Option<detcd_core::MemoryBudget>) -> io::Result<Box<dyn Scratch>> {
+        drop(self.call("FileSystem::scratch", directory)?);
         Ok(Box::new(Vec::new()))
-    }
-}
-
-struct MemoryFile {
-    system: MemoryFileSystem,
-    inode: Inode,
-    path: PathBuf,
-}
-
-impl OpenFile for MemoryFile {
-    fn stat(&self) -> io::Result<Metadata> {
-        Ok(self.system.state().facts(self.inode))
-    }
-
-    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let data = self.mmap()?;
-        io::Read::read(&mut data.get(offset as usize..).unwrap_or_default(), buffer)
-    }
-
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let mut state = self.system.state();
-        let tree = state.step("write", &self.path, true)?;
-        tree.write(self.inode, [&tree.nodes[self.inode].data[..], bytes].concat().into());
-        Ok(())
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.system.state().step("fsync", &self.path, false)?.sync(self.inode);
-        Ok(())
-    }
-
-    /// There is no other process.
-    fn try_lock(&self) -> io::Result<()> {
-        if self.system.state().features.flock { Ok(()) } else { Err(io::Error::other("No locks available")) }
-    }
-
-    fn mmap(&self) -> io::Result<Bytes> {
-        Ok(self.system.state().tree.nodes[self.inode].data.clone())
     }
 }
 

@@ -145,6 +145,14 @@ impl Tree {
         Ok(inode)
     }
 
+    pub fn copy(&mut self, from: Inode, to: &Path) -> io::Result<()> {
+        let Node { facts, data, entries, .. } = self.nodes[from].clone();
+        let copy = self.create(&self.find(to, false)?, facts.kind, data)?;
+        entries.iter().try_for_each(|(name, inode)| self.copy(*inode, &to.join(name)))?;
+        self.nodes[copy].facts.mtime = facts.mtime;
+        Ok(())
+    }
+
     fn allocate(&mut self, kind: FileType, device: u64, data: Bytes) -> Inode {
         let (inode, len, now) = (self.nodes.len(), data.len() as u64, self.now + TICK);
         let facts = Metadata {

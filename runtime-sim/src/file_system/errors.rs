@@ -1,0 +1,56 @@
+//! Errors that are injected into single calls, reads included.
+use std::io::{self, ErrorKind};
+
+/// The classes of errors that do not follow from the files themselves, as `ENOENT` does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Errno {
+    /// `EIO`, for one call, as when a network file system times out.
+    Io,
+    /// `ENOSPC`, for one call.
+    NoSpace,
+    /// `EACCES`, for all later calls too: the volume has a new owner.
+    Denied,
+}
+
+impl Errno {
+    pub fn error(self) -> io::Error {
+        match self {
+            Errno::Io => io::Error::other("input/output error"),
+            Errno::NoSpace => ErrorKind::StorageFull.into(),
+            Errno::Denied => ErrorKind::PermissionDenied.into(),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CallError {
+    /// `Trait::method`
+    pub method: &'static str,
+    /// The number of calls of the method that succeed first.
+    pub after: usize,
+    pub errno: Errno,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Calls {
+    pub trace: Vec<&'static str>,
+    pub planned: Option<CallError>,
+    pub is_denied: bool,
+}
+
+impl Calls {
+    pub fn enter(&mut self, method: &'static str) -> Result<(), Errno> {
+        self.trace.push(method);
+        match &mut self.planned {
+            _ if self.is_denied => return Err(Errno::Denied),
+            Some(planned) if planned.method == method && planned.after > 0 => planned.after -= 1,
+            Some(planned) if planned.method == method => {
+                let errno = planned.errno;
+                (self.planned, self.is_denied) = (None, errno == Errno::Denied);
+                return Err(errno);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
