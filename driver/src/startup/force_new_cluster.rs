@@ -3,7 +3,7 @@
 //! `--force-new-cluster` does so at every start, as in etcd. `--force-new-cluster-once` does so only at the first start
 //! with the flag: flags get forgotten in unit files, and a restart must not remove members that have joined since. A
 //! marker file in the data directory records that the flag took effect, until a start without either flag.
-use super::{Files, Host, OpenMode, files::parent_of};
+use super::{FailStop, Files, Host, OpenMode, files::parent_of};
 use crate::Level;
 use detcd_core::{Line, SeededBug, Span};
 use std::path::{Path, PathBuf};
@@ -39,7 +39,8 @@ impl ForceNewCluster {
         has_data: bool,
     ) -> Result<ForceNewCluster, String> {
         let marker = data_dir.join(MARKER_FILE);
-        let has_marker = fs.exists(&marker);
+        let guard = FailStop::new(fs);
+        let has_marker = guard.confirm(Ok(guard.files().exists(&marker)))?;
         match force {
             ForceMode::Never if has_marker => fs.remove_file(&marker)?,
             ForceMode::Never => {}

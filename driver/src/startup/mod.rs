@@ -4,6 +4,7 @@
 //! A server calls [`prepare`], opens its peer port, and calls [`resolve_identity`]. It then starts the member, calls
 //! [`lock_backend`], and serves clients after [`ForceNewCluster::persist_marker`]. The process may die or lose power
 //! between any two file operations: the next start with the same flags completes or repeats the step.
+mod fail_stop;
 mod files;
 mod force_new_cluster;
 pub mod import;
@@ -24,6 +25,7 @@ pub use traits::{BootstrapRole, FileSystem, FileType, Host, Metadata, OpenFile, 
 
 use crate::{Disk, Level};
 use detcd_core::{ClusterId, Line, MemberId, checkpoint::snap};
+use fail_stop::FailStop;
 use std::{io, path::Path};
 use text::format_path_error;
 
@@ -58,6 +60,16 @@ pub struct PreparedDataDir<D> {
 /// Prepares the data directory for recovery: restores, imports and links the WAL as needed. `lock` waits for the
 /// directory's lock.
 pub async fn prepare<D: Disk>(
+    fs: Files<'_>,
+    host: &dyn Host,
+    flags: Flags<'_>,
+    lock: impl Future<Output = Result<D, String>>,
+) -> Result<PreparedDataDir<D>, String> {
+    let guard = FailStop::new(fs);
+    guard.confirm(prepare_files(guard.files(), host, flags, lock).await)
+}
+
+async fn prepare_files<D: Disk>(
     fs: Files<'_>,
     host: &dyn Host,
     flags: Flags<'_>,

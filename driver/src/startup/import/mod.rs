@@ -6,7 +6,7 @@ mod in_place;
 pub(super) use in_place::in_place;
 
 use super::{
-    Files, OpenFile, OpenMode,
+    FailStop, Files, OpenFile, OpenMode,
     text::{format_path_error, human_size},
 };
 use crate::Level;
@@ -32,6 +32,11 @@ pub struct StoppedMember {
 
 /// Locks and reads the files of a stopped etcd member.
 pub fn read(fs: Files, snap_dir: &Path, wal_dir: &Path) -> Result<StoppedMember, String> {
+    let guard = FailStop::new(fs);
+    guard.confirm(read_files(guard.files(), snap_dir, wal_dir))
+}
+
+fn read_files(fs: Files, snap_dir: &Path, wal_dir: &Path) -> Result<StoppedMember, String> {
     let backend = snap_dir.join(snap::BACKEND_FILE);
     let lock = lock(fs, &backend)?.map_err(|error| {
         format!(
