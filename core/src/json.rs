@@ -148,7 +148,7 @@ impl Parser<'_> {
         let length = self.rest.iter().take_while(|b| is_number_byte(b)).count();
         let (digits, rest) = self.rest.split_at(length);
         self.rest = rest;
-        let text = core::str::from_utf8(digits).ok().filter(|text| !text.is_empty())?;
+        let text = core::str::from_utf8(digits).ok().filter(|text| is_number(text))?;
         Some(Value::Number(text.into()))
     }
 
@@ -188,7 +188,9 @@ impl Parser<'_> {
     }
 
     fn skip_whitespace(&mut self) {
-        self.rest = self.rest.trim_ascii_start();
+        while let [b' ' | b'\t' | b'\n' | b'\r', rest @ ..] = self.rest {
+            self.rest = rest;
+        }
     }
 
     fn consume_token(&mut self, token: u8) -> Option<()> {
@@ -203,11 +205,21 @@ impl Parser<'_> {
     }
 }
 
+/// The grammar of RFC 8259 section 6.
+fn is_number(text: &str) -> bool {
+    let unsigned = text.strip_prefix('-').unwrap_or(text);
+    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, "0"));
+    let parts = [integer, fraction, exponent.strip_prefix(['+', '-']).unwrap_or(exponent)];
+    parts.iter().all(|part| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit()))
+        && (integer == "0" || !integer.starts_with('0'))
+}
+
 /// Decodes a `\u` escape. As in Go, a surrogate pair yields one character, and a lone surrogate yields U+FFFD.
 fn parse_unicode_escape(bytes: &[u8]) -> Option<(char, &[u8])> {
     let parse_code_unit = |bytes: &[u8]| {
         let digits = core::str::from_utf8(bytes.get(..4)?).ok()?;
-        u32::from_str_radix(digits, 16).ok()
+        u32::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))
     };
     let (high, rest) = (parse_code_unit(bytes)?, bytes.get(4..)?);
     if let 0xd800..0xdc00 = high
