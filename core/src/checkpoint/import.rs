@@ -5,7 +5,7 @@
 //! after the commit index.
 use super::{LoadedState, LogPosition, MemberFiles, replay::apply_entry, snap};
 use crate::{
-    ClusterId, Config, Member, MemberId, Span,
+    ClusterId, Config, Member, MemberId, Span, View,
     raft::membership::{Membership, to_conf_change_v2},
     state::{State, v2_published},
     wal,
@@ -156,6 +156,11 @@ fn backend_log_position(
     let has_membership_history = wal.entries.first().map_or(from > 0, |first| first.index <= from + 1);
     if has_membership_history {
         let mut membership = initial_membership;
+        // The WAL also has additions that etcd rejected at apply time, for a duplicate peer URL or too many learners.
+        // Their IDs never reach the backend. A backend without this member is a source cluster's, and proves nothing.
+        let View { members, removed, .. } = &loaded.view;
+        let is_known = |id| members.iter().any(|member| member.id.0 == id) || removed.contains(&MemberId(id));
+        let was_rejected = |id| is_known(wal.metadata.node_id) && !is_known(id);
         for entry in
             wal.entries.iter().filter(|entry| entry.index > from && entry.index <= log_position.index)
         {
@@ -169,7 +174,9 @@ fn backend_log_position(
             };
             let change = change.ok_or_else(|| format!("entry {} of the log cannot be read", entry.index))?;
             // A conf change that was rejected when it was first applied is ignored here too.
-            membership = membership.with_change(&change).unwrap_or(membership);
+            if !change.changes.iter().any(|single| was_rejected(single.node_id)) {
+                membership = membership.with_change(&change).unwrap_or(membership);
+            }
         }
         log_position.conf_state = membership.conf_state();
     } else if log_position.conf_state.voters.is_empty() {
