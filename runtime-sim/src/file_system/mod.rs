@@ -172,8 +172,8 @@ impl MemoryFileSystem {
 
     /// The content of a file.
     pub fn content(&self, path: &Path) -> io::Result<Bytes> {
-        let tree = &self.state().tree;
-        Ok(tree.nodes[tree.find(path, true)?.existing()?].data.clone())
+        let tree = &mut self.state().tree;
+        tree.look_up(path, true).map(|inode| tree.nodes[inode].data.clone())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -191,8 +191,8 @@ impl MemoryFileSystem {
     }
 
     fn facts(&self, path: &Path, follows: bool) -> io::Result<Metadata> {
-        let state = self.call(if follows { "FileSystem::stat" } else { "FileSystem::lstat" }, path)?;
-        Ok(state.facts(state.tree.find(path, follows)?.existing()?))
+        let mut state = self.call(if follows { "FileSystem::stat" } else { "FileSystem::lstat" }, path)?;
+        state.tree.look_up(path, follows).map(|inode| state.facts(inode))
     }
 
     fn create(&self, what: &'static str, path: &Path, kind: FileType, data: Bytes) -> io::Result<()> {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use detcd_driver::startup::{FileType, Metadata};
 use std::{
     collections::BTreeMap,
+    ffi::OsString,
     io::{self, ErrorKind},
     path::{Component, Path, PathBuf},
 };
@@ -56,7 +57,7 @@ pub struct Found {
 
 impl Found {
     pub fn existing(&self) -> io::Result<Inode> {
-        self.inode.ok_or(ErrorKind::NotFound.into())
+        self.inode.ok_or_else(|| ErrorKind::NotFound.into())
     }
 
     pub fn place(&self) -> io::Result<Place> {
@@ -72,12 +73,15 @@ impl Found {
 pub struct Tree {
     pub nodes: Vec<Node>,
     unsynced: Vec<Change>,
+    /// Lookups since the last change of a name, without and with following. A start repeats most of its lookups.
+    lookups: [BTreeMap<OsString, Result<Inode, ErrorKind>>; 2],
     now: u64,
 }
 
 impl Tree {
     pub fn new() -> Tree {
-        let mut tree = Tree { nodes: Vec::new(), unsynced: Vec::new(), now: TICK };
+        let mut tree =
+            Tree { nodes: Vec::new(), unsynced: Vec::new(), lookups: Default::default(), now: TICK };
         tree.allocate(FileType::Directory, 0, Bytes::new());
         tree
     }
@@ -87,6 +91,16 @@ impl Tree {
         let mut found = Found { names: Vec::new(), inode: Some(ROOT) };
         self.walk(&mut found, path, follows, 0)?;
         Ok(found)
+    }
+
+    /// The inode at a path that must exist.
+    pub fn look_up(&mut self, path: &Path, follows: bool) -> io::Result<Inode> {
+        if let Some(&cached) = self.lookups[usize::from(follows)].get(path.as_os_str()) {
+            return Ok(cached?);
+        }
+        let found = self.find(path, follows).and_then(|found| found.existing()).map_err(|error| error.kind());
+        self.lookups[usize::from(follows)].insert(path.into(), found);
+        Ok(found?)
     }
 
     fn walk(&self, found: &mut Found, path: &Path, follows: bool, links: usize) -> io::Result<()> {
@@ -178,6 +192,7 @@ impl Tree {
                 self.nodes[*inode].facts.ctime = self.now;
             }
         }
+        self.lookups = Default::default();
         self.unsynced.push(Change { names, replaced });
     }
 
@@ -218,6 +233,7 @@ impl Tree {
         let keeps = rng.coin();
         self.persist(|_| keeps && rng.coin());
         self.unsynced.clear();
+        self.lookups = Default::default();
         for node in &mut self.nodes {
             if keeps && node.data != node.synced_data {
                 let len = node.data.len();

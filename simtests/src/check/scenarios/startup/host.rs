@@ -1,6 +1,6 @@
 //! The clock and the peers of a start, and an executor for its one task.
 use crate::world::shared::Shared;
-use detcd_core::{Member, MemberId, Span, version::SERVER_VERSION};
+use detcd_core::{Member, MemberId, Span};
 use detcd_driver::{
     Versions,
     startup::{BootstrapRole, Host, RemoteCluster},
@@ -27,6 +27,10 @@ pub struct Peer {
 #[derive(Default)]
 pub struct SimHost {
     pub peers: Vec<Peer>,
+    /// The members that respond to `GET /version`.
+    pub versions: Vec<(MemberId, Versions)>,
+    /// DNS lookups fail for this long.
+    pub dns_outage_ms: u64,
     pub time: Shared<Time>,
 }
 
@@ -40,27 +44,38 @@ pub struct Time {
 impl SimHost {
     /// Runs a task that waits only for this host.
     pub fn run<T>(&self, task: impl Future<Output = T>) -> T {
+        self.run_until(task, || false).expect("nothing abandons the task")
+    }
+
+    /// Like `run`, but abandons a task that waits while `is_hopeless`.
+    pub fn run_until<T>(&self, task: impl Future<Output = T>, is_hopeless: impl Fn() -> bool) -> Option<T> {
         let mut task = pin!(task);
         loop {
             if let Poll::Ready(result) = task.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-                return result;
+                return Some(result);
+            } else if is_hopeless() {
+                return None;
             }
             let mut time = self.time.lock();
             let now = time.timers.iter().map(|(at, _)| *at).min().expect("the task waits for a timer");
+            assert!(now < Span::secs(3_600).as_nanos(), "the start hangs");
             time.now = now;
             time.timers.extract_if(.., |(at, _)| *at <= now).for_each(|(_, waker)| waker.wake());
         }
     }
 
-    /// Whether a task ends without waiting.
-    pub fn run_briefly(&self, task: impl Future<Output = ()>) -> bool {
-        pin!(task).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    pub fn elapsed_ms(&self) -> u64 {
+        Span(self.time.lock().now).as_millis()
     }
+}
+
+pub fn versions(server: &str, cluster: &str) -> Versions {
+    Versions { server: server.into(), cluster: cluster.into(), storage: String::new() }
 }
 
 impl Host for SimHost {
     fn wall_ms(&self) -> u64 {
-        WALL_MS + self.time.lock().now / 1_000_000
+        WALL_MS + self.elapsed_ms()
     }
 
     fn format_time(&self, ms: u64) -> String {
@@ -92,15 +107,15 @@ impl Host for SimHost {
         members: &'a [Member],
         _: BootstrapRole,
     ) -> Answer<'a, Vec<(MemberId, Versions)>> {
-        let versions = Versions {
-            server: SERVER_VERSION.to_string(),
-            cluster: SERVER_VERSION.to_string(),
-            storage: String::new(),
-        };
-        Box::pin(async move { members.iter().map(|member| (member.id, versions.clone())).collect() })
+        let asked = self.versions.iter().filter(|(id, _)| members.iter().any(|member| member.id == *id));
+        Box::pin(async move { asked.cloned().collect() })
     }
 
+    /// Names that differ only in case have the same address.
     fn are_same_urls(&self, one: &[String], other: &[String]) -> Result<bool, String> {
-        Ok(one == other)
+        if self.elapsed_ms() < self.dns_outage_ms {
+            return Err("no such host".into());
+        }
+        Ok(one.concat().eq_ignore_ascii_case(&other.concat()))
     }
 }

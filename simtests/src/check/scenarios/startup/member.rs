@@ -1,11 +1,8 @@
 //! Runs the member that ships on the files that a start has prepared, in a world of its own, and writes its files back.
-use super::{
-    FOLDERS, files,
-    procedure::{DATA_DIR, TOUCHED},
-};
+use super::server::{FOLDERS, TOUCHED, files};
 use crate::world::origin::{InitialStore, initial};
 use bytes::Bytes;
-use detcd_core::{Config, SeededBugs};
+use detcd_core::Config;
 use detcd_driver::startup::{FileSystem as _, FileType};
 use detcd_proto::etcdserverpb::PutRequest;
 use detcd_runtime_sim::{
@@ -43,8 +40,13 @@ impl Members {
     }
 
     /// Returns the keys that the member serves, and how many earlier runs have left their write.
-    pub fn run(&mut self, system: &MemoryFileSystem, forces: bool) -> Result<(InitialStore, i64), String> {
-        let given = (content(system, Path::new(DATA_DIR)), forces);
+    pub fn run(
+        &mut self,
+        system: &MemoryFileSystem,
+        data_dir: &Path,
+        forces: bool,
+    ) -> Result<(InitialStore, i64), String> {
+        let given = (content(system, data_dir), forces);
         let run = match self.runs.iter().find(|(known, _)| *known == given) {
             Some((_, run)) => run.clone(),
             None => {
@@ -58,7 +60,7 @@ impl Members {
                 run
             }
         };
-        write_back(system, &given.0, &run.after)?;
+        write_back(system, data_dir, &given.0, &run.after)?;
         Ok(run.found)
     }
 }
@@ -70,7 +72,7 @@ pub fn content(system: &MemoryFileSystem, data_dir: &Path) -> Content {
         for name in system.list(&data_dir.join(folder)).unwrap_or_default() {
             let name = format!("{folder}/{name}");
             let path = data_dir.join(&name);
-            if system.lstat(&path).is_ok_and(|facts| facts.kind == FileType::File)
+            if system.stat(&path).is_ok_and(|facts| facts.kind == FileType::File)
                 && !name.contains("owner.json")
                 && !name.ends_with(TOUCHED)
             {
@@ -82,8 +84,13 @@ pub fn content(system: &MemoryFileSystem, data_dir: &Path) -> Content {
 }
 
 /// Syncs only what the member does, so that a name that start-up has not synced can still be lost.
-fn write_back(system: &MemoryFileSystem, before: &Content, after: &Content) -> Result<(), String> {
-    let (fs, data_dir) = (files(system, SeededBugs::NONE), Path::new(DATA_DIR));
+fn write_back(
+    system: &MemoryFileSystem,
+    data_dir: &Path,
+    before: &Content,
+    after: &Content,
+) -> Result<(), String> {
+    let fs = files(system);
     for folder in FOLDERS {
         let is_inside = |name: &&String| name.starts_with(folder);
         let written: Vec<_> = after
@@ -127,7 +134,8 @@ async fn simulate(config: Config, files: Content, stops: bool) -> Result<Run, St
     handle.end().await;
     let last =
         text.lines().rev().find(|line| line.contains("halt")).or(text.lines().last()).unwrap_or_default();
-    let found = found.ok_or_else(|| format!("the member does not serve: {}", last.trim()))?;
+    let found =
+        found.ok_or_else(|| format!("the member does not serve as the only member: {}", last.trim()))?;
     Ok(Run { found, after: after.into_iter().map(|(name, bytes)| (name, bytes.into())).collect() })
 }
 
@@ -140,6 +148,7 @@ async fn serve(handle: &WorldHandle, nodes: &Nodes, stops: bool) -> Option<(Init
     found.pairs.retain(|pair| !pair.key.is_empty());
     let writes = found.pairs.extract_if(.., |pair| pair.key == KEY.as_bytes()).map(|pair| pair.version).sum();
     node.put(PutRequest { key: KEY.into(), ..PutRequest::default() }).await.ok()?;
+    matches!(&node.latest().view.members[..], [me] if !me.is_learner).then_some(())?;
     if stops {
         handle.enter(|world| world.stop(0));
         until(handle, || handle.enter(|world| !world.is_up(0)).then_some(())).await?;

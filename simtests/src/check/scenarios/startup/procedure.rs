@@ -1,29 +1,27 @@
 //! The procedures of a start, and the machine on which one begins.
 use super::{
-    FOLDERS, files,
     host::WALL_MS,
     member::{Content, content},
+    server::{self, FOLDERS, files},
 };
 use crate::{
     plan::origin::Past,
     world::origin::{InitialStore, StoppedEtcd, initial},
 };
-use detcd_archive::{ChainId, ChainName, Link, Memory, Packing};
+use detcd_archive::{ChainId, ChainName, Link, Memory, Packing, Store};
 use detcd_core::{
-    ClusterId, Config, Member, SeededBugs, Span, View,
+    ClusterId, Config, Member, Span, View,
     checkpoint::{LoadedState, LogPosition, MemberFiles, new_cluster},
 };
-use detcd_driver::startup::{ArchiveRestore, FileSystem as _, ForceMode, OpenMode, restored};
+use detcd_driver::startup::{ArchiveRestore, FileSystem as _, Flags, ForceMode, restored};
 use detcd_runtime_sim::{
     Rng,
-    file_system::{Features, MemoryDataDir, MemoryFileSystem},
+    file_system::{Features, MemoryFileSystem},
     founder,
 };
 use std::{fmt, path::Path, sync::Arc};
 
 pub const DATA_DIR: &str = "/data/m1";
-/// The file of [`lock`]. A power loss can leave it behind.
-pub const TOUCHED: &str = ".touch";
 /// A second device.
 const VOLUME: &str = "/volume";
 pub const FEATURES: Features = Features { exchange: true, flock: true, birth_times: true };
@@ -56,17 +54,18 @@ impl Procedure {
 pub struct Setup {
     pub procedure: Procedure,
     pub system: MemoryFileSystem,
-    features: Features,
+    pub features: Features,
     pub wal_dir: Option<&'static str>,
     /// Whether etcd's `member/snap` and `member/wal` are symbolic links.
-    has_links: bool,
+    pub has_links: bool,
     pub force: ForceMode,
     pub archive: Option<ArchiveRestore>,
     pub config: Config,
     /// The keys that the member must serve.
     pub expected: InitialStore,
     /// The state in the snapshot or the archive.
-    view: View,
+    pub view: View,
+    position: LogPosition,
     /// The files of etcd.
     original: Content,
 }
@@ -98,13 +97,15 @@ impl Setup {
             config,
             expected: initial(&etcd.view),
             view: etcd.view,
+            position: etcd.position,
             original: Content::new(),
         };
         match procedure {
             Procedure::FirstStart => setup.expected = InitialStore::default(),
             Procedure::SnapshotRestore => setup.expected.revision += restored::REVISION_BUMP,
             Procedure::ArchiveRestore => {
-                setup.archive = Some(setup.archive(&etcd.position, *rng.pick(&[10, 60_000])))
+                let store = setup.full_copy(WALL_MS - rng.pick(&[10, 60_000]));
+                setup.archive = Some(setup.restore_from(store));
             }
             Procedure::Import | Procedure::ForceNewCluster => setup.original = etcd.files,
         }
@@ -122,7 +123,7 @@ impl Setup {
     }
 
     fn lay_out(&self) -> Result<(), String> {
-        let (fs, data_dir) = (files(&self.system, SeededBugs::NONE), Path::new(DATA_DIR));
+        let (fs, data_dir) = (files(&self.system), Path::new(DATA_DIR));
         self.system.mount(Path::new(VOLUME)).map_err(|error| error.to_string())?;
         for (name, bytes) in &self.original {
             let (folder, name) = name.rsplit_once('/').expect("a file in a folder");
@@ -146,12 +147,16 @@ impl Setup {
         Ok(())
     }
 
-    /// An archive whose only full copy is so old.
-    fn archive(&self, position: &LogPosition, age_ms: u64) -> ArchiveRestore {
-        let (store, time, me) = (Memory::default(), WALL_MS - age_ms, &self.config.me);
+    /// An archive with one full copy of this time.
+    pub fn full_copy(&self, time: u64) -> Memory {
+        let (store, me) = (Memory::default(), &self.config.me);
         let chain = ChainName { cluster: self.config.cluster_id, id: ChainId { time, salt: 0 } };
-        let state = (self.view.clone(), position);
+        let state = (self.view.clone(), &self.position);
         store.objects().extend(Packing::new(chain, state, time, Link::default(), (me.id, 0), usize::MAX));
+        store
+    }
+
+    pub fn restore_from(&self, store: impl Store + 'static) -> ArchiveRestore {
         ArchiveRestore {
             store: Arc::new(store),
             location: "/archive".into(),
@@ -173,6 +178,52 @@ impl Setup {
         };
         new_cluster(loaded, self.new_members(), self.config.me.id, Some(restored::REVISION_BUMP))
             .expect("there are revisions left")
+    }
+
+    pub fn flags(&self) -> Flags<'_> {
+        Flags {
+            archive_restore: self.archive.as_ref(),
+            force: self.force,
+            ..server::flags(DATA_DIR, self.wal_dir)
+        }
+    }
+
+    /// Log messages, and whether the first start has to write each.
+    pub fn announcements(&self) -> [(&'static str, bool); 7] {
+        let (imports, has_flag) = (!self.original.is_empty(), self.wal_dir.is_some());
+        [
+            ("importing etcd data", imports),
+            ("imported etcd data", imports),
+            ("kept the original files", imports),
+            ("kept the original log", imports && has_flag),
+            ("linked the dedicated WAL", has_flag && (imports || self.procedure == Procedure::FirstStart)),
+            ("restored this member", self.archive.is_some()),
+            ("cannot lock this file", !self.features.flock),
+        ]
+    }
+
+    /// `writes`: the writes of earlier starts that the member has, of `served`.
+    pub fn judge(&self, found: &InitialStore, writes: i64, served: i64) -> Result<(), String> {
+        let expected = &self.expected;
+        if writes < served {
+            return Err(format!("the member has {writes} of {served} acknowledged writes"));
+        }
+        // A restore from the archive skips revisions by the clock.
+        let skips = self.procedure == Procedure::ArchiveRestore;
+        let revision = found.revision - writes;
+        let is_right = if skips {
+            revision > expected.revision + restored::REVISION_BUMP
+        } else {
+            revision == expected.revision
+        };
+        if found.pairs != expected.pairs || !is_right {
+            let (keys, wanted) = (found.pairs.len(), expected.pairs.len());
+            return Err(format!(
+                "the member serves {keys} keys at revision {revision}, not {wanted} at {}",
+                expected.revision
+            ));
+        }
+        Ok(())
     }
 
     /// Checks that etcd's files are where the log says, and that no temporary folder is left.
@@ -205,15 +256,4 @@ impl fmt::Display for Setup {
         ];
         details.into_iter().filter(|(is, _)| *is).try_for_each(|(_, detail)| write!(f, ", {detail}"))
     }
-}
-
-/// Opens the data directory as the server does, which makes a file in each folder to see whether it may write.
-pub fn lock(system: &MemoryFileSystem) -> MemoryDataDir {
-    system.reliably(|| {
-        for path in FOLDERS.map(|folder| Path::new(DATA_DIR).join(folder).join(TOUCHED)) {
-            // A folder may be missing.
-            system.open(&path, OpenMode::Create).and_then(|_| system.unlink(&path)).ok();
-        }
-    });
-    MemoryDataDir { system: system.clone(), root: DATA_DIR.into() }
 }

@@ -1,0 +1,142 @@
+//! Flags that stay in a unit file: `--force-new-cluster`, and `--archive-restore` with an unsuitable archive.
+use super::super::{
+    host::{SimHost, Time, WALL_MS},
+    procedure::{DATA_DIR, FEATURES, Setup},
+    refused_if, same,
+    server::{self, Log, files},
+};
+use crate::world::shared::Shared;
+use bytes::Bytes;
+use detcd_archive::{Answer, Listing, Memory, Object, Store, StoreError};
+use detcd_driver::startup::{Files, Flags, ForceMode, ForceNewCluster};
+use detcd_runtime_sim::{
+    Rng,
+    file_system::{CallError, Errno, MemoryFileSystem},
+    founder,
+};
+use std::{path::Path, sync::Arc};
+
+/// Two upload intervals, and the time for an upload.
+const QUIET_MS: u64 = 4_000;
+
+/// `--force-new-cluster-once` acts only if the previous start had neither flag.
+pub fn check_forcing(rng: &mut Rng) -> Result<(), String> {
+    let (system, host, mut starts) = (MemoryFileSystem::new(FEATURES), SimHost::default(), Vec::new());
+    for _ in 0..8 {
+        let (force, log) =
+            (*rng.pick(&[ForceMode::Never, ForceMode::Once, ForceMode::Always]), Log::default());
+        let (sink, has_data) = (log.sink(), !starts.is_empty());
+        let fs = Files { log: &sink, ..files(&system) };
+        let had_flag = starts.last().is_some_and(|last| *last != ForceMode::Never);
+        let method = *rng.pick(&["FileSystem::stat", "FileSystem::unlink", "FileSystem::open"]);
+        system.fail_call(CallError { method, after: 0, errno: Errno::Io });
+        let start = || ForceNewCluster::new(fs, Path::new(DATA_DIR), force, has_data);
+        let forcing = start().or_else(|_| start())?;
+        host.run(forcing.persist_marker(fs, &host));
+        starts.push(force);
+        let (is_once, is_always) = (force == ForceMode::Once, force == ForceMode::Always);
+        let what = format!("the last of the starts {starts:?}, with EIO in {method}, forces a new cluster");
+        same(&what, forcing.is_due, has_data && (is_always || is_once && !had_flag))?;
+        log.require(&[("is still set", is_always && had_flag), ("has acted before", is_once && had_flag)])?;
+    }
+    Ok(())
+}
+
+/// A member without data restores only a complete archive of its own that nobody writes.
+pub fn check_archive_restore(setup: &mut Setup, rng: &mut Rng) -> Result<(), String> {
+    let age_ms = *rng.pick(&[10, QUIET_MS - 1, QUIET_MS, 60_000]);
+    let (own, newer) = (setup.full_copy(WALL_MS - age_ms), setup.full_copy(WALL_MS));
+    Arc::make_mut(&mut setup.view.members).push(founder(1));
+    Arc::make_mut(&mut setup.view.members).sort_by_key(|member| member.id);
+    for case in rng.subset(9, 4) {
+        let (system, host, log) = (MemoryFileSystem::new(FEATURES), SimHost::default(), Log::default());
+        let (sink, objects, later) = (log.sink(), own.copy(), Memory::default());
+        let (fs, calls_left) = (Files { log: &sink, ..files(&system) }, Shared::new(i64::MAX));
+        let store = Remote {
+            objects: objects.clone(),
+            later: later.clone(),
+            time: host.time.clone(),
+            calls_left: calls_left.clone(),
+        };
+        let mut archive = setup.restore_from(store);
+        let mut refusal = None;
+        match case {
+            0 => objects.objects().clear(),
+            1 => (archive.members, refusal) = (Err("bad flags".into()), Some("bad flags")),
+            2 => (archive.members, refusal) = (Ok(vec![founder(1)]), Some("this token make cluster")),
+            3 => (archive.store, refusal) = (Arc::new(setup.full_copy(WALL_MS)), Some("has another member")),
+            4 => {
+                objects.objects().values_mut().for_each(|object| object.truncate(object.len() / 2));
+                refusal = Some("`etcdutl archive list /archive`");
+            }
+            5 => {
+                fs.create_dir_all(&Path::new(DATA_DIR).join("member/snap/kept"))?;
+                refusal = Some("move them away first");
+            }
+            6 => {
+                later.objects().clone_from(&newer.objects());
+                refusal = (age_ms < QUIET_MS).then_some("it still grows");
+            }
+            7 => *calls_left.lock() = rng.below(10) as i64,
+            _ => {
+                objects.objects().clear();
+                *calls_left.lock() = rng.below(2) as i64;
+            }
+        }
+        let flags = Flags { archive_restore: Some(&archive), ..server::flags(DATA_DIR, None) };
+        let result = server::admit(&system, fs, &host, flags);
+        let refusal = refusal.or((*calls_left.lock() < 0).then_some("the store is down"));
+        let is_admitted =
+            refused_if(result, refusal).map_err(|why| format!("--archive-restore: {why}"))?.is_some();
+        let is_empty = objects.objects().is_empty();
+        same(
+            "--archive-restore writes a WAL",
+            fs.has_wal(&flags.data_dir.join("member/wal"))?,
+            is_admitted && !is_empty,
+        )?;
+        if is_admitted {
+            let wait_ms = if is_empty { 0 } else { QUIET_MS.saturating_sub(age_ms) };
+            same("the wait for another uploader", host.elapsed_ms(), wait_ms)?;
+            log.require(&[("the archive is empty", is_empty), ("written just now", wait_ms > 0)])?;
+        }
+    }
+    Ok(())
+}
+
+/// A read-only object store that goes down, or that another member writes.
+struct Remote {
+    objects: Memory,
+    /// These objects appear as soon as time passes.
+    later: Memory,
+    time: Shared<Time>,
+    calls_left: Shared<i64>,
+}
+
+impl Remote {
+    fn connect(&self) -> Result<&Memory, StoreError> {
+        if self.time.lock().now > 0 {
+            self.objects.objects().append(&mut self.later.objects());
+        }
+        let mut calls_left = self.calls_left.lock();
+        *calls_left -= 1;
+        if *calls_left < 0 { Err(StoreError::Failed("the store is down".into())) } else { Ok(&self.objects) }
+    }
+}
+
+impl Store for Remote {
+    fn get<'a>(&'a self, name: &'a str) -> Answer<'a, Bytes> {
+        Box::pin(async move { self.connect()?.get(name).await })
+    }
+
+    fn list<'a>(&'a self, listing: &'a Listing) -> Answer<'a, Vec<Object>> {
+        Box::pin(async move { Ok(self.connect()?.listed(listing)) })
+    }
+
+    fn put<'a>(&'a self, name: &'a str, _: Bytes) -> Answer<'a, ()> {
+        panic!("a restore writes {name}")
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
+        panic!("a restore deletes {name}")
+    }
+}
