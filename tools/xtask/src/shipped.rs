@@ -1,5 +1,6 @@
 //! The parsed sources of core, driver and archive, without tests, test features and seeded bugs.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
@@ -79,8 +80,10 @@ fn is_for_tests(attributes: &[Attribute]) -> bool {
 }
 
 /// The value of a condition in a build without seeded bugs, if that decides it.
-pub fn without_bugs(condition: &Expr) -> Option<bool> {
+fn without_bugs(condition: &Expr, variables: &BTreeMap<String, bool>) -> Option<bool> {
+    let without_bugs = |condition| without_bugs(condition, variables);
     match condition {
+        Expr::Path(variable) => variables.get(&variable.path.get_ident()?.to_string()).copied(),
         Expr::Paren(inner) => without_bugs(&inner.expr),
         Expr::Unary(not) if matches!(not.op, UnOp::Not(_)) => without_bugs(&not.expr).map(|value| !value),
         Expr::MethodCall(call) if call.method == "has" => {
@@ -108,13 +111,17 @@ pub fn short_circuits_on(operator: BinOp) -> Option<bool> {
 struct Outline {
     /// The type of the current `impl` block, followed by `::`.
     owner: String,
+    /// The variables of the current function that are constant without seeded bugs.
+    variables: BTreeMap<String, bool>,
     functions: Vec<(String, Range<usize>)>,
     unshipped: Vec<Range<usize>>,
 }
 
 impl Outline {
     fn add_function(&mut self, attributes: &[Attribute], name: &syn::Ident, range: Range<usize>) {
-        self.unshipped.extend(is_for_tests(attributes).then(|| range.clone()));
+        let is_for_bugs = name.to_string().starts_with("seeded_");
+        self.unshipped.extend((is_for_tests(attributes) || is_for_bugs).then(|| range.clone()));
+        self.variables.clear();
         self.functions.push((format!("{}{name}", self.owner), range));
     }
 }
@@ -150,20 +157,36 @@ impl Visit<'_> for Outline {
         visit::visit_trait_item_fn(self, item);
     }
 
+    fn visit_local(&mut self, local: &syn::Local) {
+        visit::visit_local(self, local);
+        if let (syn::Pat::Ident(name), Some(init)) = (&local.pat, &local.init) {
+            match without_bugs(&init.expr, &self.variables).filter(|_| name.mutability.is_none()) {
+                Some(value) => self.variables.insert(name.ident.to_string(), value),
+                None => self.variables.remove(&name.ident.to_string()),
+            };
+        }
+    }
+
     fn visit_arm(&mut self, arm: &syn::Arm) {
-        if arm.guard.as_ref().is_some_and(|(_, guard)| without_bugs(guard) == Some(false)) {
+        if arm.guard.as_ref().is_some_and(|(_, guard)| without_bugs(guard, &self.variables) == Some(false)) {
             self.unshipped.push(range(arm));
         }
         visit::visit_arm(self, arm);
     }
 
     fn visit_expr(&mut self, expr: &Expr) {
-        if without_bugs(expr).is_some() {
+        let condition = match expr {
+            Expr::MethodCall(call) if call.method == "then" => &call.receiver,
+            _ => expr,
+        };
+        if without_bugs(condition, &self.variables) == Some(false)
+            || without_bugs(expr, &self.variables).is_some()
+        {
             self.unshipped.push(range(expr));
         }
         if let Expr::If(branch) = expr {
             let then = range(&branch.then_branch);
-            match without_bugs(&branch.cond) {
+            match without_bugs(&branch.cond, &self.variables) {
                 Some(false) => self.unshipped.push(then),
                 // The region of an omitted `else` is the closing brace.
                 Some(true) => self.unshipped.push(then.end - 1..range(branch).end),
@@ -183,6 +206,7 @@ mod tests {
         let text = "impl Raft { fn step() {
             if no() && bugs.has(SeededBug::A) { no() } else { yes() }
             if !bugs.has(SeededBug::A) { yes() } else { no() }
+            let is_buggy = bugs.has(SeededBug::A); if is_buggy { no() }
             if yes() || bugs.has(SeededBug::A) { yes() }
             match yes() { 1 if bugs.has(SeededBug::A) => no(), _ if set.has(key) => yes() }
         } }
