@@ -52,7 +52,8 @@ pub async fn expired(
                 continue;
             }
         }
-        let base = chain.copies.iter().rfind(|copy| copy.time <= oldest_kept);
+        // An uploader whose clock is behind gives old times to new copies. They must not expire the copies before them.
+        let base = chain.copies.iter().take_while(|copy| copy.time <= oldest_kept).last();
         if let Some(&base) = base.filter(|base| chain.parts.first().is_some_and(|(first, _)| first < base)) {
             chain.list_files(store, 0, Some(base.index + 1)).await?;
             names.extend(older(&chain, Some(base)));
