@@ -29,7 +29,7 @@ pub use leases::{Answered, Leases, await_expiry};
 pub use linear::{Linearizability, RunHistory, impossible, linearizable};
 pub use locks::{LockGrants, fenced, guarded_writes};
 pub use membership::Membership;
-pub use modelled::ModelComparison;
+pub use modelled::{ModelComparison, compare_view};
 pub use permissions::Permissions;
 pub use queues::Queues;
 pub use retention::{Retention, compactions};

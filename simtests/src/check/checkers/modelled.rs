@@ -216,7 +216,7 @@ fn same<T: PartialEq + Display>(what: impl FnOnce() -> String, model: T, member:
     Err(Difference { what: what(), model: model.to_string(), member: member.to_string() })
 }
 
-fn compare_view(model: &Model, view: &View) -> Compared {
+pub fn compare_view(model: &Model, view: &View) -> Compared {
     same(|| "the revision".into(), model.revision, view.keyspace.revision())?;
     same(|| "the last compaction".into(), model.compacted, view.keyspace.compact_revision())?;
     let revisions = revisions(model);
