@@ -1,17 +1,20 @@
 //! Applies `DeleteRange` requests.
-use super::job::{Command, Job, StepContext};
-use crate::{
-    KeyRange, Reply,
-    deferred::DeferredRead,
-    lease,
-    query::header,
-    store::{Change, Store},
-};
+use super::job::StepContext;
+use crate::{KeyRange, deferred::DeferredRead, query::header};
 use alloc::{boxed::Box, vec::Vec};
 use core::task::Poll;
 use detcd_proto::etcdserverpb::{DeleteRangeRequest, DeleteRangeResponse, RangeRequest};
+#[cfg(test)]
+use {
+    super::job::{Command, Job},
+    crate::{
+        Reply, lease,
+        store::{Change, Store},
+    },
+};
 
 /// Applies a delete without pausing. If no key matches, it succeeds and creates no revision.
+#[cfg(test)]
 pub fn apply(
     store: &mut Store,
     leases: &mut lease::Table,

@@ -107,6 +107,7 @@ impl Job {
     }
 
     /// Runs a command without pausing, and evaluates its deferred reads.
+    #[cfg(test)]
     pub fn run(
         command: Command,
         store: &mut Store,

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use detcd_proto::etcdserverpb::{PutRequest, PutResponse};
 
 /// Like [`apply_deferring_reads`], but fills in the response's `prev_kv` immediately.
+#[cfg(test)]
 pub fn apply(
     store: &mut Store,
     leases: &mut lease::Table,

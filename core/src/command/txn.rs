@@ -1,15 +1,11 @@
 //! Txn: evaluates the compares, checks every operation of the chosen branch, then executes them in order.
-use super::{
-    delete,
-    job::{Command, Job, StepContext},
-    put,
-};
+use super::{delete, job::StepContext, put};
 use crate::{
-    ClientError, KeyRange, Reply, SeededBug,
+    ClientError, KeyRange, SeededBug,
     deferred::{DeferredRead, DeferredReads},
     lease,
     query::{CompareCursor, check_readable_in_txn, range_unchecked},
-    store::{Change, Keyspace, Record, Store},
+    store::{Keyspace, Record, Store},
 };
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
 use core::{
@@ -20,6 +16,11 @@ use detcd_proto::etcdserverpb::{
     Compare, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
     compare::CompareTarget, request_op::Request, response_op::Response,
 };
+#[cfg(test)]
+use {
+    super::job::{Command, Job},
+    crate::{Reply, store::Change},
+};
 
 /// The budget cost of reading a value, in record visits: the value can be large or on disk.
 const VALUE_READ_COST: usize = 16;
@@ -27,6 +28,7 @@ const VALUE_READ_COST: usize = 16;
 /// Applies a transaction without pausing. If an operation in a chosen branch is invalid, nothing is written and the
 /// transaction fails with [`ClientError::FutureRev`], [`ClientError::Compacted`], [`ClientError::KeyNotFound`] or
 /// [`ClientError::LeaseNotFound`].
+#[cfg(test)]
 pub fn apply(
     store: &mut Store,
     leases: &mut lease::Table,

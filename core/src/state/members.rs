@@ -72,6 +72,7 @@ impl Members {
         self.removed.contains(&id)
     }
 
+    #[cfg(test)]
     pub fn voter_count(&self) -> usize {
         self.members.iter().filter(|member| !member.is_learner).count()
     }

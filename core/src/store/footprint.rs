@@ -208,8 +208,8 @@ impl Keyspace {
     }
 
     /// Whether the incremental memory counters match a full recount.
-    #[cfg(test)]
-    pub(crate) fn has_exact_footprint(&self) -> bool {
+    #[cfg(any(test, feature = "meter"))]
+    pub fn has_exact_footprint(&self) -> bool {
         let mut recount =
             Footprint { removed_header_bytes: self.footprint.removed_header_bytes, ..Footprint::default() };
         self.change_log.iter().for_each(|(change, ())| recount.count_record(ADD, &change.0.shape()));

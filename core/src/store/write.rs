@@ -93,11 +93,6 @@ impl WriteTxn<'_> {
         self.store.keyspace.revision
     }
 
-    /// The revision assigned to this transaction's changes.
-    pub fn next_revision(&self) -> i64 {
-        self.main_revision
-    }
-
     /// Puts a key, and returns its previous record, if any.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: i64) -> Option<Record> {
         self.put_shared(key, &Bytes::copy_from_slice(value), lease)

@@ -75,10 +75,12 @@ impl<K: Key, V> Tree<K, V> {
         self.entry_counts.counted
     }
 
+    #[cfg(test)]
     pub fn first(&self) -> Option<(&K, &V)> {
         self.iter().next()
     }
 
+    #[cfg(test)]
     pub fn last(&self) -> Option<(&K, &V)> {
         self.iter().next_back()
     }

@@ -16,7 +16,7 @@ use detcd_proto::{
 use std::cmp::Ordering;
 
 /// The longest lease, in seconds.
-const TTL_MAX: i64 = 9_000_000_000;
+pub(super) const TTL_MAX: i64 = 9_000_000_000;
 
 /// The entry holds a password instead of its hash, as before etcd 3.5. The model cannot hash it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +90,7 @@ impl Model {
         Ok(())
     }
 
-    fn has_alarm(&self, kind: AlarmType) -> bool {
+    pub(super) fn has_alarm(&self, kind: AlarmType) -> bool {
         self.alarms.iter().any(|&(_, active)| active == i32::from(kind))
     }
 
@@ -155,7 +155,7 @@ impl Model {
     }
 
     /// Executes all operations in one revision, or none if one of them cannot succeed.
-    fn run(&mut self, path: &[Request]) {
+    pub(super) fn run(&mut self, path: &[Request]) {
         if self.check_path(path).is_err() {
             return;
         }
@@ -261,7 +261,7 @@ fn covers(delete: &DeleteRangeRequest, key: &Bytes) -> bool {
 }
 
 /// Whether either branch can put a key, which takes space.
-fn puts(txn: &TxnRequest) -> bool {
+pub(super) fn puts(txn: &TxnRequest) -> bool {
     let mut operations = txn.success.iter().chain(&txn.failure);
     operations.any(|RequestOp { request }| match request {
         Some(Request::RequestPut(_)) => true,

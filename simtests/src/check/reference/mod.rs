@@ -3,10 +3,13 @@
 //!
 //! The model is written from etcd's rules and shares no code with the core: it decodes log entries, hashes and bbolt
 //! files itself, keeps everything in plain maps and removes nothing. `apply` has the requests, `users` and `rights` have
-//! authentication, `hash` has HashKV, and [`backend`] reads files.
+//! authentication, `hash` has HashKV, and [`backend`] reads files. [`responses`] and [`outcomes`] derive what a client
+//! is told, in the core's types.
 mod apply;
 pub mod backend;
 mod hash;
+pub mod outcomes;
+pub mod responses;
 mod rights;
 #[cfg(test)]
 mod tests;
@@ -110,6 +113,11 @@ impl Model {
     pub fn rows(&self) -> impl Iterator<Item = (Revision, &Row)> {
         let rows = self.rows.iter().map(|(&revision, row)| (revision, row));
         rows.filter(|(revision, row)| self.is_left(*revision, row, self.compacted))
+    }
+
+    /// The changes of the revisions after `main`.
+    pub fn rows_after(&self, main: i64) -> impl Iterator<Item = (Revision, &Row)> {
+        self.rows.range((main + 1, 0)..).map(|(&revision, row)| (revision, row))
     }
 
     /// The keys whose last put named this lease, ascending.

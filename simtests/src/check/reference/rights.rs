@@ -70,7 +70,7 @@ impl Rights<'_> {
             || self.model.keys_of(lease).into_iter().all(|key| self.may(kind, key, &[]))
     }
 
-    /// Whether the user's permissions cover an interval without a gap. An empty interval needs its first key.
+    /// Whether the user's permissions cover an interval without a gap.
     fn may(self, kind: Type, key: &Bytes, end: &[u8]) -> bool {
         let auth = &self.model.auth;
         if !auth.is_enabled {
@@ -80,19 +80,29 @@ impl Rights<'_> {
         if auth.is_root(self.user) {
             return true;
         }
-        let granted = user.roles.iter().filter_map(|role| auth.roles.get(role)).flatten();
         let is_of_kind =
             |held: &&Permission| [kind, Type::Readwrite].map(i32::from).contains(&held.perm_type);
-        let granted: Vec<&Permission> = granted.filter(is_of_kind).collect();
-        let (mut next, wanted_end) = (key.to_vec(), end_of(key, end));
-        loop {
-            let begun = granted.iter().filter(|held| held.key <= next);
-            let mut ends = begun.map(|held| end_of(&held.key, &held.range_end));
-            match ends.find(|end| end.as_ref().is_none_or(|end| *end > next)) {
-                None => return false,
-                Some(Some(end)) if wanted_end.as_ref().is_none_or(|wanted| end < *wanted) => next = end,
-                Some(_) => return true,
-            }
+        let roles = user.roles.iter().filter_map(|role| auth.roles.get(role));
+        let mut roles = roles.map(|held| Vec::from_iter(held.iter().filter(is_of_kind)));
+        if end_of(key, end).is_none_or(|end| *key < end) {
+            return covers(&Vec::from_iter(roles.flatten()), key, end_of(key, end));
+        }
+        // For an empty interval, etcd's verdict depends on the shape of a tree: see `docs/reference/differences.md`.
+        roles.any(|granted| {
+            granted.iter().any(|held| held.key < end && covers(&granted, &held.key, end_of(key, &[])))
+        })
+    }
+}
+
+fn covers(granted: &[&Permission], key: &[u8], wanted_end: Option<Vec<u8>>) -> bool {
+    let mut next = key.to_vec();
+    loop {
+        let begun = granted.iter().filter(|held| held.key <= next);
+        let mut ends = begun.map(|held| end_of(&held.key, &held.range_end));
+        match ends.find(|end| end.as_ref().is_none_or(|end| *end > next)) {
+            None => return false,
+            Some(Some(end)) if wanted_end.as_ref().is_none_or(|wanted| end < *wanted) => next = end,
+            Some(_) => return true,
         }
     }
 }

@@ -96,7 +96,7 @@ impl Auth {
     }
 
     /// Whether the user or role of this name must stay.
-    fn is_protected(&self, name: &str) -> bool {
+    pub(super) fn is_protected(&self, name: &str) -> bool {
         self.is_enabled && name == ROOT
     }
 

@@ -1,19 +1,23 @@
 //! Random requests to the core's keyspace, compared with the simulator's reference model.
 mod requests;
-mod responses;
 
 use bytes::Bytes;
 use detcd_core::{
-    ClientError, SeededBugs, View,
-    command::{check, compact, delete, put, txn},
-    lease, query,
-    store::{Record, Store},
+    ClientError, View,
+    command::{check, compact},
+    query,
+    state::State,
+    store::Record,
 };
 use detcd_proto::etcdserverpb::{
     CompactionRequest, InternalRaftRequest, LeaseGrantRequest, RangeRequest, request_op::Request,
     response_op::Response,
 };
-use detcd_simtests::check::reference::Model;
+use detcd_proto::{Message as _, raftpb::Entry};
+use detcd_simtests::check::{
+    reference::{Model, outcomes, responses},
+    scenarios::Stage,
+};
 use proptest::{collection::vec as many, prelude::*};
 use requests::{LEASES, Op, op};
 use responses::{all_of, apply, written};
@@ -22,8 +26,7 @@ const MAX_OPS: usize = 12;
 
 /// The core's state and the model, after the same requests.
 struct Pair {
-    store: Store,
-    leases: lease::Table,
+    state: State,
     model: Model,
     /// Earlier views, each with the model of its time.
     kept: Vec<(View, Model)>,
@@ -77,26 +80,17 @@ fn same_everywhere(view: &View, model: &Model) {
 
 impl Pair {
     fn new() -> Pair {
-        let (mut leases, mut model) = (lease::Table::new(), Model::new(1));
+        let (mut state, mut model) = (State::new(&Stage::config(0, 1)), Model::new(1));
         for id in LEASES {
-            assert!(leases.grant(id, 10));
+            assert!(state.leases.grant(id, 10));
             let lease_grant = Some(LeaseGrantRequest { id, ttl: 10 });
             apply(&mut model, &InternalRaftRequest { lease_grant, ..Default::default() });
         }
-        Pair { store: Store::new(SeededBugs::NONE), leases, model, kept: Vec::new() }
+        Pair { state, model, kept: Vec::new() }
     }
 
     fn view(&self) -> View {
-        View {
-            keyspace: self.store.keyspace().clone(),
-            leases: self.leases.clone(),
-            auth: Default::default(),
-            members: Default::default(),
-            removed: Default::default(),
-            alarms: Default::default(),
-            cluster_version: None,
-            downgrade: None,
-        }
+        self.state.view()
     }
 
     fn run(&mut self, op: Op) {
@@ -114,9 +108,9 @@ impl Pair {
             Op::Range(request) => same_range(&self.view(), &self.model, &request),
             Op::Compact(revision) => self.compact(revision),
             Op::CompactRecent(back) => self.compact(self.model.revision - back),
-            Op::CompactStep(budget) => _ = self.store.compact_step(budget),
+            Op::CompactStep(budget) => _ = self.state.store.compact_step(budget),
             Op::Hash(at) => {
-                assert_eq!(self.store.keyspace().hash_kv(at), responses::hash_kv(&self.model, at))
+                assert_eq!(self.state.store.keyspace().hash_kv(at), responses::hash_kv(&self.model, at))
             }
             Op::Changes(from) => same_changes(&self.view(), &self.model, from),
             Op::Keep => self.kept.push((self.view(), self.model.clone())),
@@ -131,32 +125,28 @@ impl Pair {
         {
             assert_eq!(query::txn(&self.view(), txn).map(Response::ResponseTxn), expected);
         }
-        let Pair { store, leases, model, .. } = self;
-        let applied = match &request {
-            Request::RequestPut(request) => put::apply(store, leases, request)
-                .map(|(response, changes)| (Response::ResponsePut(response), changes)),
-            Request::RequestDeleteRange(request) => {
-                let (response, changes) = delete::apply(store, leases, request);
-                Ok((Response::ResponseDeleteRange(response), changes))
-            }
-            Request::RequestTxn(request) => txn::apply(store, leases, request)
-                .map(|(response, changes)| (Response::ResponseTxn(response), changes)),
+        let Pair { state, model, .. } = self;
+        let (mut logged, mut changes) = (InternalRaftRequest::default(), Vec::new());
+        match request.clone() {
+            Request::RequestPut(put) => logged.put = Some(put),
+            Request::RequestDeleteRange(delete) => logged.delete_range = Some(delete),
+            Request::RequestTxn(txn) => logged.txn = Some(txn),
             Request::RequestRange(_) => unreachable!("a range is no write"),
-        };
-        let changes = applied.as_ref().map_or(Vec::new(), |(_, changes)| changes.clone());
-        assert_eq!(applied.map(|(response, _)| response), expected);
+        }
+        let entry = Entry { data: Some(logged.encode_to_vec().into()), ..Entry::default() };
+        assert_eq!(state.apply(&entry, &mut changes).outcome, expected.map(outcomes::reply));
 
         let next = model.revision + 1;
         apply(model, &InternalRaftRequest { txn: Some(all_of(&[request])), ..Default::default() });
         let events: Vec<_> = changes.iter().map(|change| (&change.record, change.prev.as_ref())).collect();
         same_events(&events, model, next);
         assert!(changes.iter().all(|change| change.is_delete() == change.record.is_tombstone()));
-        assert_eq!(store.keyspace().revision(), model.revision);
+        assert_eq!(state.revision(), model.revision);
     }
 
     fn compact(&mut self, revision: i64) {
         let request = CompactionRequest { revision, physical: false };
-        let header = compact::apply(&mut self.store, &request).map(|response| response.header);
+        let header = compact::apply(&mut self.state.store, &request).map(|response| response.header);
         assert_eq!(header, responses::compaction(&self.model, revision));
         apply(&mut self.model, &InternalRaftRequest { compaction: Some(request), ..Default::default() });
     }
@@ -171,10 +161,10 @@ proptest! {
             pair.run(op);
         }
         same_everywhere(&pair.view(), &pair.model);
-        while !pair.store.compact_step(3) {}
-        prop_assert_eq!(pair.store.physical_compact_revision(), pair.model.compacted);
+        while !pair.state.store.compact_step(3) {}
+        prop_assert_eq!(pair.state.store.physical_compact_revision(), pair.model.compacted);
         same_everywhere(&pair.view(), &pair.model);
-        let stored = pair.store.keyspace().changes(i64::MIN).count();
+        let stored = pair.state.store.keyspace().changes(i64::MIN).count();
         prop_assert!(stored <= pair.model.rows().count());
         // A view never changes, whatever was written, compacted and removed since.
         for (view, model) in &pair.kept {

@@ -1,4 +1,5 @@
 //! The responses that etcd gives in a state of the reference model, which itself only keeps the state.
+use super::{Model, Refusal, Row};
 use bytes::Bytes;
 use detcd_core::{ClientError, store::KeyspaceHash};
 use detcd_proto::{
@@ -10,7 +11,6 @@ use detcd_proto::{
     mvccpb::KeyValue,
     raftpb::Entry,
 };
-use detcd_simtests::check::reference::{Model, Refusal, Row};
 use std::collections::BTreeSet;
 
 /// etcd remembers the hashes of this many compactions.
@@ -21,7 +21,9 @@ pub fn header(revision: i64) -> Option<ResponseHeader> {
 }
 
 pub fn apply(model: &mut Model, request: &InternalRaftRequest) {
-    model.apply(&Entry { data: Some(request.encode_to_vec().into()), ..Entry::default() }).unwrap();
+    model
+        .apply(&Entry { data: Some(request.encode_to_vec().into()), ..Entry::default() })
+        .expect("the request has no plain password");
 }
 
 /// A transaction without comparisons.
@@ -112,7 +114,9 @@ struct Execution<'a> {
 impl Execution<'_> {
     fn respond(&mut self, request: &Request) -> Response {
         match request {
-            Request::RequestRange(read) => Response::ResponseRange(range(&self.now, read).unwrap()),
+            Request::RequestRange(read) => {
+                Response::ResponseRange(range(&self.now, read).expect("its revision was checked"))
+            }
             Request::RequestPut(put) => {
                 let prev_kv = self.now.get(&put.key, self.now.revision).filter(|_| put.prev_kv).cloned();
                 Response::ResponsePut(PutResponse { header: self.execute(request), prev_kv })
@@ -139,10 +143,7 @@ impl Execution<'_> {
     fn execute(&mut self, request: &Request) -> Option<ResponseHeader> {
         self.executed.push(request.clone());
         self.now = self.before.clone();
-        apply(
-            &mut self.now,
-            &InternalRaftRequest { txn: Some(all_of(&self.executed)), ..Default::default() },
-        );
+        self.now.run(&self.executed);
         header(self.now.revision)
     }
 }
