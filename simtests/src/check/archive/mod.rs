@@ -36,7 +36,7 @@ pub struct ArchiveCheck {
 }
 
 /// The result of a future that only uses a store in memory.
-fn at_once<T>(future: impl Future<Output = T>) -> T {
+pub fn at_once<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
     loop {
         if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {

@@ -1,4 +1,66 @@
-//! Scenarios of archives.
-use super::Scenario;
+//! Scenarios of the archive, and of the state machine that it replays.
 
-pub const SCENARIOS: &[Scenario] = &[];
+/// Ends the scenario with this message unless the condition holds.
+macro_rules! ensure {
+    ($condition:expr, $($message:tt)+) => {{
+        let holds: bool = $condition;
+        if !holds {
+            return Err(format!($($message)+));
+        }
+    }};
+}
+
+mod life;
+mod reads;
+mod state;
+
+use super::Scenario;
+use std::fmt::{Debug, Display};
+
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "state-machine",
+        rule: "each entry, valid or not, has the response, the events and the effect that the reference model gives it",
+        share: 20,
+        expected: &["state-machine: a user without the role root writes"],
+        play: state::play_requests,
+    },
+    Scenario {
+        name: "large-state",
+        rule: "a state with deep trees equals the reference model, and its size counters equal a recount",
+        share: 128,
+        expected: &[],
+        play: state::play_sizes,
+    },
+    Scenario {
+        name: "plain-passwords",
+        rule: "every member stores the same bcrypt hash for a password in an entry of etcd 3.4",
+        share: 256,
+        expected: &[],
+        play: state::play_passwords,
+    },
+    Scenario {
+        name: "archive-reads",
+        rule: "a damaged archive yields every state that its intact objects hold, and otherwise an error that says why",
+        share: 16,
+        expected: &["archive-reads: a restore skips damage", "archive-reads: objects expire"],
+        play: reads::play,
+    },
+    Scenario {
+        name: "archive-life",
+        rule: "uploads keep up at a bounded cost during faults, and retention removes exactly what is no longer needed",
+        share: 16,
+        expected: &life::COUNTERS,
+        play: life::play,
+    },
+];
+
+fn same<T: PartialEq + Debug>(what: impl Display, found: T, expected: T) -> Result<(), String> {
+    ensure!(
+        found == expected,
+        "{what}: found {:.600}, expected {:.600}",
+        format!("{found:?}"),
+        format!("{expected:?}")
+    );
+    Ok(())
+}

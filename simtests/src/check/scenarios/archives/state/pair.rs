@@ -1,0 +1,78 @@
+//! The core's state and the reference model, after the same entries.
+use super::{effects, entries, same};
+use crate::check::{
+    reference::{Model, outcomes, responses},
+    scenarios::Stage,
+};
+use detcd_core::{
+    ClientError, Config, SeededBugs,
+    state::{ApplyEvent, ApplyResult, State},
+    store::{Change, Record},
+};
+use detcd_proto::etcdserverpb::InternalRaftRequest;
+
+pub struct Pair {
+    pub config: Config,
+    pub state: State,
+    pub model: Model,
+    pub index: u64,
+}
+
+impl Pair {
+    pub fn new(bugs: SeededBugs, quota_backend_bytes: i64) -> Pair {
+        let config = Config { bugs, quota_backend_bytes, ..Stage::config(0, 1) };
+        Pair { state: State::new(&config), model: Model::new(2), config, index: 0 }
+    }
+
+    /// Like [`Pair::apply`], and also compares the outcome, the event and the metrics. It takes O(rows).
+    pub fn submit(&mut self, request: &InternalRaftRequest) -> Result<(), String> {
+        let mut outcome = outcomes::outcome(&self.model, self.index + 1, request);
+        let mut event = effects::event(&self.model, request, &outcome);
+        let mut counters = *self.state.tally;
+        outcome.iter().for_each(|reply| effects::count_work(&mut counters, &self.model, request, reply));
+        let used = self.state.store.keyspace().bytes_total();
+        if outcome.is_ok() && effects::exceeds_quota(request, used, self.config.quota_backend_bytes) {
+            event = ApplyEvent::OverQuota { granted_lease: request.lease_grant.map(|grant| grant.id) };
+            outcome = Err(ClientError::NoSpace);
+        }
+        effects::count_outcome(&mut counters, request, &outcome);
+
+        let (result, index) = (self.apply(request)?, self.index);
+        let id = request.header.as_ref().map_or(request.id, |header| header.id);
+        same(
+            format_args!("the outcome of entry {index}"),
+            (result.request_id, result.outcome),
+            (id, outcome),
+        )?;
+        same(format_args!("the event of entry {index}"), result.event, event)?;
+        same(format_args!("the metrics after entry {index}"), *self.state.tally, counters)
+    }
+
+    /// Applies a request to both sides, and compares their changes of keys.
+    pub fn apply(&mut self, request: &InternalRaftRequest) -> Result<ApplyResult, String> {
+        self.index += 1;
+        let Pair { state, model, index, .. } = self;
+        let (entry, before, mut changes) = (entries::of_request(*index, request), model.revision, Vec::new());
+        let result = state.apply(&entry, &mut changes);
+        model.apply(&entry).map_err(|error| format!("{error:?}"))?;
+        same(
+            format_args!("the revision, auth revision and number of changes of entry {index}"),
+            (state.revision(), state.auth.revision(), changes.len()),
+            (model.revision, model.auth.revision, model.rows_after(before).count()),
+        )?;
+        for (Change { record, prev }, (revision, row)) in changes.iter().zip(model.rows_after(before)) {
+            let pair = (!record.is_tombstone()).then(|| record.to_kv());
+            same(
+                format_args!("a change of entry {index}"),
+                (record.revision(), record.key(), pair.as_ref(), prev.as_ref().map(Record::to_kv)),
+                (
+                    revision,
+                    &row.pair.key[..],
+                    (!row.is_tombstone).then_some(&row.pair),
+                    responses::prev_kv(model, revision.0, row),
+                ),
+            )?;
+        }
+        Ok(result)
+    }
+}
