@@ -67,6 +67,7 @@ pub fn play(context: &mut Context) -> Result<(), String> {
         for _ in 0..3 {
             life.suffer(rng).await?;
         }
+        life.refuse_deletes(rng).await;
         life.check_end().await
     })
 }

@@ -80,6 +80,14 @@ impl Life {
         self.endure(trouble.clone(), rng).await.map_err(|why| format!("{why} ({trouble:?})"))
     }
 
+    /// Leaves expired objects behind, for a later run of retention to find.
+    pub async fn refuse_deletes(&self, rng: &mut Rng) {
+        let error = if rng.coin() { StoreError::NotFound } else { StoreError::Failed("denied".into()) };
+        *self.bucket.fault.lock() = Some(Fault { methods: &[Delete], error, takes_effect: rng.coin() });
+        self.stage.sleep_ms(COPY_INTERVAL_MS).await;
+        *self.bucket.fault.lock() = None;
+    }
+
     fn draw(&self, rng: &mut Rng) -> Trouble {
         let fault = |rng: &mut Rng, methods: &[&'static [Method]]| {
             let methods = *rng.pick(methods);
