@@ -5,6 +5,9 @@ use bytes::Bytes;
 use core::ops::Range;
 use detcd_proto::{Message, etcdserverpb::WatchResponse};
 
+/// The encoded length of the `fragment` flag, which every fragment but the last has.
+const FLAG_BYTES: usize = 2;
+
 /// Splits `response` into fragments smaller than `bytes_max`, unless a single event is larger. All but the last have
 /// the `fragment` flag. As in etcd, a response stays whole if it fits or has a single event.
 pub fn split_into_fragments(
@@ -31,11 +34,11 @@ pub fn split_into_fragments(
 /// Returns the range of event indexes for each fragment; always at least one range. `header_len` is the encoded length
 /// of the response without events.
 fn fragment_ranges(event_lens: &[usize], header_len: usize, bytes_max: usize) -> Vec<Range<usize>> {
-    let fits = header_len + event_lens.iter().sum::<usize>() < bytes_max;
     let mut groups = Vec::new();
     let (mut begin, mut bytes) = (0, header_len);
     for (at, len) in event_lens.iter().enumerate() {
-        if !fits && at > begin && bytes + len >= bytes_max {
+        let flag_len = if at + 1 < event_lens.len() { FLAG_BYTES } else { 0 };
+        if at > begin && bytes + len + flag_len >= bytes_max {
             groups.push(begin..at);
             (begin, bytes) = (at, header_len);
         }
@@ -57,7 +60,7 @@ pub fn next_fragment(
     while let Some(mut after_tag) = rest.get(end + 1..) {
         let len = prost::decode_length_delimiter(&mut after_tag).expect("it was encoded here");
         let event_end = rest.len() - after_tag.len() + len;
-        if end > 0 && header_len + event_end >= bytes_max {
+        if end > 0 && header_len + event_end + FLAG_BYTES >= bytes_max {
             break;
         }
         end = event_end;

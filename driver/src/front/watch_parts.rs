@@ -57,12 +57,15 @@ impl LargeResponseEncoder {
             return Some(ResponsePart::Events(events.into()));
         }
         let (mut rest, mut prefix, mut visited) = (self.draft.clone(), self.prefix.clone(), 0);
-        while let Some(len) = rest.next_event_len() {
-            if *remaining_bytes > 0 && prefix.len() + *remaining_bytes + len >= self.bytes_max {
+        let mut next_len = rest.next_event_len();
+        while let Some(len) = next_len {
+            rest.advance(None);
+            next_len = rest.next_event_len();
+            let flag_len = next_len.map_or(0, |_| self.fragment_field.len());
+            if *remaining_bytes > 0 && prefix.len() + *remaining_bytes + len + flag_len >= self.bytes_max {
                 prefix.extend(self.fragment_field);
                 break;
             }
-            rest.advance(None);
             (*remaining_bytes, visited) = (*remaining_bytes + len, visited + 1);
             if visited % limits.watch_fan_out_changes == 0 {
                 rt.yield_now().await;
