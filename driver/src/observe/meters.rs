@@ -424,7 +424,11 @@ impl Meters {
         took: Span,
     ) {
         let has_failed = outcome.is_err_and(|error| {
-            is_timeout(error) || matches!(error, ClientError::ProposalDropped | ClientError::Stopped)
+            is_timeout(error)
+                || matches!(
+                    error,
+                    ClientError::ProposalDropped | ClientError::DeadlineExceeded | ClientError::Stopped
+                )
         });
         if let Some(meter) = operation.and_then(|operation| self.request_durations.get(operation)) {
             meter.for_outcome(!has_failed).observe(took);
