@@ -78,6 +78,7 @@ impl Hub {
         }
     }
 
+    #[cfg(test)]
     pub fn watcher_count(&self) -> usize {
         self.watcher_count
     }
