@@ -26,6 +26,7 @@ mod net;
 mod nodes;
 mod old_names;
 mod oneshot;
+pub mod overrides;
 mod panics;
 mod runtime;
 mod sleep;

@@ -72,12 +72,13 @@ impl Nodes {
             Box::pin(async move {
                 let (slot, life) = (sim.member(), sim.life_number());
                 let config = config(slot);
+                let auth = sim.handle().enter(|world| world.overrides.auth.clone());
                 let node = if sim.is_queued() {
-                    let (node, turns) = detcd_driver::start_polled(sim.clone(), config).await?;
+                    let (node, turns) = detcd_driver::start_polled_with(sim.clone(), config, auth).await?;
                     sim.drive(turns);
                     node
                 } else {
-                    detcd_driver::start(sim.clone(), config).await?
+                    detcd_driver::start_with(sim.clone(), config, auth).await?
                 };
                 let serving = node.clone();
                 sim.serve_peers(Arc::new(move |call| {

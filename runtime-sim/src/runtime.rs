@@ -9,7 +9,9 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{Line, Moment, Replica, raft::trace::Step};
-use detcd_driver::{ArchiveTarget, Fault, Level, Milestone, Runtime, recorder::RecordingOptions};
+use detcd_driver::{
+    ArchiveTarget, Fault, Level, Milestone, RequestStep, Runtime, recorder::RecordingOptions,
+};
 use std::{
     future::{Future, pending},
     pin::Pin,
@@ -76,6 +78,14 @@ impl Sim {
 
     /// Sets how calls of peers are answered.
     pub fn serve_peers(&self, serve: Serve) {
+        let member = self.life.member;
+        let serve: Serve = match self.handle.enter(|world| world.overrides.rewrite_response.clone()) {
+            None => serve,
+            Some(rewrite) => Arc::new(move |call| {
+                let (response, rewrite) = (serve(call), rewrite.clone());
+                Box::pin(async move { rewrite(member, response.await) })
+            }),
+        };
         self.handle.enter(|world| world.set_serve(&self.life, serve));
     }
 
@@ -171,6 +181,21 @@ impl Runtime for Sim {
                 world.observe(&WorldEvent::Noted { member, line: &line });
             }
         });
+    }
+
+    fn announce(&self, line: Line) {
+        if self.handle.enter(|world| world.overrides.logs_announcements) {
+            self.log(Level::Info, line);
+        }
+    }
+
+    fn note_steps(&self, ended: &[(RequestStep, Moment)]) {
+        self.handle
+            .enter(|world| world.overrides.request_steps.iter_mut().for_each(|steps| steps.extend(ended)));
+    }
+
+    fn memory_used(&self) -> Option<u64> {
+        self.handle.enter(|world| world.overrides.memory_used)
     }
 
     fn traces_raft(&self) -> bool {

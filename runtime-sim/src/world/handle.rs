@@ -66,6 +66,7 @@ impl WorldHandle {
             traces_raft: false,
             only_checker: None,
             is_in_epilogue: false,
+            overrides: Default::default(),
         };
         let handle = WorldHandle { world: Arc::new(Mutex::new(world)), engine };
         match &handle.engine {

@@ -23,6 +23,7 @@ use crate::{
     links::{Links, Weather},
     mailbox::Mailbox,
     net::Endpoint,
+    overrides::Overrides,
     timers::{Key, Timer, Timers},
     transcript::{Digest, Keep, Recorded, Transcript},
 };
@@ -208,6 +209,7 @@ pub struct World {
     pub only_checker: Option<&'static str>,
     /// The checks of the run are over, and a script stops and starts the members.
     pub is_in_epilogue: bool,
+    pub overrides: Overrides,
 }
 
 impl World {
