@@ -92,7 +92,7 @@ fn write(world: &mut World, slot: Slot, files: &[(String, Vec<u8>)]) {
     }
 }
 
-fn directory(founding: MemberFiles) -> Vec<(String, Vec<u8>)> {
+pub fn directory(founding: MemberFiles) -> Vec<(String, Vec<u8>)> {
     let MemberFiles { view, log_position, segment: (segment, log), snap: (name, snap_file), .. } = founding;
     vec![
         (format!("{}/{}", snap::SNAP_DIR, snap::BACKEND_FILE), image(view, &log_position)),
@@ -101,7 +101,7 @@ fn directory(founding: MemberFiles) -> Vec<(String, Vec<u8>)> {
     ]
 }
 
-fn image(view: View, log_position: &LogPosition) -> Vec<u8> {
+pub fn image(view: View, log_position: &LogPosition) -> Vec<u8> {
     let (mut image, mut bytes) = (Image::new(view, log_position), Vec::new());
     while image.write_next(1 << 20, &mut bytes) {}
     bytes
