@@ -59,26 +59,20 @@ const OTHERS: &[&str] = &[
     "AuthUserListRequest",
     "AuthRoleGetRequest",
     "AuthRoleListRequest",
+    // The scenarios of `check/scenarios/api`.
+    "CompactionRequest",
+    "HashKVRequest",
+    "MemberListRequest",
+    "AlarmRequest",
+    "DefragmentRequest",
+    "HashRequest",
+    "SnapshotRequest",
+    "DowngradeRequest",
+    "UserAddOptions",
 ];
-
-const ONLY_REFUSED: &str = "only clients without the right make this call";
-const BY_SERVER: &str = "the server fills it in";
 
 /// Fields, or whole messages, that no simulated client sends, and the reason.
-const LEFT_OUT: &[(&str, &str)] = &[
-    ("CompactionRequest.physical", "it delays the answer, and changes nothing else"),
-    ("HashKVRequest.revision", "the final checks hash the newest revision"),
-    ("MemberListRequest", "checkers read the member list from each member's state"),
-    ("AlarmRequest", "members raise and clear alarms by themselves (profile `space`)"),
-    ("DefragmentRequest", "there is no file to defragment"),
-    ("HashRequest", ONLY_REFUSED),
-    ("SnapshotRequest", "profile `restore` writes its snapshots itself"),
-    ("DowngradeRequest", ONLY_REFUSED),
-    ("AuthUserAddRequest.options", "every simulated user has a password"),
-    ("UserAddOptions", "every simulated user has a password"),
-    ("AuthUserAddRequest.hashedPassword", BY_SERVER),
-    ("AuthUserChangePasswordRequest.hashedPassword", BY_SERVER),
-];
+const LEFT_OUT: &[(&str, &str)] = &[("AuthUserAddRequest.hashedPassword", "the server fills it in")];
 
 /// The number of requests that are drawn for each kind of operation.
 const REQUESTS: u64 = 4_000;

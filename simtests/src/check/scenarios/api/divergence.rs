@@ -1,0 +1,204 @@
+//! Members are restored from different snapshots, and the corruption checks must name the right members.
+use super::{
+    requests::{compact, entry, message, put},
+    rig::{Check, Node, Rig, ensure, ensure_eq},
+};
+use crate::{check::scenarios::Scenario, world::origin};
+use detcd_core::{
+    ClientError, Config, MemberId, Span,
+    corruption::{CorruptionVerdict, PeerState, find_corrupt},
+    state::State,
+};
+use detcd_proto::etcdserverpb as pb;
+use detcd_runtime_sim::{Rng, Slot, founder};
+
+pub const SCENARIO: Scenario = Scenario {
+    name: "divergence",
+    rule: "the alarm CORRUPT names exactly the members that differ from the quorum, and they do not start",
+    share: 7,
+    expected: &["divergence: an alarm", "divergence: a start is refused"],
+    play: |context| Rig::play(context, MEMBERS, play),
+};
+
+const MEMBERS: usize = 3;
+const INTERVAL: Span = Span::secs(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Data {
+    Intact,
+    /// The last value has this length instead of 0.
+    Altered(usize),
+    LacksChange,
+    ExtraChange,
+    /// Has more changes, and has compacted the revision of its peers.
+    ExtraCompaction,
+    /// Was restored from a snapshot with only this many changes.
+    Unrestored(u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trigger {
+    Periodic,
+    Compaction,
+    Start,
+}
+
+async fn play(rig: &Rig, rng: &mut Rng) -> Check {
+    (0..40).try_for_each(|_| check_verdict(rng))?;
+    let trigger = *rng.pick(&[Trigger::Periodic, Trigger::Periodic, Trigger::Compaction, Trigger::Start]);
+    let (data, blamed) = draw(trigger, rng);
+    let config = Config {
+        corrupt_check_interval: (trigger == Trigger::Periodic).then_some(INTERVAL),
+        compact_hash_check_interval: (trigger == Trigger::Compaction).then_some(INTERVAL),
+        ..rig.config(MEMBERS)
+    };
+    (0..MEMBERS).try_for_each(|slot| rig.restore(slot, &config, &data[slot].snapshot(&config)))?;
+    rig.start(&config);
+    let nodes = [rig.ready(0).await?, rig.ready(1).await?, rig.ready(2).await?];
+    let leads = |node: &Node| node.latest().raft_status.leader == Some(node.config().me.id);
+    let leader = nodes.iter().position(leads).ok_or("a healthy cluster has no leader")?;
+    let (node, case) = (&nodes[leader], format!("{trigger:?} of {data:?}, led by m{}", leader + 1));
+    if trigger != Trigger::Periodic {
+        let revision = node.put(put(0, 1)).await?.header.unwrap_or_default().revision;
+        if trigger == Trigger::Start {
+            return check_start(rig, config, &data, leader, rng).await;
+        }
+        node.compact(compact(revision)).await?;
+    }
+    let finished = if trigger == Trigger::Periodic {
+        "finished peer corruption check"
+    } else {
+        "finished compaction hash check"
+    };
+    // The second check must not repeat the alarm. Equal compactions are compared only once.
+    let checks = if blamed.is_empty() && trigger == Trigger::Compaction { 1 } else { 2 };
+    let is_done =
+        || rig.logged(leader, finished) >= checks && node.latest().view.alarms.len() >= blamed.len();
+    rig.until(format_args!("the check finishes: {case}"), is_done).await?;
+    let alarms =
+        blamed.iter().map(|id| pb::AlarmMember { member_id: id.0, alarm: pb::AlarmType::Corrupt.into() });
+    ensure_eq(&case, node.alarm(Default::default()).await?.alarms, alarms.collect())?;
+    for id in &blamed {
+        rig.count("divergence: an alarm");
+        let slot = (0..MEMBERS).find(|slot| founder(*slot).id == *id);
+        ensure_eq(
+            format_args!("advice on {id} in {case}"),
+            rig.logged(leader, &slot.map_or("No majority agrees".into(), advice)),
+            1,
+        )?;
+    }
+    ensure("only the leader checks", rig.logged((leader + 1) % MEMBERS, finished) == 0)?;
+    ensure_eq("a write", node.put(put(0, 1)).await.err(), blamed.first().map(|_| ClientError::Corrupt))
+}
+
+/// The data of each member, and the sorted IDs that the alarms must name.
+fn draw(trigger: Trigger, rng: &mut Rng) -> (Vec<Data>, Vec<MemberId>) {
+    use Data::{Altered, ExtraChange, ExtraCompaction, Intact, LacksChange, Unrestored};
+    let unrestored = Unrestored(rng.below(2) * 3);
+    let mut cases = vec![[Intact; 2], [Altered(1), Altered(2)]];
+    cases.extend([Altered(1), LacksChange, ExtraChange, unrestored].map(|damaged| [damaged, Intact]));
+    if trigger == Trigger::Periodic {
+        cases.extend([[ExtraCompaction, Intact], [unrestored; 2]]);
+    }
+    let [first, second] = *rng.pick(&cases);
+    let data = rng.shuffled(vec![first, second, Intact]);
+    let mut blamed =
+        Vec::from_iter((0..MEMBERS).filter(|slot| data[*slot] != Intact).map(|slot| founder(slot).id));
+    blamed.sort();
+    (data, if second == Altered(2) { vec![MemberId(0)] } else { blamed })
+}
+
+/// Restarts a follower with the initial check. It halts only if it is certain that no quorum shares its data.
+async fn check_start(rig: &Rig, config: Config, data: &[Data], leader: Slot, rng: &mut Rng) -> Check {
+    let followers = rng.shuffled(Vec::from_iter((0..MEMBERS).filter(|slot| *slot != leader)));
+    let (me, other, is_other_down) = (followers[0], followers[1], rng.permille(300));
+    rig.settle().await;
+    rig.enter(|world| {
+        world.crash(me);
+        if is_other_down {
+            world.fail_permanently(other);
+        }
+    });
+    rig.start(&Config { initial_corrupt_check: true, ..config });
+    let blame = |slot: Slot| format!("Warn found data inconsistency of peers members={}", founder(slot).id);
+    let verdict = match (data[me] == data[leader], data[me] == data[other]) {
+        (true, _) if is_other_down => "initial corruption checking found nothing".to_owned(),
+        (false, _) if is_other_down => "Warn found data inconsistency with a peer".to_owned(),
+        (true, true) => "initial corruption checking passed".to_owned(),
+        (true, false) => blame(other),
+        (false, true) => blame(leader),
+        (false, false) => advice(me),
+    };
+    // A peer without the restored data is blamed without a quorum.
+    let verdict = if matches!(data[leader], Data::Unrestored(_)) { blame(leader) } else { verdict };
+    rig.until(format_args!("m{} of {data:?} logs `{verdict}`", me + 1), || rig.logged(me, &verdict) > 0)
+        .await?;
+    if verdict == advice(me) {
+        rig.count("divergence: a start is refused");
+        return rig.ensure_logged(me, "Halt");
+    }
+    rig.within(1_000, rig.ready(me)).await.ok_or("a member does not serve after its initial check")?.map(drop)
+}
+
+fn advice(slot: Slot) -> String {
+    let member = founder(slot);
+    format!("etcdctl member replace {} {}", member.id, member.peer_urls[0])
+}
+
+impl Data {
+    fn snapshot(self, config: &Config) -> Vec<u8> {
+        // More changes than the new cluster's log gets entries, which is how members recognize a restore.
+        const CHANGES: u64 = 30;
+        let (changes, last_len) = match self {
+            Data::Intact => (CHANGES, 0),
+            Data::Altered(len) => (CHANGES, len),
+            Data::LacksChange => (CHANGES - 1, 0),
+            Data::ExtraChange | Data::ExtraCompaction => (CHANGES + 1, 0),
+            Data::Unrestored(changes) => (changes, 0),
+        };
+        let mut state = State::new(config);
+        for index in 1..=changes {
+            let put = Some(put(index, if index == changes { last_len } else { 0 }));
+            state.apply(&entry(index, &message!(pb::InternalRaftRequest { put })), &mut Vec::new());
+        }
+        let mut view = state.view();
+        if self == Data::ExtraCompaction {
+            view.keyspace = view.keyspace.with_bumped_revision(1).expect("the revision is small");
+        }
+        origin::image(view, &Default::default())
+    }
+}
+
+/// The verdict for larger clusters, without a world. Each member has one of three hashes, or does not respond.
+fn check_verdict(rng: &mut Rng) -> Check {
+    const INCOMPLETE: u32 = 2;
+    let ids = Vec::from_iter((1..=rng.between(1, 6)).map(MemberId));
+    let me = *rng.pick(&ids);
+    let states = [
+        PeerState::Same,
+        PeerState::Same,
+        PeerState::DifferentHash(1),
+        PeerState::MissingChanges(INCOMPLETE),
+        PeerState::Unknown,
+    ];
+    let all = Vec::from_iter(
+        ids.iter().map(|&id| (id, if id == me { PeerState::Same } else { *rng.pick(&states) })),
+    );
+    let with = |test: &dyn Fn(PeerState) -> bool| {
+        Vec::from_iter(all.iter().filter(|(_, state)| test(*state)).map(|(id, _)| *id))
+    };
+    let differing = |from| with(&|state| state != from && state != PeerState::Unknown);
+    let majority = states[..4].iter().find(|held| 2 * with(&|state| state == **held).len() > all.len());
+    let has_silent = !with(&|state| state == PeerState::Unknown).is_empty();
+    let incomplete = with(&|state| state == PeerState::MissingChanges(INCOMPLETE));
+    let expected = match (differing(PeerState::Same).is_empty(), majority) {
+        (true, _) if has_silent => CorruptionVerdict::NoMismatchYet,
+        (true, _) => CorruptionVerdict::Equal,
+        (false, Some(majority)) => CorruptionVerdict::Corrupt(differing(*majority)),
+        (false, None) if has_silent => CorruptionVerdict::Inconclusive,
+        (false, None) if incomplete.is_empty() => CorruptionVerdict::NoMajority,
+        (false, None) => CorruptionVerdict::Corrupt(incomplete),
+    };
+    let peers = rng.shuffled(Vec::from_iter(all.iter().copied().filter(|(id, _)| *id != me)));
+    ensure_eq(format_args!("the verdict of {me} on {peers:?}"), find_corrupt(me, &peers), expected)
+}
