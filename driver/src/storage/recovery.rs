@@ -275,6 +275,13 @@ async fn load_checkpoint<R: Runtime>(
     if let Some(index) = detect_lost_wal_tail(&dir, wal) {
         return Err(recovery_errors::lost_tail_error(wal, index));
     }
+    // A hard state is written before any checkpoint. Without this check, the member would start empty and discard them.
+    let backend_index = backend.and_then(|backend| backend.last_applied).map(|position| position.index);
+    if wal.hard_state.term == 0
+        && let Some(index @ 1..) = dir.images.keys().copied().chain(backend_index).max()
+    {
+        return Err(recovery_errors::lost_tail_error(wal, index));
+    }
     let checkpoint_index = restored.as_ref().map_or(0, |restored| restored.log_position.index);
     let recoverable_index = checkpoint_index.max(wal.last_index());
     // The backend file written at shutdown covers only durable entries. If it is ahead of the WAL, the WAL has lost its
