@@ -178,6 +178,7 @@ async fn load_checkpoint<R: Runtime>(
         dir.backend = BackendStatus::Unread;
     }
     let has_backend_checksums = names.iter().any(|name| name == snap::BACKEND_CHECKSUMS_FILE);
+    let has_files = !names.is_empty();
     for name in names {
         let path = format!("{}/{name}", files::SNAP_DIR);
         match FileKind::parse(&name) {
@@ -343,6 +344,8 @@ async fn load_checkpoint<R: Runtime>(
     }
     let emptied = match disposition.filter(|_| !config.bugs.has(SeededBug::StaleBackendStays)) {
         Some(disposition) => backend_file::replace_with_empty(rt.disk(), disposition).await,
+        // The previous process may have died after it emptied `db`, and before it made that durable.
+        None if has_files => rt.disk().sync_dir(files::SNAP_DIR).await,
         None => Ok(()),
     };
     match emptied {
