@@ -8,7 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{
-    Input, Line, View,
+    Input, Line, MemoryBudget, View,
     checkpoint::{LoadedState, LogPosition, snap},
     replica::RestoredState,
     store::HeapUsage,
@@ -92,7 +92,7 @@ impl<R: Runtime> SnapshotInstaller<R> {
         let SnapshotMetadata { conf_state, index, term } = snapshot;
         let snapshot_position = LogPosition { index, term, conf_state };
         if let (Some(heap), Some(budget)) = (excess, self.writer.config.memory)
-            && (heap.index_bytes + heap.value_bytes > budget.state || log_position != snapshot_position)
+            && (!fits_after_restart(heap, budget) || log_position != snapshot_position)
         {
             return Err(budget.over_limit_message(heap, &view));
         }
@@ -171,4 +171,11 @@ impl<R: Runtime> SnapshotInstaller<R> {
         // Ignore errors: the file may have been renamed, and the next startup removes leftovers.
         self.rt.disk().remove(&temporary_path(transfer_id)).await.ok();
     }
+}
+
+/// Whether a new process can load a state of this size. Loading sorts the records, in at most two thirds of the memory of
+/// their trees.
+fn fits_after_restart(heap: HeapUsage, budget: MemoryBudget) -> bool {
+    let bytes = heap.index_bytes + heap.value_bytes;
+    bytes <= budget.state && bytes + heap.tree_bytes / 3 * 2 <= budget.loading_bytes_max()
 }
