@@ -22,8 +22,10 @@ pub async fn write_at_shutdown<R: Runtime>(rt: &R, config: &Arc<Config>, view: V
     rt.spawn_pinned("stop-copy", async move {
         let written = write(&writer, &config, Image::new(view, &position), deadline).await;
         if written.is_err() {
-            // If this fails, the next start removes the temporary file.
-            writer.disk().remove(&files::temp_path(&files::backend_path())).await.ok();
+            // If this fails, the next start removes the temporary files.
+            for path in [files::backend_path(), files::backend_checksums_path()] {
+                writer.disk().remove(&files::temp_path(&path)).await.ok();
+            }
         }
         done.push_completion(written);
     });

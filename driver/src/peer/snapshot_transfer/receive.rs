@@ -225,7 +225,10 @@ impl<R: Runtime> Receiver<R> {
                 && partial.checksummer.rewind_to(skipped.bytes)
                 && partial.checksummer.clone().finish().image_prefix() == skipped;
             if is_same && skipped.bytes > 0 {
-                disk.rename(&temporary_path(partial.number), &path).await?;
+                if let Err(error) = disk.rename(&temporary_path(partial.number), &path).await {
+                    self.remove(partial.number).await;
+                    return Err(error.into());
+                }
                 *checksummer = partial.checksummer;
             } else {
                 self.remove(partial.number).await;
