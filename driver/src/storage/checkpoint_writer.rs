@@ -120,10 +120,11 @@ impl<R: Runtime> CheckpointWriter<R> {
     pub async fn remove_failed(&self, log_position: &LogPosition) {
         let index = log_position.index;
         // The `.snap` file is renamed last. If it exists, the checkpoint was complete before this attempt to
-        // write it again.
+        // write it again. Assume so if the listing fails, as with EMFILE: this may be the only checkpoint.
         let snap_path = files::snap(log_position.term, index);
-        let names = self.list(files::SNAP_DIR).await;
-        let is_complete = names.iter().any(|name| snap_path == format!("{}/{name}", files::SNAP_DIR));
+        let names = self.rt.disk().list(files::SNAP_DIR).await.ok();
+        let is_complete = names
+            .is_none_or(|names| names.iter().any(|name| snap_path == format!("{}/{name}", files::SNAP_DIR)));
         for name in [snap_path, files::checksums_path(index), files::image_path(index)] {
             if !self.config.bugs.has(SeededBug::FailedCheckpointStays) {
                 self.remove(&files::temp_path(&name)).await;
