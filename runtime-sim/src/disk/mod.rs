@@ -12,6 +12,7 @@
 //! Folders are durable as soon as they are created.
 mod faults;
 mod flipped;
+mod injector;
 mod pages;
 mod port;
 mod space;
@@ -19,6 +20,7 @@ mod world;
 
 pub use faults::{Knobs, Loss};
 pub use flipped::Flip;
+pub use injector::{CallSite, INJECTED, Injection, Injector, path_pattern};
 pub use port::{SimDisk, SimFile};
 pub use space::Space;
 
@@ -101,6 +103,7 @@ pub struct DiskContents {
     folders: BTreeSet<String>,
     pub knobs: Knobs,
     pub space: Space,
+    pub injector: Option<Injector>,
     /// Files whose synced data was damaged.
     damaged: BTreeSet<Inode>,
     /// A power loss took data that a sync had reported as durable.
@@ -279,8 +282,8 @@ impl DiskContents {
         self.names.iter().map(|(name, &inode)| (name.clone(), self.files[inode].cached.clone())).collect()
     }
 
-    /// Adds durable files to an empty disk.
-    pub(crate) fn fill(&mut self, files: BTreeMap<String, Vec<u8>>) {
+    /// Adds durable files under names that are not in use.
+    pub fn fill(&mut self, files: BTreeMap<String, Vec<u8>>) {
         for (name, bytes) in files {
             let inode = self.open(&name);
             self.append(inode, bytes.into());

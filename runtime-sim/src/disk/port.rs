@@ -35,6 +35,13 @@ impl AsRef<[u8]> for Mapped {
 }
 
 impl SimDisk {
+    fn intercept(&self, method: &'static str, path: &str) -> io::Result<()> {
+        let SimDisk { handle, life } = self;
+        handle.enter(
+            |world| if world.is_alive(life) { world.intercept(life.member, method, path) } else { Ok(()) },
+        )
+    }
+
     /// Changes the disk at once, and returns when the operation has taken its time.
     async fn operate<T>(&self, begin: impl FnOnce(&mut World, usize) -> Option<(T, u64)>) -> T {
         let begun = self.handle.enter(|world| {
@@ -71,6 +78,7 @@ impl Disk for SimDisk {
     type File = SimFile;
 
     async fn open(&self, name: &str) -> io::Result<SimFile> {
+        self.intercept("open", name)?;
         let inode =
             self.name_operation("open", name, |world, member| world.disk_mut(member).open(name)).await;
         let holder = self.handle.enter(|world| world.disk_mut(self.life.member).hold(inode, name));
@@ -78,10 +86,12 @@ impl Disk for SimDisk {
     }
 
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        self.intercept("list", folder)?;
         Ok(self.name_operation("list", folder, |world, member| world.disk_mut(member).list(folder)).await)
     }
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.intercept("rename", from)?;
         let found = self
             .name_operation("rename", to, |world, member| {
                 let found = world.disk_mut(member).rename(from, to);
@@ -93,6 +103,7 @@ impl Disk for SimDisk {
     }
 
     async fn remove(&self, name: &str) -> io::Result<()> {
+        self.intercept("remove", name)?;
         let found = self
             .name_operation("remove", name, |world, member| {
                 let found = world.disk_mut(member).remove(name);
@@ -104,12 +115,14 @@ impl Disk for SimDisk {
     }
 
     fn usage(&self, folder: &str) -> io::Result<DirUsage> {
+        self.intercept("usage", folder)?;
         self.handle
             .enter(|world| world.disk(self.life.member).usage(folder))
             .ok_or(io::ErrorKind::Unsupported.into())
     }
 
     async fn sync_dir(&self, folder: &str) -> io::Result<()> {
+        self.intercept("sync_dir", folder)?;
         let (sender, mut done) = oneshot();
         self.operate(|world, member| {
             let (safe, told) = world.sync_ends(member);
@@ -142,13 +155,15 @@ impl Disk for SimDisk {
     }
 }
 
-impl File for SimFile {
-    async fn len(&mut self) -> io::Result<u64> {
-        let inode = self.inode;
-        Ok(self.disk.operate(|world, member| Some((world.disk_mut(member).len(inode), world.now()))).await)
+impl SimFile {
+    fn intercept(&self, method: &'static str) -> io::Result<()> {
+        let SimDisk { handle, life } = &self.disk;
+        handle.enter(|world| {
+            if world.is_alive(life) { world.intercept_file(life.member, method, self.inode) } else { Ok(()) }
+        })
     }
 
-    async fn read_at(&mut self, offset: u64, len: usize) -> io::Result<Bytes> {
+    async fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
         let inode = self.inode;
         let bytes = self.disk.operate(|world, member| {
             let disk = world.disk(member);
@@ -164,20 +179,47 @@ impl File for SimFile {
         bytes.await
     }
 
-    async fn mmap(&mut self) -> io::Result<Bytes> {
+    async fn map(&self, method: &'static str) -> io::Result<Bytes> {
         // Some file systems have no mapped files. A disk of a fixed size keeps its kind, on which a memory limit relies.
         let SimDisk { handle, life } = &self.disk;
-        if life.number.is_multiple_of(4) && handle.enter(|world| world.disk(life.member).space.size.is_none())
-        {
+        let is_supported = handle.enter(|world| {
+            let disk = world.disk(life.member);
+            let by_default =
+                method == "mmap" && (!life.number.is_multiple_of(4) || disk.space.size.is_some());
+            disk.injector.as_ref().map_or(by_default, |injector| injector.has_mmap)
+        });
+        if !is_supported {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        let bytes = self.read_at(0, usize::MAX).await?;
+        self.intercept(method)?;
+        let bytes = self.read(0, usize::MAX).await?;
         let bytes = self.disk.handle.enter(|world| world.map(self.disk.life.member, self.inode, bytes));
         Ok(Bytes::from_owner(Mapped {
             bytes,
             _life: self.disk.life.mapped.clone(),
             _holder: self.holder.clone(),
         }))
+    }
+}
+
+impl File for SimFile {
+    async fn len(&mut self) -> io::Result<u64> {
+        self.intercept("len")?;
+        let inode = self.inode;
+        Ok(self.disk.operate(|world, member| Some((world.disk_mut(member).len(inode), world.now()))).await)
+    }
+
+    async fn read_at(&mut self, offset: u64, len: usize) -> io::Result<Bytes> {
+        self.intercept("read_at")?;
+        self.read(offset, len).await
+    }
+
+    async fn mmap(&mut self) -> io::Result<Bytes> {
+        self.map("mmap").await
+    }
+
+    async fn mmap_for_random_reads(&mut self) -> io::Result<Bytes> {
+        self.map("mmap_for_random_reads").await
     }
 
     async fn append(&mut self, bytes: Bytes) -> io::Result<()> {
@@ -203,6 +245,7 @@ impl File for SimFile {
     }
 
     async fn truncate(&mut self, len: u64) -> io::Result<()> {
+        self.intercept("truncate")?;
         let (inode, life) = (self.inode, self.disk.life.clone());
         self.disk
             .operate(|world, member| {

@@ -21,6 +21,14 @@ impl World {
     }
 
     pub(crate) fn append(&mut self, member: Slot, file: Inode, bytes: Bytes) -> io::Result<()> {
+        if let Err(error) = self.intercept_file(member, "append", file) {
+            self.members[member].disk.fail_append(
+                file,
+                bytes,
+                self.generators.machine(Choice::AppendFault, member),
+            );
+            return Err(error);
+        }
         let (disk, disk_rng) =
             (&mut self.members[member].disk, self.generators.machine(Choice::AppendFault, member));
         let full = disk.knobs.full || disk.is_in_full_folder(file) || disk.overflows(file, bytes.len());
@@ -36,6 +44,10 @@ impl World {
     }
 
     pub(crate) fn sync(&mut self, member: Slot, file: Inode) -> io::Result<()> {
+        if let Err(error) = self.intercept_file(member, "sync", file) {
+            self.members[member].disk.fail_sync(file, self.generators.machine(Choice::SyncFault, member));
+            return Err(error);
+        }
         let (disk, disk_rng) =
             (&mut self.members[member].disk, self.generators.machine(Choice::SyncFault, member));
         if disk.knobs.sync_lies {

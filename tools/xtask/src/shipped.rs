@@ -76,7 +76,9 @@ pub fn range(node: &impl Spanned) -> Range<usize> {
 fn is_for_tests(attributes: &[Attribute]) -> bool {
     let conditions = attributes.iter().filter(|it| it.path().is_ident("cfg"));
     let mut conditions = conditions.filter_map(|it| Some(it.meta.require_list().ok()?.tokens.to_string()));
-    conditions.any(|condition| condition == "test" || condition.starts_with("feature"))
+    conditions.any(|condition| {
+        condition == "test" || condition.starts_with("feature") || condition.starts_with("any (test")
+    })
 }
 
 /// The value of a condition in a build without seeded bugs, if that decides it.
