@@ -1,10 +1,13 @@
 //! Runs `etcdutl salvage` at the end of a run: on every WAL that a fault has damaged, and in some runs on damaged copies of
 //! an intact WAL.
 mod damage;
+mod generated;
 mod history;
 mod oracle;
 #[cfg(test)]
 mod tests;
+
+pub use generated::check_generated;
 
 use self::{history::Segments, oracle::Written};
 use super::checkers::WrittenLogs;

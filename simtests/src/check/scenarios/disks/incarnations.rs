@@ -1,0 +1,106 @@
+//! Meets the member with peers that remember another past (docs/internals/adr/0016-incarnations.md).
+use super::{
+    bench::{self, Bench, ELECTION_MS, MEMBER, PEER},
+    data::Directory,
+    peer::{TERM, message},
+};
+use crate::check::scenarios::{Context, Stage};
+use detcd_driver::{OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
+use detcd_proto::raftpb::{Message, MessageType as T};
+use detcd_runtime_sim::{Rng, founder};
+
+pub fn play(context: &mut Context) -> Result<(), String> {
+    bench::run(context, 2, async |bench, rng| {
+        for has_started in [None, Some(false), Some(true)] {
+            for is_leader in [false, true] {
+                let met = meet_etcd(bench, has_started, is_leader).await;
+                met.map_err(|why| {
+                    format!("{why} (etcd leads: {is_leader}, knows the member: {has_started:?})")
+                })?;
+            }
+        }
+        meet_other_histories(bench, rng).await
+    })
+}
+
+/// etcd sends no incarnations, so a blank member asks it whether a member with this ID has run before.
+async fn meet_etcd(bench: &mut Bench, has_started: Option<bool>, is_leader: bool) -> Result<(), String> {
+    bench.reset(&Directory::default());
+    let members = |has_started| {
+        if has_started { vec![founder(MEMBER), founder(PEER)] } else { Stage::config(PEER, 2).bootstrap }
+    };
+    bench.peer.script.lock().members = has_started.map(members);
+    bench.boot().await?;
+    let (request, response) = match is_leader {
+        true => (message(T::MsgHeartbeat, TERM), T::MsgHeartbeatResp),
+        false => (Message { log_term: 2, index: 9, ..message(T::MsgVote, TERM) }, T::MsgVoteResp),
+    };
+    let responds = bench.responds(&request, response).await;
+    ensure!(
+        responds == has_started.map_or(is_leader, |has_started| !has_started),
+        "a blank member responds: {responds}"
+    );
+    let halts = bench.halt().is_some_and(|why| why.contains("already been bootstrapped"));
+    ensure!(halts == (has_started == Some(true)), "a blank member halts: {halts}");
+    if responds {
+        // Only after following a leader can the member have published its own URLs.
+        bench.peer.script.lock().members = Some(members(true));
+        let responds = bench.responds(&message(T::MsgHeartbeat, TERM + 1), T::MsgHeartbeatResp).await;
+        ensure!(responds == is_leader, "the member follows a later leader that knows it: {responds}");
+    }
+    Ok(())
+}
+
+async fn meet_other_histories(bench: &mut Bench, rng: &mut Rng) -> Result<(), String> {
+    let restored = Directory::restored(2);
+    bench.reset(&restored);
+    bench.boot().await?;
+    ensure!(
+        !follows(bench, 10, 3 + rng.below(1000)).await,
+        "the member follows a leader that knows its earlier directory"
+    );
+    check_reported(bench, OLD_DATA_ELSEWHERE, "two histories").await?;
+    ensure!(!follows(bench, 0, 0).await, "a message without incarnations passes a conflict");
+    introduce_peer(bench).await?;
+    bench.check_durability().await?;
+    check_peer_is_remembered(bench).await?;
+
+    bench.reset(&restored);
+    bench.boot().await?;
+    bench.peer.script.lock().follows_at = Some(rng.between(20, 1000));
+    check_reported(bench, OLD_DATA_ELSEWHERE, "two histories").await?;
+    ensure!(
+        !follows(bench, 10, 0).await && bench.peer.script.lock().heard.is_empty(),
+        "the member talks to a peer that is ahead"
+    );
+    ensure!(bench.node().latest().raft_status.term < TERM, "the member listens to a peer that is ahead");
+    bench.stage.count("incarnations: a peer is ahead");
+    Ok(())
+}
+
+pub async fn introduce_peer(bench: &Bench) -> Result<(), String> {
+    ensure!(follows(bench, 10, 0).await, "the member ignores a leader without a conflict");
+    bench.stage.sleep_ms(ELECTION_MS / 4).await;
+    Ok(())
+}
+
+pub async fn check_peer_is_remembered(bench: &Bench) -> Result<(), String> {
+    ensure!(!follows(bench, 11, 0).await, "the member follows a leader that has lost its data");
+    check_reported(bench, PEER_LOST_DATA, "a peer has lost its data").await
+}
+
+/// Sends heartbeats with the peer's incarnation and the incarnation that it expects; 0 is none.
+async fn follows(bench: &Bench, sender: u64, expected: u64) -> bool {
+    let heartbeat = Message { vote: sender << 32 | expected, ..message(T::MsgHeartbeat, TERM) };
+    bench.responds(&heartbeat, T::MsgHeartbeatResp).await
+}
+
+async fn check_reported(bench: &Bench, error: &str, line: &str) -> Result<(), String> {
+    bench.until("one log line about the conflict", async || bench.logged(line) == 1).await?;
+    let errors = bench.node().status().await.map_err(|error| error.to_string())?.errors;
+    ensure!(
+        errors.contains(&format!("{error}{}", founder(PEER).id)),
+        "the status lacks the conflict: {errors:?}"
+    );
+    Ok(())
+}
