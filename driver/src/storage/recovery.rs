@@ -487,7 +487,9 @@ pub async fn owner(disk: &impl Disk) -> Result<Option<(MemberId, ClusterId)>, Fa
     let Some(first) = names.iter().filter_map(|name| SegmentName::parse(name)).min() else {
         // Refuse a checkpoint without a WAL: starting a new WAL would silently discard the state.
         let names = disk.list(files::SNAP_DIR).await.map_err(io_fault("listing", files::SNAP_DIR))?;
-        let has_image = names.iter().any(|name| snap::parse_image_name(name).is_some());
+        // Its checksums count too: the next start would take them for proof of a lost WAL tail.
+        let has_image =
+            names.iter().any(|name| snap::parse_image_name(name.trim_end_matches(".sums")).is_some());
         let has_state = has_image || has_backend(disk, &names).await?;
         return if has_state { Err(recovery_errors::missing_wal_error()) } else { Ok(None) };
     };
