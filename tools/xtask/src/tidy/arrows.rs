@@ -64,7 +64,7 @@ const PROGRAMS: &[&[&str]] = &[
 
 /// The order of the data. `api_fields` is a test.
 const SIMULATOR: &[&[&str]] = &[
-    &["plan"],
+    &["plan", "source"],
     &["world"],
     &["check"],
     &["run"],
