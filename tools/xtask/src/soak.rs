@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::cargo::{self, cargo_command, release, target_dir};
 use crate::steps::{Run, run_all};
-use crate::{Failure, archive, clients, fills, kills, package, portability, simulator};
+use crate::{Failure, archive, clients, coverage, fills, kills, package, portability, simulator};
 
 #[derive(Args)]
 pub struct Options {
@@ -30,6 +30,7 @@ const STEPS: &[(&str, Run)] = &[
     ("fresh seeds", |root| simulator::fresh_seeds(root, &simulator::SOAK)),
     ("seeded bugs", |root| simulator::seeded_bugs(root, &simulator::SOAK)),
     ("same transcript without optimisation", simulator::same_transcript_unoptimised),
+    ("coverage", |root| coverage::run(root, &coverage::Options { seeds: "1000".into(), check: true })),
     ("certificates", certificates),
     ("salvage", salvage),
     ("clients", |root| clients::run(root, &clients::Options::default())),

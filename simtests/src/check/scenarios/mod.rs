@@ -1,6 +1,17 @@
 //! Scenarios: seeded checks with a world or an input of their own, for states that a short storm does not reach.
 //!
 //! A scenario follows the clean run of some seeds and adds no event to it, so a new scenario changes no token.
+
+/// Fails the scenario with this message unless the condition holds.
+macro_rules! ensure {
+    ($condition:expr, $($message:tt)+) => {{
+        let holds: bool = $condition;
+        if !holds {
+            return Err(format!($($message)+));
+        }
+    }};
+}
+
 mod api;
 mod archives;
 mod budgets;
@@ -19,6 +30,7 @@ use detcd_core::SeededBugs;
 use detcd_runtime_sim::{Concern, Digest, Rng, panic_text};
 use std::{
     collections::BTreeMap,
+    fmt::{Debug, Display},
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
@@ -79,4 +91,10 @@ pub fn play(seed: u64, only: Option<&Scenario>, bugs: SeededBugs, traces: bool) 
         }
     }
     played
+}
+
+fn same<T: PartialEq + Debug>(subject: impl Display, found: T, expected: T) -> Result<(), String> {
+    let show = |value: &T| format!("{value:?}");
+    ensure!(found == expected, "{subject}: found {:.600}, expected {:.600}", show(&found), show(&expected));
+    Ok(())
 }

@@ -140,6 +140,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn every_promise_names_a_check_and_every_scenario_is_described() {
+        let promises = crate::source::read("docs/testing/promises.md");
+        for row in promises.lines().filter(|line| line.starts_with("| ")).skip(1) {
+            let checks = Vec::from_iter(row.split('`').skip(1).step_by(2));
+            assert!(!checks.is_empty() && checks.iter().all(|name| of(name).is_some()), "{row}");
+        }
+        for page in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating")).unwrap() {
+            let page = format!("operating/{}", page.unwrap().file_name().display());
+            assert!(!page.ends_with(".md") || promises.contains(&page), "{page}");
+        }
+        let manual = crate::source::read("docs/testing/scenarios.md");
+        for scenario in crate::check::scenarios::all() {
+            assert!(manual.contains(&format!("### `{}`", scenario.name)), "{}", scenario.name);
+        }
+    }
+
+    #[test]
     fn every_checker_of_the_manual_has_a_rule() {
         let manual = include_str!("../../../../docs/testing/simulator-checks.md");
         let (_, table) = manual.split_once("## Names in failures").expect("the manual has this section");

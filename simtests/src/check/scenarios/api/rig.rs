@@ -159,11 +159,7 @@ pub fn ensure(promise: impl Display, holds: bool) -> Check {
 }
 
 pub fn ensure_eq<T: PartialEq + Debug>(subject: impl Display, actual: T, expected: T) -> Check {
-    if actual == expected {
-        return Ok(());
-    }
-    let [actual, expected] = [actual, expected].map(|value| format!("{value:?}"));
-    Err(Failure(format!("{subject}: got {actual:.600}, expected {expected:.600}")))
+    crate::check::scenarios::same(subject, actual, expected).map_err(Failure)
 }
 
 /// Returns `value`, and shows it to the completeness tests. `name` is `method.argument` of a method of [`Node`].

@@ -1,21 +1,10 @@
 //! Scenarios of the archive, and of the state machine that it replays.
 
-/// Ends the scenario with this message unless the condition holds.
-macro_rules! ensure {
-    ($condition:expr, $($message:tt)+) => {{
-        let holds: bool = $condition;
-        if !holds {
-            return Err(format!($($message)+));
-        }
-    }};
-}
-
 mod life;
 mod reads;
 mod state;
 
-use super::Scenario;
-use std::fmt::{Debug, Display};
+use super::{Scenario, same};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -54,13 +43,3 @@ pub const SCENARIOS: &[Scenario] = &[
         play: life::play,
     },
 ];
-
-fn same<T: PartialEq + Debug>(what: impl Display, found: T, expected: T) -> Result<(), String> {
-    ensure!(
-        found == expected,
-        "{what}: found {:.600}, expected {:.600}",
-        format!("{found:?}"),
-        format!("{expected:?}")
-    );
-    Ok(())
-}

@@ -1,15 +1,5 @@
 //! One member against failing disk calls, damaged files and a scripted peer.
 
-/// Returns the message as an error unless the condition holds.
-macro_rules! ensure {
-    ($condition:expr, $($message:tt)*) => {{
-        let holds: bool = $condition;
-        if !holds {
-            return Err(format!($($message)*));
-        }
-    }};
-}
-
 mod bench;
 mod damage;
 mod data;

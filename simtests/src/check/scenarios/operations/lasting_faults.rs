@@ -94,7 +94,7 @@ async fn endure(clients: &Clients, role: Role, kind: Kind, rng: &mut Rng) -> Che
             "a transfer succeeds, but its target does not lead"
         );
     }
-    // A leader whose disk stalls names its successor, so nobody waits for an election timeout.
+    // A leader whose disk stalls names its successor, so no member waits for an election timeout.
     let is_handed_over = role == Role::Leader && matches!(kind, Kind::HungDisk | Kind::FullDisk);
     let patience_ns = if is_handed_over { 3 * ELECTION_NS + 2 * HEARTBEAT_NS } else { RECOVERY_NS };
     let (leader, served) = cluster.eventually(patience_ns, || settled(cluster, &fault)).await?;

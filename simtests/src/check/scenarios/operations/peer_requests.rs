@@ -80,7 +80,7 @@ impl Route {
 
     async fn fails(&self, call: PeerCall, expected: CallFailed) -> Checked {
         self.cluster.count(call_counter(&expected));
-        same(&format!("{call:?}"), self.net()?.call(self.cluster.id(self.to), call).await, Err(expected))
+        same(format!("{call:?}"), self.net()?.call(self.cluster.id(self.to), call).await, Err(expected))
     }
 }
 

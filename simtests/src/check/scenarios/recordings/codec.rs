@@ -1,7 +1,8 @@
 //! Properties of the serialization: bytes that load are saved as they were, and no proper prefix of them loads.
 use super::{
-    ensure, ensure_eq,
+    ensure,
     file::{File, INPUTS},
+    same,
 };
 use bytes::Bytes;
 use detcd_core::{
@@ -93,17 +94,17 @@ pub fn check_values(rng: &mut Rng) -> Result<(), String> {
         check_arbitrary::<Input>(&[&[*rng.pick(&[16, 18, 19, 20, 21, 22])], &bytes[..]].concat())?;
     }
     let number = rng.u64() >> rng.below(64);
-    ensure_eq("a narrowed number", reload(&number), u32::try_from(number).ok())?;
+    same("a narrowed number", reload(&number), u32::try_from(number).ok())?;
     let record = (Bytes::from("key"), [2, number as i64, 2, 1, 0], Bytes::new());
-    ensure_eq("a sub-revision fits", reload::<Record>(&record).is_some(), u32::try_from(number).is_ok())?;
+    same("a sub-revision fits", reload::<Record>(&record).is_some(), u32::try_from(number).is_ok())?;
     let limits = vec![("a_removed_limit".to_owned(), 1), ("inbox".to_owned(), number)];
-    ensure_eq("a saved limit", reload::<Limits>(&limits).map(|it| it.inbox as u64), Some(number))?;
+    same("a saved limit", reload::<Limits>(&limits).map(|it| it.inbox as u64), Some(number))?;
     let bytes = Bytes::from(vec![rng.u64() as u8]);
-    ensure_eq("bytes as a string", reload(&bytes), String::from_utf8(bytes.to_vec()).ok())?;
+    same("bytes as a string", reload(&bytes), String::from_utf8(bytes.to_vec()).ok())?;
     let decoded = HardState::decode(bytes.clone()).ok();
-    ensure_eq("bytes as a message", reload(&bytes), decoded)?;
+    same("bytes as a message", reload(&bytes), decoded)?;
     let keys = Vec::from_iter((0..2).map(|_| (Bytes::from(vec![rng.below(3) as u8]), ())));
-    ensure_eq("a list loads as a tree", reload::<Tree<Bytes, ()>>(&keys).is_some(), keys[0] < keys[1])?;
+    same("a list loads as a tree", reload::<Tree<Bytes, ()>>(&keys).is_some(), keys[0] < keys[1])?;
     let items = (0..12).map(|byte| (Bytes::from(vec![byte; 50_000]), ()));
     match rng.below(3) {
         0 => check_streaming(&Vec::from_iter(items)),

@@ -1,8 +1,9 @@
 //! Damages one record of each kind in every way, and predicts the exact result of the replay.
 use super::{
     codec::saved,
-    ensure, ensure_eq,
+    ensure,
     file::{CHECKSUM, File, HEADER, INPUTS, OUTPUTS, PREAMBLE, Refusal, Replay, STAGED, STATE, replay},
+    same,
 };
 use detcd_core::{
     Moment,
@@ -38,7 +39,7 @@ pub fn check(files: &[File], rng: &mut Rng) -> Result<(), String> {
 
 /// Also checks that the operator's messages name the cause.
 fn expect(what: &str, bytes: &[u8], expected: Result<Replay, Refusal>) -> Result<(), String> {
-    ensure_eq(what, &replay(bytes), &expected)?;
+    same(what, &replay(bytes), &expected)?;
     let (message, cause) = match &expected {
         Ok(replay) => match replay.differences.first() {
             Some((_, difference)) => (difference.to_string(), cause_of(difference)),

@@ -1,10 +1,10 @@
 //! Records a complete member across a crash. Its values move to files, while its replay keeps them on the heap.
 use super::{
-    ensure, ensure_eq,
+    ensure,
     file::{File, INPUTS},
     redaction,
     replay::replay_life,
-    workload,
+    same, workload,
 };
 use crate::check::scenarios::{Context, Stage};
 use crate::world::flag::Flag;
@@ -82,7 +82,7 @@ async fn live(stage: &Stage, rng: &mut Rng) -> Result<Life, String> {
     }
     let node = stage.node(0).ok_or("the member has exited")?;
     let metrics = [node.meters().recording.get(), node.meters().recordings_failed.get()];
-    ensure_eq("active and failed recordings", metrics, [!fails, fails].map(u64::from))?;
+    same("active and failed recordings", metrics, [!fails, fails].map(u64::from))?;
     stage.handle.enter(|world| world.crash(0));
     Ok(Life { files: sink.files(), group_bytes, is_redacted: redaction_key.is_some(), revision })
 }
@@ -111,15 +111,11 @@ impl Life {
         let replayer = replay_life(&self.files, |replayer, turn| {
             let replayed = replayer.replay(turn).map_err(|error| error.to_string())?;
             ensure(replayed.is_complete, "its outputs are missing")?;
-            ensure_eq("divergence", replayed.differences, Vec::new())
+            same("divergence", replayed.differences, Vec::new())
         })?;
-        ensure_eq(
-            "replayed revision",
-            replayer.replica().last_update().view.keyspace.revision(),
-            self.revision,
-        )?;
-        ensure_eq("writer", replayer.header().program_version.as_str(), env!("CARGO_PKG_VERSION"))?;
-        ensure_eq("values are hidden", redaction::check_no_secret(&self.files).is_ok(), self.is_redacted)?;
+        same("replayed revision", replayer.replica().last_update().view.keyspace.revision(), self.revision)?;
+        same("writer", replayer.header().program_version.as_str(), env!("CARGO_PKG_VERSION"))?;
+        same("values are hidden", redaction::check_no_secret(&self.files).is_ok(), self.is_redacted)?;
         for (number, (_, bytes)) in self.files.iter().enumerate() {
             let file = File::parse(bytes);
             let full = file.offset(2) + self.group_bytes;

@@ -12,8 +12,7 @@ mod replay;
 mod tape;
 mod workload;
 
-use super::Scenario;
-use std::fmt::Debug;
+use super::{Scenario, same};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -45,8 +44,4 @@ pub const SCENARIOS: &[Scenario] = &[
 
 fn ensure(holds: bool, otherwise: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(otherwise.to_owned()) }
-}
-
-fn ensure_eq<T: PartialEq + Debug>(what: &str, found: T, expected: T) -> Result<(), String> {
-    if found == expected { Ok(()) } else { Err(format!("{what}: {found:?}, expected {expected:?}")) }
 }

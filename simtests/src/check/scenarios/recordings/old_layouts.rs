@@ -1,8 +1,8 @@
 //! Replays the recordings that earlier versions wrote.
 use super::{
-    codec, ensure_eq,
+    codec,
     file::{File, replay},
-    old_pacing,
+    old_pacing, same,
 };
 use crate::check::scenarios::Context;
 use detcd_core::saved::LAYOUT_VERSION;
@@ -20,7 +20,7 @@ const FIXTURES: [&[u8]; LAYOUT_VERSION as usize] =
 pub fn play(context: &mut Context) -> Result<(), String> {
     for (layout, bytes) in (1..).zip(FIXTURES) {
         let file = File::parse(bytes);
-        ensure_eq(&format!("the replay of layout {layout}"), replay(bytes), Ok(file.clean_replay()))?;
+        same(format!("the replay of layout {layout}"), replay(bytes), Ok(file.clean_replay()))?;
         codec::check_state(&file, &mut context.rng)?;
     }
     old_pacing::check()

@@ -3,7 +3,7 @@
 //! That code is frozen, so it has no specification but its own behaviour: another decision breaks old recordings.
 use super::{
     codec::{cold_records, saved},
-    ensure_eq,
+    same,
 };
 use crate::check::scenarios::Stage;
 use detcd_core::{
@@ -26,7 +26,7 @@ const TURNS_MAX: usize = 3000;
 
 pub fn check() -> Result<(), String> {
     let found = PINNED.map(|(layout, hot, _)| (layout, hot, decisions(layout, hot)));
-    ensure_eq("the frozen pacing", found, PINNED)
+    same("the frozen pacing", found, PINNED)
 }
 
 fn config(layout: u32, hot: Option<u64>) -> Config {

@@ -1,6 +1,6 @@
 //! Redaction keeps the length and the equality of values, and nothing else of them.
 use super::{
-    ensure, ensure_eq,
+    ensure, same,
     workload::{self, SECRETS},
 };
 use detcd_core::saved::{Reader, Redactor, ValueMode, Writer};
@@ -34,14 +34,14 @@ fn redacted(redactor: &Redactor, value: &[u8]) -> Vec<u8> {
 pub fn check_redactor(rng: &mut Rng) -> Result<(), String> {
     let key = rng.u64() as u8;
     let (redactor, other) = (Redactor::new([key; 32]), Redactor::new([!key; 32]));
-    ensure_eq("a logged redactor", format!("{redactor:?}"), format!("{other:?}"))?;
+    same("a logged redactor", format!("{redactor:?}"), format!("{other:?}"))?;
     for len in [1, 2 + rng.index(18), 20, 21 + rng.index(30)] {
         let at = rng.index(len);
         let values =
             Vec::from_iter((0..16).map(|byte| [vec![0; at], vec![byte], vec![0; len - at - 1]].concat()));
         let [ours, theirs] =
             [&redactor, &other].map(|by| Vec::from_iter(values.iter().map(|it| redacted(by, it))));
-        ensure_eq("distinct redacted values", BTreeSet::from_iter(&ours).len(), values.len())?;
+        same("distinct redacted values", BTreeSet::from_iter(&ours).len(), values.len())?;
         for byte in 0..len {
             let is_keyed = ours.iter().zip(&theirs).any(|(ours, theirs)| ours[byte] != theirs[byte]);
             let is_mixed = ours.iter().any(|value| value[byte] != ours[0][byte]);
@@ -57,5 +57,5 @@ pub fn check_redactor(rng: &mut Rng) -> Result<(), String> {
     };
     let mut writer = Writer::new(ValueMode::Redact(&redactor));
     writer.write_request(&encode(put));
-    ensure_eq("a redacted request", Reader::new(&writer.finish()).read_bytes(), Ok(&encode(expected)[..]))
+    same("a redacted request", Reader::new(&writer.finish()).read_bytes(), Ok(&encode(expected)[..]))
 }

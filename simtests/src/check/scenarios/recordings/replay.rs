@@ -1,8 +1,8 @@
 //! Compares the replay of generated recordings with the run, turn by turn.
 use super::{
-    checksums, cluster, codec, damage, ensure, ensure_eq,
+    checksums, cluster, codec, damage, ensure,
     file::{File, STAGED},
-    redaction,
+    redaction, same,
     tape::{LiveTurn, Observed, Tape, describe},
 };
 use crate::check::scenarios::Context;
@@ -53,11 +53,7 @@ pub fn replay_life(
         ensure(!replayer.is_torn(), "a complete file is torn")?;
         let Some(next) = rest.next().map(read).transpose()? else { return Ok(replayer) };
         check_successor(&replayer, &next.header)?;
-        ensure_eq(
-            &format!("divergence before turn {}", replayer.turn()),
-            replayer.continue_with(next),
-            None,
-        )?;
+        same(format!("divergence before turn {}", replayer.turn()), replayer.continue_with(next), None)?;
     }
 }
 
@@ -76,44 +72,40 @@ fn check_successor(replayer: &Replayer, next: &GroupHeader) -> Result<(), String
 }
 
 fn check_tape(tape: &Tape, files: &[NamedFile], rng: &mut Rng) -> Result<(), String> {
-    ensure_eq("files", files.len(), tape.headers.len())?;
+    same("files", files.len(), tape.headers.len())?;
     for ((name, _), header) in files.iter().zip(&tape.headers) {
-        ensure_eq("file name", name, &format!("{:016x}-{:08x}.recording", header.started_ns, header.group))?;
+        same("file name", name, &format!("{:016x}-{:08x}.recording", header.started_ns, header.group))?;
         let (mut other, at) = (name.clone(), rng.index(name.len()));
         other.replace_range(at..=at, rng.pick::<&str>(&["", "x", "00"]));
-        ensure_eq(
-            &format!("{name} and {other} are recordings"),
+        same(
+            format!("{name} and {other} are recordings"),
             [name, &other].map(|it| is_file_name(it)),
             [true, false],
         )?;
     }
     let mut replayer = replay_life(files, |replayer, turn| {
         let header = tape.headers.iter().rfind(|header| header.turn <= turn.number);
-        ensure_eq("header", Some(replayer.header()), header)?;
+        same("header", Some(replayer.header()), header)?;
         check_turn(tape.turns.get(turn.number as usize).ok_or("it never ran")?, replayer, turn)
     })?;
-    ensure_eq("turns", replayer.turn(), tape.turns.len() as u64)?;
+    same("turns", replayer.turn(), tape.turns.len() as u64)?;
     let effects = tape.turns.iter().flat_map(|turn| &turn.effects);
     let checkpoints = effects.filter(|effect| matches!(effect, Effect::WriteCheckpoint { .. })).count();
-    ensure_eq("compared states", replayer.states_compared(), (checkpoints + files.len() - 1) as u64)?;
-    ensure_eq(
-        "divergence from the first state",
-        replayer.continue_with(read(&files[0])?),
-        Some(Difference::State),
-    )
+    same("compared states", replayer.states_compared(), (checkpoints + files.len() - 1) as u64)?;
+    same("divergence from the first state", replayer.continue_with(read(&files[0])?), Some(Difference::State))
 }
 
 fn check_turn(live: &LiveTurn, replayer: &mut Replayer, turn: Turn) -> Result<(), String> {
-    ensure_eq("time", turn.now, live.now)?;
+    same("time", turn.now, live.now)?;
     let replayed = replayer.replay(turn).map_err(|error| error.to_string())?;
     if let Some(inputs) = &live.inputs {
-        ensure_eq("inputs", &replayer.last_inputs().iter().map(describe).collect(), inputs)?;
+        same("inputs", &replayer.last_inputs().iter().map(describe).collect(), inputs)?;
     }
-    ensure_eq("divergence", replayed.differences, Vec::new())?;
+    same("divergence", replayed.differences, Vec::new())?;
     ensure(replayed.is_complete, "its outputs are missing")?;
-    ensure_eq("deadline", replayed.wake, live.wake)?;
+    same("deadline", replayed.wake, live.wake)?;
     let kind = |effect: &Effect| (!matches!(effect, Effect::Note(_))).then(|| discriminant(effect));
     let is_alike = replayed.effects.iter().filter_map(kind).eq(live.effects.iter().filter_map(kind));
     ensure(is_alike, "the replay has other effects, and reports no divergence")?;
-    ensure_eq("state", &Observed::of(replayer.replica(), replayer.header().is_redacted), &live.state)
+    same("state", &Observed::of(replayer.replica(), replayer.header().is_redacted), &live.state)
 }

@@ -10,8 +10,8 @@ mod server;
 mod syntax;
 mod trial;
 
+use super::same;
 use super::{Context, Scenario};
-use std::fmt::Debug;
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -57,10 +57,6 @@ pub const SCENARIOS: &[Scenario] = &[
         play: syntax::play,
     },
 ];
-
-fn same<T: PartialEq + Debug>(what: &str, found: T, expected: T) -> Result<(), String> {
-    if found == expected { Ok(()) } else { Err(format!("{what}: {found:?} instead of {expected:?}")) }
-}
 
 /// Requires an error that contains `refusal`, or success if there is none.
 fn refused_if<T>(result: Result<T, String>, refusal: Option<&str>) -> Result<Option<T>, String> {

@@ -86,7 +86,7 @@ fn check_parser(text: &[u8], context: &mut Context) -> Result<(), String> {
     let is_valid =
         str::from_utf8(text).is_ok_and(|text| serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok());
     context.count(if is_valid { "syntax: valid JSON" } else { "syntax: invalid JSON" });
-    same(&format!("`{shown}` is JSON"), found.is_some(), is_valid)?;
+    same(format!("`{shown}` is JSON"), found.is_some(), is_valid)?;
     serde_json::from_slice(text)
         .map_or(Ok(()), |expected| same(&shown, found.as_ref().and_then(converted), Some(expected)))
 }

@@ -58,7 +58,7 @@ fn lead(model: Model, leader: u64, bugs: SeededBugs, rng: &mut Rng) -> Checked {
         false if pre_vote => RoleKind::PreCandidate,
         false => RoleKind::Candidate,
     };
-    same(&format!("the role with the votes of {supporters:?}"), group.raft(leader).status().role, expected)?;
+    same(format!("the role with the votes of {supporters:?}"), group.raft(leader).status().role, expected)?;
     if expected != RoleKind::Leader {
         return interrupt_campaign(group, leader, rng);
     }
@@ -83,7 +83,7 @@ fn lead(model: Model, leader: u64, bugs: SeededBugs, rng: &mut Rng) -> Checked {
     let connected = draw_ids(leader, rng);
     let stays = group.model.voters().contains(&leader) && group.model.is_quorum(&connected);
     (0..2).try_for_each(|_| group.run(leader, ELECTION, &connected))?;
-    same(&format!("the leader stays with {connected:?}"), group.raft(leader).is_leader(), stays)
+    same(format!("the leader stays with {connected:?}"), group.raft(leader).is_leader(), stays)
 }
 
 /// A campaign ends with a snapshot, and with a change that takes the candidate's vote.
@@ -133,7 +133,7 @@ fn commit_and_read(group: &mut Group, leader: u64, connected: &Ids) -> Checked {
     same("a read", group.raft(leader).read_index(7), Ok(()))?;
     group.run(leader, Span::ZERO, connected)?;
     same(
-        &format!("the commit index and the confirmed read with {connected:?}"),
+        format!("the commit index and the confirmed read with {connected:?}"),
         (group.raft(leader).commit(), group.raft(leader).take_read_states().pop()),
         (commit + u64::from(has_quorum), has_quorum.then_some((7, commit + 1))),
     )

@@ -42,7 +42,7 @@ pub fn check_forcing(rng: &mut Rng) -> Result<(), String> {
     Ok(())
 }
 
-/// A member without data restores only a complete archive of its own that nobody writes.
+/// A member without data restores only a complete archive of its own that no member writes.
 pub fn check_archive_restore(setup: &mut Setup, rng: &mut Rng) -> Result<(), String> {
     let age_ms = *rng.pick(&[10, QUIET_MS - 1, QUIET_MS, 60_000]);
     let (own, newer) = (setup.full_copy(WALL_MS - age_ms), setup.full_copy(WALL_MS));
