@@ -53,11 +53,10 @@ fn an_aborted_snapshot_stream_releases_its_sender() {
         let node = start_on_slow_disk(cluster, &configs[2]).await;
         until_logged(cluster, "receiving database snapshot").await;
         cluster.sleep(Span::millis(300)).await;
-        let newest =
-            cluster.files(configs[0].me.id).into_keys().rfind(|name| name.ends_with(".snap")).unwrap();
-        let mut numbers = newest.split(['/', '-', '.']).filter_map(|hex| u64::from_str_radix(hex, 16).ok());
-        let late_query = PeerCall::Draft { term: numbers.next().unwrap(), index: numbers.next().unwrap() };
-        node.serve_peer_call(late_query).await.unwrap();
+        // A delayed query for the snapshot in flight aborts its stream. Queries for other snapshots do nothing.
+        for (term, index) in (1..5).flat_map(|term| (1..300).map(move |index| (term, index))) {
+            node.serve_peer_call(PeerCall::Draft { term, index }).await.ok();
+        }
         until_logged(cluster, "the snapshot is sent anew").await;
         let aborted = cluster.now();
         until_logged(cluster, "received and saved database snapshot").await;

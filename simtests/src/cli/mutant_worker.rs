@@ -1,9 +1,11 @@
 //! `etcdsim mutant-worker`: runs seeds for `cargo xtask mutants`.
 //!
-//! Each input line is a JSON array: a seed, a CPU limit in milliseconds, and the mutants to enable. Each output line
-//! describes one run.
+//! Each input line is a [`Request`], and each output line describes its run.
 use super::exit::{CLEAN, Error, VIOLATION};
-use crate::run::{self, Options, Verdict};
+use crate::{
+    check::scenarios,
+    run::{self, Options, Verdict},
+};
 use detcd_core::mutant;
 use detcd_runtime_sim::transcript::StableHasher;
 use serde_json::json;
@@ -14,6 +16,11 @@ use std::{
 
 /// The process's CPU time, in microseconds, at which the current run counts as an endless loop.
 static DEADLINE_US: AtomicU64 = AtomicU64::new(u64::MAX);
+
+/// A JSON array: a seed, a CPU limit in milliseconds, the mutants to enable, and a scenario. Without a scenario, only the
+/// seed's cluster runs.
+#[derive(serde::Deserialize)]
+struct Request(u64, u64, Vec<u16>, #[serde(default)] String);
 
 fn cpu_us() -> u64 {
     let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
@@ -29,12 +36,13 @@ pub(super) fn run() -> Result<u8, Error> {
         std::process::exit(VIOLATION.into());
     });
     for line in std::io::stdin().lines().map_while(Result::ok) {
-        let (seed, limit_ms, enabled): (u64, u64, Vec<u16>) =
+        let Request(seed, limit_ms, enabled, scenario) =
             serde_json::from_str(&line).map_err(|error| format!("{line}: {error}"))?;
         mutant::select(&enabled);
         let begun = cpu_us();
         DEADLINE_US.store(begun + 1000 * limit_ms, Relaxed);
-        let outcome = run::run(seed, Options::default());
+        let scenario = scenarios::all().find(|it| it.name == scenario);
+        let outcome = run::run(seed, Options { scenario, skips_scenarios: true, ..Options::default() });
         DEADLINE_US.store(u64::MAX, Relaxed);
         let failure = match &outcome.verdict {
             Verdict::Clean | Verdict::Unknown(_) => None,
@@ -46,9 +54,12 @@ pub(super) fn run() -> Result<u8, Error> {
         );
         let (cpu_us, reached) =
             (cpu_us() - begun, if enabled.is_empty() { mutant::select(&[]) } else { Vec::new() });
+        let scenarios = Vec::from_iter(scenarios::all().filter(|it| it.is_in(seed)).map(|it| it.name));
         println!(
             "{}",
-            json!({ "failure": failure, "transcript": transcript, "cpu_us": cpu_us, "reached": reached })
+            json!({
+                "failure": failure, "transcript": transcript, "cpu_us": cpu_us, "reached": reached, "scenarios": scenarios,
+            })
         );
     }
     Ok(CLEAN)

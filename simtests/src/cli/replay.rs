@@ -47,7 +47,7 @@ Examples:
   cargo etcdsim replay DIR1 DIR2 DIR3                       several members, checked against each other
 
 A token is seed, profile, engine and version: 9c1f-all-m13 is seed 0x9c1f of the profile all in the member simulation
-(m; r is the replica simulation, q the member simulation of an etcdsim from `cargo install`), in version 12 of the steps
+(m; r is the replica simulation, q the member simulation of an etcdsim from `cargo install`), in version 13 of the steps
 that draw plans. A token keeps its plan when later versions are added. A file holds the plan and its random choices, and is replayed from them.
 9c1f-all-m13@812345.5f is a branch, as `run --explore` makes them: it forks from that run after 812,345 microseconds.
 

@@ -123,7 +123,7 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
     };
     let before = thread_cpu_ns();
     check_history(&mut outcome, evidence.seen(compacts), options.spec == SpecChecks::Only);
-    if outcome.verdict == Verdict::Clean && options.spec != SpecChecks::Only {
+    if outcome.verdict == Verdict::Clean && options.spec != SpecChecks::Only && !options.skips_scenarios {
         play_scenarios(&mut outcome, options);
     }
     if let Some(recording) = &mut outcome.recording {

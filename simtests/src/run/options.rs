@@ -28,6 +28,8 @@ pub struct Options {
     pub spec: SpecChecks,
     /// Play only this scenario, without the seed's cluster.
     pub scenario: Option<&'static Scenario>,
+    /// Run only the seed's cluster.
+    pub skips_scenarios: bool,
 }
 
 /// When Raft is compared with its specification.
@@ -63,6 +65,7 @@ impl Default for Options {
             canary: None,
             spec: SpecChecks::Planned,
             scenario: None,
+            skips_scenarios: false,
         }
     }
 }

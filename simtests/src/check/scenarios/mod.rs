@@ -47,6 +47,18 @@ pub struct Scenario {
     pub play: fn(&mut Context) -> Result<(), String>,
 }
 
+impl Scenario {
+    /// Whether a default run of the seed has this scenario, and the scenario's PRNG.
+    fn draw(&self, seed: u64) -> (bool, Rng) {
+        let mut rng = Rng::named(seed, Concern::Faults, self.name);
+        (rng.below(self.share) == 0, rng)
+    }
+
+    pub fn is_in(&self, seed: u64) -> bool {
+        self.draw(seed).0
+    }
+}
+
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
     [
         api::SCENARIOS,
@@ -75,8 +87,7 @@ pub struct Played {
 pub fn play(seed: u64, only: Option<&Scenario>, bugs: SeededBugs, traces: bool) -> Played {
     let mut played = Played::default();
     for scenario in all() {
-        let mut rng = Rng::named(seed, Concern::Faults, scenario.name);
-        let is_drawn = rng.below(scenario.share) == 0;
+        let (is_drawn, rng) = scenario.draw(seed);
         if !only.map_or(is_drawn, |only| only.name == scenario.name) {
             continue;
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 /// A violation that any run has after fifty events.
 const CANARY: Options = Options {
     scenario: None,
+    skips_scenarios: false,
     engine: Engine::Replica,
     profile: crate::plan::profile::Profile::Swarm,
     version: None,

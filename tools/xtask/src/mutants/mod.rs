@@ -5,7 +5,7 @@ mod rewrite;
 mod trial;
 mod worker;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -63,8 +63,8 @@ pub struct Options {
     merge: Vec<PathBuf>,
 }
 
-/// Mutants or seeds for one worker process. Results are saved after each batch.
-const BATCH: usize = 50;
+/// The most mutants or seeds for one worker process. Results are saved after each batch.
+const BATCH: usize = 250;
 
 fn shard(text: &str) -> Result<(usize, usize), &'static str> {
     let parts = text.split_once('/').and_then(|(index, of)| Some((index.parse().ok()?, of.parse().ok()?)));
@@ -92,7 +92,9 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
         let open = Vec::from_iter(trials.filter(|trial| trial.class() != Class::Caught));
         in_batches("mutants", &open, options.jobs, |batch| {
             let (mut batch, mut worker) = (batch.to_vec(), Worker::new(&program));
-            let mut runner = |usual: &Run, on: &[u16]| worker.run(usual.seed, 5000 + usual.cpu_us / 50, on);
+            let mut runner = |usual: &Run, on: &[u16]| {
+                worker.run(usual.seed, usual.scenario.clone(), 500 + usual.cpu_us / 50, on)
+            };
             trial::run(&mut batch, &baselines, u64::from(options.budget) * 1_000_000, &mut runner)?;
             append(&out.join("results.jsonl"), &batch)
         })?;
@@ -111,23 +113,25 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
 /// Runs each seed without a mutant, to learn its transcript and the mutants that it reaches.
 fn baselines(options: &Options, program: &Path) -> Result<Vec<Run>, Failure> {
     let file = options.out.join("baselines.jsonl");
-    let known =
-        || read(&file).map(|runs| BTreeMap::from_iter(runs.into_iter().map(|run: Run| (run.seed, run))));
-    let before = known()?;
-    let missing = Vec::from_iter((0..options.seeds).filter(|seed| !before.contains_key(seed)));
+    let known = BTreeSet::from_iter(read(&file)?.into_iter().map(|run: Run| run.seed));
+    let missing = Vec::from_iter((0..options.seeds).filter(|seed| !known.contains(seed)));
     in_batches("seeds without a mutant", &missing, options.jobs, |seeds| {
-        let mut worker = Worker::new(program);
-        append(
-            &file,
-            &seeds.iter().map(|&seed| worker.run(seed, 600_000, &[])).collect::<Result<Vec<_>, _>>()?,
-        )
+        let (mut worker, mut runs) = (Worker::new(program), Vec::new());
+        for &seed in seeds {
+            let cluster = worker.run(seed, None, 600_000, &[])?;
+            for scenario in &cluster.scenarios {
+                runs.push(worker.run(seed, Some(scenario.clone()), 600_000, &[])?);
+            }
+            runs.push(cluster);
+        }
+        append(&file, &runs)
     })?;
-    let runs = Vec::from_iter(known()?.into_values().filter(|run| run.seed < options.seeds));
+    let runs = Vec::from_iter(read(&file)?.into_iter().filter(|run: &Run| run.seed < options.seeds));
     match runs.iter().find(|run| run.failure.is_some()) {
         Some(Run { seed, .. }) => {
             Err(Failure::new(format!("fails without a mutant: cargo etcdsim replay {seed}")))
         }
-        None => Ok(runs),
+        None => Ok(trial::schedule(runs)),
     }
 }
 
@@ -148,11 +152,7 @@ fn report(trials: &mut [Trial], survivors: &Path) -> Result<(), Failure> {
         let (Mutant { name, kind, path, line, code, .. }, class) = (&trial.mutant, trial.class());
         *classes.entry(class).or_default() += 1;
         if class != Class::Caught {
-            writeln!(
-                file,
-                "{name} {class:?} {}/{} {path}:{line} {kind:?}: {code:.120}",
-                trial.differing, trial.runs
-            )?;
+            writeln!(file, "{name} {class:?} after {} runs {path}:{line} {kind:?}: {code:.120}", trial.runs)?;
         }
     }
     classes.iter().for_each(|(class, count)| println!("{count:>6} {class:?}"));
@@ -167,8 +167,9 @@ fn in_batches<T: Sync>(
     work: impl Fn(&[T]) -> Result<(), Failure> + Sync,
 ) -> Result<(), Failure> {
     let (next, done) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let size = items.len().div_ceil(jobs.max(1)).clamp(1, BATCH);
     let job = || {
-        while let Some(batch) = items.chunks(BATCH).nth(next.fetch_add(1, Ordering::Relaxed)) {
+        while let Some(batch) = items.chunks(size).nth(next.fetch_add(1, Ordering::Relaxed)) {
             work(batch)?;
             eprintln!(
                 "{} of {} {label}",

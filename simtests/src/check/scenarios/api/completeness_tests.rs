@@ -5,7 +5,6 @@
 use super::SCENARIOS;
 use crate::{check::scenarios, plan::profile::Profile};
 use detcd_core::SeededBugs;
-use detcd_runtime_sim::{Concern, Rng};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
@@ -82,7 +81,7 @@ fn every_argument_and_setting_takes_two_values_or_has_a_reason() {
         let settings = Profile::All.plan(seed).settings;
         record("Config", &settings.config(seed as usize % settings.slots(), None));
         for scenario in SCENARIOS {
-            if Rng::named(seed, Concern::Faults, scenario.name).below(scenario.share) == 0 {
+            if scenario.is_in(seed) {
                 scenarios::play(seed, Some(scenario), SeededBugs::NONE, false);
             }
         }
