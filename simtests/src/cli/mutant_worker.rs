@@ -31,6 +31,8 @@ pub(super) fn run() -> Result<u8, Error> {
     std::thread::spawn(|| {
         while cpu_us() < DEADLINE_US.load(Relaxed) {
             std::thread::sleep(Duration::from_millis(100));
+            // A deadlock uses no CPU time, so a twentieth of the wall time counts too.
+            DEADLINE_US.fetch_sub(5000, Relaxed);
         }
         println!("{}", json!({ "failure": "endless loop" }));
         std::process::exit(VIOLATION.into());

@@ -50,7 +50,7 @@ impl Worker<'_> {
         switches: &[u16],
     ) -> Result<Run, Failure> {
         let mut launch = Command::new("/bin/sh");
-        launch.args(["-c", LAUNCHER]).arg(self.program);
+        launch.args(["-c", LAUNCHER]).arg(self.program).env("RUST_BACKTRACE", "0");
         launch.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut process = self.process.take().map_or_else(|| Process::start(&mut launch), Ok)?;
         let mut line = String::new();
