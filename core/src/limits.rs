@@ -179,6 +179,21 @@ limits! {
     snapshot_resume_timeout_ms: 2000, at least 5;
     /// How long the partial file of a broken snapshot transfer is kept.
     snapshot_partial_ttl_ms: 600_000, at least 20;
+
+    /// How long a job may run before it yields to other tasks.
+    job_slice_us: 500, at least 10;
+    /// An inline read slower than this may have hit a major page fault.
+    slow_read_us: 100, at least 1;
+    /// How many responses of a Snapshot call are generated at a time.
+    backup_buffered_blobs: 8, at least 1;
+    /// A full copy is abandoned after this many failed requests in a row, because its view pins old revisions.
+    full_copy_attempts: 6, at least 2;
+    /// The backoff before an abandoned full copy is retried, in upload intervals.
+    full_copy_backoff_intervals: 12, at least 1;
+    /// A warning is logged if the archive's last timestamp is ahead of the wall clock by more than this.
+    archive_clock_tolerance_ms: 60_000, at least 50;
+    /// Encoding this many bytes costs one unit of a watch hub's budget, the same as visiting one change.
+    watch_unit_bytes: 128, at least 16;
 }
 
 /// Describes one field of [`Limits`], for code that iterates over all limits.

@@ -22,7 +22,8 @@ fn main() -> ExitCode {
 #[cfg(feature = "mimalloc")]
 #[allow(unsafe_code, reason = "allocators have no safe interface")]
 mod memory {
-    use detcd_runtime_tokio::process::{free_lists::FreeLists, memory, threads};
+    use detcd_platform::free_lists::FreeLists;
+    use detcd_runtime_tokio::process::{memory, threads};
     use mimalloc::MiMalloc;
     use std::{
         alloc::{GlobalAlloc, Layout},

@@ -12,9 +12,6 @@ use crate::{
 use alloc::{sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
 
-/// Encoding this many bytes costs one unit of the turn's budget, the same as visiting one change.
-const BYTES_PER_BUDGET_UNIT: usize = 128;
-
 /// The subset of a list of changes that goes into one response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ChangeSelection {
@@ -76,8 +73,8 @@ impl ChangeSelection {
                 + usize::from(prev.is_some_and(Record::is_cold));
         }
         budget.spend(sampled);
-        let cost =
-            size / BYTES_PER_BUDGET_UNIT + cold_values * (inline_cost_max / config.limits.watch_cold_values);
+        let cost = size / config.limits.watch_unit_bytes
+            + cold_values * (inline_cost_max / config.limits.watch_cold_values);
         if len + cost > inline_cost_max && !config.bugs.has(SeededBug::FanOutInOneTurn) {
             return Err((len, size + size / sampled * (len - sampled)));
         }

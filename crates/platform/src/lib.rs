@@ -1,4 +1,4 @@
-//! Everything that the programs need from the operating system beyond POSIX.
+//! Everything that the programs need from the operating system beyond POSIX, and the [`free_lists`] of their allocator.
 //!
 //! [`linux`] and [`portable`] have the same functions, and the crate's root re-exports the module of the target. `portable`
 //! also compiles on Linux, where one test suite runs against both.
@@ -7,6 +7,7 @@
 //! does. A plain `fsync` does not flush the drive's cache there, so `cargo xtask tidy` rejects it.
 #![expect(unsafe_code, reason = "these system calls have no safe wrapper among the dependencies")]
 
+pub mod free_lists;
 #[cfg(target_os = "linux")]
 pub mod linux;
 pub mod portable;

@@ -31,9 +31,6 @@ macro_rules! expect_reply {
 }
 pub(crate) use expect_reply;
 
-/// How long a job may run before it yields to other tasks.
-const TIME_SLICE: Span = Span(500_000);
-
 /// Repeats a short step on the worker pool until it returns a result. Yields after a time slice, because steps can be
 /// slower than expected, or after `Limits::steps` steps, because a simulated clock may stand still.
 async fn run_in_time_slices<R: Runtime, T: Send + 'static>(
@@ -41,6 +38,7 @@ async fn run_in_time_slices<R: Runtime, T: Send + 'static>(
     mut step: impl FnMut() -> Option<T> + Send + 'static,
 ) -> Result<T, ClientError> {
     let (rt, steps) = (node.inner.rt.clone(), node.config().limits.steps);
+    let time_slice = Span::micros(node.config().limits.job_slice_us as u64);
     let slices = async move {
         loop {
             let started_at = rt.now();
@@ -48,7 +46,7 @@ async fn run_in_time_slices<R: Runtime, T: Send + 'static>(
                 if let Some(done) = step() {
                     return done;
                 }
-                if rt.now() - started_at >= TIME_SLICE {
+                if rt.now() - started_at >= time_slice {
                     break;
                 }
             }

@@ -17,8 +17,6 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 /// A keyspace no larger than the memory limit divided by this is assumed to stay in the page cache.
 const PAGE_CACHE_SHARE_DIVISOR: u64 = 4;
-/// An inline read slower than this may have hit a major page fault.
-const SLOW_READ_THRESHOLD: Span = Span(100_000);
 
 /// Where a read starts executing.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,7 +52,7 @@ impl<R: Runtime> Node<R> {
     /// Stops trusting the page cache if a slow inline read had a page fault. The kernel is queried because preemption
     /// also makes a read slow.
     pub(super) fn note_inline_read(&self, took: Span) {
-        if took > SLOW_READ_THRESHOLD && self.inner.rt.had_page_fault() {
+        if took > Span::micros(self.config().limits.slow_read_us as u64) && self.inner.rt.had_page_fault() {
             self.distrust_page_cache();
         }
     }

@@ -11,8 +11,6 @@ use sha2::{Digest, Sha256};
 
 /// The maximum size of the `blob` of one `SnapshotResponse`.
 const BLOB_BYTES_MAX: usize = 32 * 1024;
-/// How many bytes of the bbolt file are generated at a time.
-const BUFFER_BYTES: usize = 8 * BLOB_BYTES_MAX;
 
 /// The remaining responses of a Snapshot call. They all reflect the state at the time of the call.
 pub struct SnapshotResponses<R: Runtime> {
@@ -68,7 +66,8 @@ impl<R: Runtime> SnapshotResponses<R> {
         let digest = self.digest.as_mut()?;
         if self.buffer.is_empty() {
             let mut pages = Vec::new();
-            self.image.write_next(BUFFER_BYTES, &mut pages);
+            self.image
+                .write_next(self.node.config().limits.backup_buffered_blobs * BLOB_BYTES_MAX, &mut pages);
             self.buffer = pages.into();
         }
         let piece = |blob, remaining_bytes, version: &str| {

@@ -1,7 +1,6 @@
 //! Process-wide services: clocks, threads, logging, memory, profiling and file reloading.
 pub mod arguments;
 pub mod clock;
-pub mod free_lists;
 pub(crate) mod handoff;
 pub mod log;
 pub mod memory;

@@ -58,6 +58,9 @@ pub fn run_plan(plan: Plan, options: Options) -> Outcome {
     run_plan_with(plan, options, Choices::Draw).outcome
 }
 
+/// Enables the global allocator's free lists on the calling thread. Each thread of a run calls it first.
+pub static ALLOCATOR_RESET: std::sync::OnceLock<fn()> = std::sync::OnceLock::new();
+
 /// Where the random choices of a run come from.
 #[derive(Clone, Debug)]
 pub enum Choices {
@@ -80,6 +83,7 @@ pub struct RecordedRun {
 }
 
 pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> RecordedRun {
+    ALLOCATOR_RESET.get().inspect(|reset| reset());
     let (seed, branches) = (plan.seed, plan.branches);
     plan.settings.bugs = options.bugs;
     let broken = |why| {
@@ -99,6 +103,7 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
     let compacts = plan.settings.auto_compaction != AutoCompaction::None;
     let scenario = move || {
         let begun = thread_cpu_ns();
+        ALLOCATOR_RESET.get().inspect(|reset| reset());
         match source {
             Choices::Record => choices::record(),
             Choices::Replay(recorded) if !recorded.is_empty() => choices::replay(recorded),

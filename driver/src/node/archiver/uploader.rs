@@ -17,13 +17,6 @@ use detcd_core::{Input, Line, Moment, Rng, SeededBug, Span, StateUpdate};
 use detcd_proto::{Message as _, etcdserverpb::AlarmType};
 use std::{collections::VecDeque, fmt::Display, sync::Arc};
 
-/// A full copy is abandoned after this many consecutive failed requests, because its view pins old revisions in memory.
-const FULL_COPY_ATTEMPTS_MAX: u32 = 6;
-/// The backoff before an abandoned full copy is retried, in upload intervals.
-const FULL_COPY_BACKOFF_INTERVALS: u64 = 12;
-/// A warning is logged if the archive's last timestamp is ahead of the wall clock by more than this.
-const CLOCK_TOLERANCE_MS: u64 = 60_000;
-
 struct Uploader<'a, R: Runtime> {
     node: &'a Node<R>,
     archiver: &'a Archiver,
@@ -135,7 +128,7 @@ impl<R: Runtime> Uploader<'_, R> {
         let survey = takeover::survey(self.store, config.cluster_id).await;
         let survey = survey.map_err(|error| self.record_failure("cannot read the archive", error))?;
         if let Some(ahead) = survey.time.and_then(|time| time.checked_sub(wall_ms(self.rt())))
-            && ahead > CLOCK_TOLERANCE_MS
+            && ahead > self.node.config().limits.archive_clock_tolerance_ms as u64
         {
             let line =
                 Line::new("the archive is ahead of this machine's clock; new entries get its last time");
@@ -369,9 +362,14 @@ impl<R: Runtime> Uploader<'_, R> {
         while let Err(error) = self.store.put(name, bytes.clone()).await {
             let ended = self.record_failure("cannot upload to the archive", error);
             attempts += 1;
-            if session.copy_in_progress.is_some() && attempts >= FULL_COPY_ATTEMPTS_MAX {
-                self.copy_not_before =
-                    self.rt().now() + self.settings.interval.times(FULL_COPY_BACKOFF_INTERVALS);
+            if session.copy_in_progress.is_some()
+                && attempts >= self.node.config().limits.full_copy_attempts as u32
+            {
+                self.copy_not_before = self.rt().now()
+                    + self
+                        .settings
+                        .interval
+                        .times(self.node.config().limits.full_copy_backoff_intervals as u64);
                 return Err(ended);
             }
             if (self.should_stop() && attempts > 1)

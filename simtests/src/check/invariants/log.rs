@@ -310,7 +310,8 @@ impl Durability {
                     let last = member.written.last_index();
                     world.report_violation(
                         "log-contiguous",
-                        format!("m{who} appends entry {index} behind {last}"),
+                        format!("m{who} appends entry {index}, but a recovery of its WAL would end at entry {last}: the \
+                             entries between, or the snapshot record and commit that replace them, are missing there"),
                     );
                 }
                 member.compared = member.compared.min(index - 1);

@@ -84,6 +84,13 @@ pub const OF_VERSION_13: &[Drawn] = &[
     ("snapshot_install_timeout_ms", 2000, 4000),
     ("snapshot_resume_timeout_ms", 5, 100),
     ("snapshot_partial_ttl_ms", 20, 400),
+    ("job_slice_us", 10, 200),
+    ("slow_read_us", 1, 20),
+    ("backup_buffered_blobs", 1, 2),
+    ("full_copy_attempts", 2, 4),
+    ("full_copy_backoff_intervals", 1, 5),
+    ("archive_clock_tolerance_ms", 50, 1000),
+    ("watch_unit_bytes", 16, 64),
 ];
 
 pub fn draw_basic(plan: &mut Plan) {
