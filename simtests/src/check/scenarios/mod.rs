@@ -15,12 +15,16 @@ macro_rules! ensure {
 mod api;
 mod archives;
 mod budgets;
+mod consensus;
 mod context;
 mod disks;
 mod operations;
 mod recordings;
+mod replicas;
 mod stage;
 mod startup;
+mod stores;
+mod streams;
 
 pub use context::Context;
 pub use stage::Stage;
@@ -68,6 +72,10 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
         operations::SCENARIOS,
         recordings::SCENARIOS,
         startup::SCENARIOS,
+        consensus::SCENARIOS,
+        replicas::SCENARIOS,
+        stores::SCENARIOS,
+        streams::SCENARIOS,
     ]
     .into_iter()
     .flatten()

@@ -1,0 +1,4 @@
+//! Replicas without a driver.
+use super::Scenario;
+
+pub const SCENARIOS: &[Scenario] = &[];

@@ -1,0 +1,4 @@
+//! The store and its queries.
+use super::Scenario;
+
+pub const SCENARIOS: &[Scenario] = &[];

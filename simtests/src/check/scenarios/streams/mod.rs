@@ -1,0 +1,4 @@
+//! Watch hubs, and the queues between tasks.
+use super::Scenario;
+
+pub const SCENARIOS: &[Scenario] = &[];
