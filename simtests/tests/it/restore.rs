@@ -7,6 +7,7 @@ use detcd_simtests::{
 
 const OPTIONS: Options = Options {
     scenario: None,
+    skips_scenarios: false,
     engine: Engine::Replica,
     profile: Profile::Restore,
     version: None,
