@@ -20,12 +20,12 @@ pub mod recorder;
 pub mod runtime;
 pub mod startup;
 mod storage;
-mod sync;
+pub mod sync;
 pub mod transport;
-mod watch;
+pub mod watch;
 
 pub use budget::{StreamAccount, UnreadBudget};
-pub use front::watch_parts::ResponsePart as WatchPart;
+pub use front::watch_parts::{LargeResponseEncoder, ResponsePart as WatchPart};
 pub use front::{
     election::LeaderStream,
     health::HealthProbe,

@@ -48,7 +48,7 @@ struct AccountState {
 }
 
 impl UnreadBudget {
-    pub(crate) fn new(config: &Config) -> UnreadBudget {
+    pub fn new(config: &Config) -> UnreadBudget {
         let bytes_max = config.memory.map(|budget| budget.unread);
         let bytes_max =
             bytes_max.map(
@@ -81,7 +81,7 @@ impl UnreadBudget {
 
     /// Cancels stalled streams until half of the budget is free, and returns how many it cancelled. With `cancels_all`,
     /// cancels every stalled stream, to release the old views and files that they pin.
-    pub(crate) fn sweep(&self, now: Moment, cancels_all: bool) -> u64 {
+    pub fn sweep(&self, now: Moment, cancels_all: bool) -> u64 {
         let bytes_max = self.bytes_max.unwrap_or(u64::MAX);
         if !cancels_all && self.used_bytes() < bytes_max {
             return 0;
