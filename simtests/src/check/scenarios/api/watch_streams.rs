@@ -1,21 +1,22 @@
 //! Watch streams are read as the gRPC transport reads them: in batches, parts and fragments.
 use super::{
     mirror::{KEYS, Mirror},
-    requests::{key, message, watch},
-    rig::{Check, Rig, ensure, ensure_eq, varied},
+    requests::{grant, key, message, watch},
+    rig::{Check, Node, Rig, ensure, ensure_eq, varied},
 };
 use crate::check::{reference::Model, scenarios::Scenario};
 use bytes::{Buf as _, Bytes};
-use detcd_core::{ClientError, Config, MemoryBudget, SeededBugs, Span, watch::split_into_fragments};
+use detcd_core::{ClientError, Config, MemoryBudget, Moment, SeededBugs, Span, watch::split_into_fragments};
 use detcd_driver::{WatchPart, WatchReplies, WatchRequests};
 use detcd_proto::{
     Message as _,
+    authpb::UserAddOptions,
     etcdserverpb::{self as pb, WatchCreateRequest, WatchResponse, watch_request::RequestUnion},
     mvccpb::{Event, KeyValue},
 };
 use detcd_runtime_sim::{Rng, Sim};
 use futures_util::FutureExt as _;
-use std::{collections::BTreeMap, future::poll_fn, mem};
+use std::{collections::BTreeMap, future::poll_fn, mem, sync::Arc};
 
 pub const SCENARIO: Scenario = Scenario {
     name: "watch-streams",
@@ -24,6 +25,9 @@ pub const SCENARIO: Scenario = Scenario {
     expected: &["watch-streams: a batch", "watch-streams: fragments"],
     play: |context| Rig::play(context, 1, play),
 };
+
+/// The size of a response without its events, with the longest cancel reason.
+const OTHER_FIELDS_BYTES_MAX: usize = 128;
 
 struct Stream {
     requests: WatchRequests<Sim>,
@@ -87,6 +91,9 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
             streams.iter().map(|stream| stream.events_read).sum(),
         )?;
     }
+    let delivered = Arc::downgrade(&node.latest());
+    node.lease_grant(grant(99)).await?;
+    rig.until("idle streams release an old view", || delivered.strong_count() == 0).await?;
     streams[0].check_progress_notifications(rig, &mirror, rng).await?;
     streams[0].check_backpressure(rig, &config).await?;
     mirror.write(rng).await?;
@@ -94,7 +101,21 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     rig.until("closed streams leave the gauges", || {
         gauges() == [0; 4] && node.unread_budget().used_bytes() == 0
     })
-    .await
+    .await?;
+    check_denied_watcher(&node, rng).await
+}
+
+/// As in etcd, a negative start revision is rejected before the caller's permissions are checked.
+async fn check_denied_watcher(node: &Node, rng: &mut Rng) -> Check {
+    let options = Some(UserAddOptions { no_password: true });
+    node.user_add(message!(pb::AuthUserAddRequest { name: "root".into(), options })).await?;
+    node.user_grant_role(pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() }).await?;
+    node.auth_enable(Default::default()).await?;
+    let ((requests, mut replies), create) = (node.watch(false)?, draw_watcher(0, rng));
+    let error = if create.start_revision < 0 { ClientError::Compacted } else { ClientError::UserEmpty };
+    requests.send(watch(RequestUnion::CreateRequest(create))).await?;
+    let reason = replies.next().await?.cancel_reason;
+    ensure(format_args!("`{reason}` says `{error}`"), reason.ends_with(error.text()))
 }
 
 fn draw_watcher(revision: i64, rng: &mut Rng) -> WatchCreateRequest {
@@ -175,7 +196,7 @@ impl Stream {
     /// Reads until the stream is idle, and checks its events. Returns the responses without events.
     async fn drain(&mut self, rig: &Rig, mirror: &Mirror, rng: &mut Rng) -> Check<Vec<WatchResponse>> {
         let (mut wire, mut fragments, mut controls) =
-            (self.read_frames(rig, rng).await?, Vec::new(), Vec::new());
+            (self.read_frames(rig, &mirror.node, rng).await?, Vec::new(), Vec::new());
         let mut events = BTreeMap::<i64, Vec<Event>>::new();
         while let Ok(len) = wire.try_get_u32() {
             ensure("a frame is complete", len as usize <= wire.len())?;
@@ -219,7 +240,7 @@ impl Stream {
     }
 
     /// The length-prefixed responses that are ready, with random buffer sizes.
-    async fn read_frames(&mut self, rig: &Rig, rng: &mut Rng) -> Check<Bytes> {
+    async fn read_frames(&mut self, rig: &Rig, node: &Node, rng: &mut Rng) -> Check<Bytes> {
         let (replies, mut wire) = (&mut self.replies, Vec::new());
         let prefix = |len: usize| (len as u32).to_be_bytes();
         while let Some(ready) = rig.within(1, poll_fn(|cx| replies.poll_ready(cx))).await {
@@ -230,7 +251,19 @@ impl Stream {
                 Some(WatchPart::Prefix(fields, events_len)) => {
                     wire.extend([&prefix(fields.len() + events_len)[..], &fields].concat());
                 }
-                Some(WatchPart::Events(events)) => wire.extend_from_slice(&events),
+                Some(WatchPart::Events(events)) => {
+                    wire.extend_from_slice(&events);
+                    let unread = node.unread_budget();
+                    ensure("a reply is charged until its last part", unread.used_bytes() > 0)?;
+                    if node.meters().watch_streams.get() == 1 {
+                        let much_later = Moment(0) + Span::secs(60 * wire.len() as u64);
+                        ensure_eq(
+                            "streams cancelled while they are read",
+                            unread.sweep(much_later, true),
+                            0,
+                        )?;
+                    }
+                }
                 None if replies.encode_batch(&mut wire, start + room, shared_min, prefix) => {
                     let mut batch = &wire[start..];
                     if batch.try_get_u32().map_err(|_| "a batch is empty")? as usize != batch.len() {
@@ -242,6 +275,10 @@ impl Stream {
                     wire.extend(prefix(0));
                     let shared = replies.encode(&mut wire, shared_min);
                     ensure("small events are copied", shared.is_empty() || shared.len() >= shared_min)?;
+                    ensure(
+                        "large events are shared",
+                        wire.len() - start < shared_min + OTHER_FIELDS_BYTES_MAX,
+                    )?;
                     wire.extend_from_slice(&shared);
                     let len = prefix(wire.len() - start - 4);
                     wire[start..start + 4].copy_from_slice(&len);

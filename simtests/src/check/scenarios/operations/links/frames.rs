@@ -163,8 +163,12 @@ pub fn receive(rig: &mut Rig, rng: &mut Rng) -> Checked {
         [fed as u64, appends(expected.iter())],
     )?;
     same("messages", take(&mut rig.tape().messages), expected)?;
-    if stream == Stream::Message && rng.permille(300) {
-        rig.transport.on_received(id, &MESSAGE_BYTES_MAX.to_be_bytes());
+    if rng.permille(300) {
+        // The largest length and the largest entry count only wait for more bytes.
+        match stream {
+            Stream::Message => rig.transport.on_received(id, &MESSAGE_BYTES_MAX.to_be_bytes()),
+            Stream::Append => rig.transport.on_received(id, &[&[1][..], &u64::MAX.to_be_bytes()].concat()),
+        }
         return rig.expect_news(&[]);
     }
     let (broken, reason) = draw_broken(stream, rng);

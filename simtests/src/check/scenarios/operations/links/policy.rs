@@ -6,7 +6,10 @@ use super::{
 };
 use detcd_core::MemberId;
 use detcd_driver::transport::{Refusal, Sender, Settings, Stream};
-use detcd_proto::{Message as _, raftpb::Message};
+use detcd_proto::{
+    Message as _,
+    raftpb::{Message, MessageType},
+};
 use detcd_runtime_sim::Rng;
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -124,6 +127,21 @@ pub fn timeouts(rig: &mut Rig, rng: &mut Rng) -> Checked {
         } else {
             same("flushes of an idle stream", take(&mut rig.tape().flushes), vec![id])?;
             same("a heartbeat", rig.transport.next_chunk(id, usize::MAX), Some(heartbeat(stream).into()))?;
+        }
+    }
+    if !reads && rng.coin() {
+        // A slow connection is not stalled.
+        let context = Some(vec![0; 20].into());
+        let kind = if stream == Stream::Append { MessageType::MsgApp } else { MessageType::MsgHeartbeat };
+        rig.transport.send(Box::new(Message {
+            r#type: kind.into(),
+            to: PEER.0,
+            context,
+            ..Message::default()
+        }));
+        for bytes_max in [1; 12].into_iter().chain([usize::MAX]) {
+            rig.wait(interval_ns)?;
+            ensure!(rig.transport.next_chunk(id, bytes_max).is_some(), "a slow stream is closed");
         }
     }
     // Timeouts are rounded down to timer ticks, of which a heartbeat interval has two.

@@ -37,7 +37,9 @@ impl Wire for Tape {
     }
 
     fn wake_at(&mut self, at: Moment) {
-        self.wake = Some(at.0);
+        if self.wake.replace(at.0).is_some_and(|pending| pending < at.0) {
+            self.news.push("timer postponed");
+        }
     }
 
     fn dial(&mut self, id: ConnectionId, url: &str, stream: Stream) {
