@@ -44,7 +44,7 @@ impl LargeResponseEncoder {
 
     /// Encodes the next part. `remaining_bytes` counts the event bytes that the current response has announced but not
     /// sent.
-    async fn next_part(
+    pub async fn next_part(
         &mut self,
         rt: &impl Runtime,
         limits: &Limits,

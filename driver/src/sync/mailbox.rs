@@ -173,6 +173,7 @@ impl<T: Send> Mailbox<T> {
         Ok(())
     }
 
+    #[allow(clippy::len_without_is_empty, reason = "the length is a gauge")]
     pub fn len(&self) -> usize {
         self.lock().queue.len()
     }

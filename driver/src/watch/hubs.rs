@@ -135,7 +135,7 @@ impl WatchHubs {
         }
     }
 
-    pub(crate) fn open(&self, require_leader: bool) -> Result<Arc<HubStream>, ClientError> {
+    pub fn open(&self, require_leader: bool) -> Result<Arc<HubStream>, ClientError> {
         let stream = StreamId(self.next_stream_id.fetch_add(1, Ordering::Relaxed));
         let hub = self.hubs[stream.0 as usize % self.hubs.len()].clone();
         let account = self.unread.bytes_max.map(|_| self.unread.open_account());
@@ -150,7 +150,7 @@ impl WatchHubs {
 }
 
 /// A stream's connection to its hub.
-pub(crate) struct HubStream {
+pub struct HubStream {
     hub: Mailbox<HubMessage>,
     stream: StreamId,
     pub outbox: Outbox,

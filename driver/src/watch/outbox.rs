@@ -137,6 +137,7 @@ impl Outbox {
     }
 
     /// The number of unread replies.
+    #[allow(clippy::len_without_is_empty, reason = "the length is a gauge")]
     pub fn len(&self) -> usize {
         self.lock().queue.len()
     }

@@ -1,4 +1,12 @@
 //! Watch hubs, and the queues between tasks.
-use super::Scenario;
+mod clients;
+mod executor;
+mod history;
+mod hub;
+mod queues;
 
-pub const SCENARIOS: &[Scenario] = &[];
+use super::{Scenario, same};
+
+type Checked<T = ()> = Result<T, String>;
+
+pub const SCENARIOS: &[Scenario] = &[hub::SCENARIO, queues::SCENARIO];
