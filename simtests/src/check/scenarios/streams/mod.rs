@@ -1,5 +1,6 @@
 //! Watch hubs, and the queues between tasks.
 mod clients;
+mod delivery;
 mod executor;
 mod history;
 mod hub;
@@ -9,4 +10,4 @@ use super::{Scenario, same};
 
 type Checked<T = ()> = Result<T, String>;
 
-pub const SCENARIOS: &[Scenario] = &[hub::SCENARIO, queues::SCENARIO];
+pub const SCENARIOS: &[Scenario] = &[delivery::SCENARIO, hub::SCENARIO, queues::SCENARIO];
