@@ -2,7 +2,7 @@
 
 mod life;
 mod reads;
-mod state;
+pub(super) mod state;
 
 use super::{Scenario, same};
 
