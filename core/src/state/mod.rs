@@ -22,9 +22,9 @@ mod v2;
 pub use alarms::{AlarmChange, Alarms};
 pub use bootstrap::bootstrap_entries;
 pub use counters::ApplyCounters;
-pub(crate) use jobs::ApplyBudget;
+pub use jobs::ApplyBudget;
 pub use members::{Members, shares_url};
-pub(crate) use peek::revoked_lease;
+pub use peek::revoked_lease;
 pub use v2::published_attributes as v2_published;
 
 use counters::CounterBaseline;
@@ -184,7 +184,7 @@ impl State {
 
     /// Applies one committed entry until the budget runs out. After `None`, call this again with the same entry.
     /// `is_awaited` returns whether the proposal with a given ID needs a response.
-    pub(crate) fn apply_with_budget(
+    pub fn apply_with_budget(
         &mut self,
         entry: &Entry,
         changes: &mut Vec<Change>,

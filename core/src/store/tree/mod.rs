@@ -12,6 +12,8 @@ use core::{borrow::Borrow, fmt};
 
 mod bulk_load;
 mod descent;
+#[cfg(any(test, feature = "meter"))]
+mod invariants;
 mod iter;
 mod lists;
 mod node;

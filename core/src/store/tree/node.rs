@@ -130,7 +130,7 @@ impl<K: Key, V> Leaf<K, V> {
         Leaf { prefix_len, abbreviated_keys, keys, values }
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "meter"))]
     pub fn assert_abbreviated_keys(&self) {
         let has_prefix = |key: &K| key.bytes()[..self.prefix_len] == self.keys[0].bytes()[..self.prefix_len];
         assert!(self.keys.iter().all(has_prefix));

@@ -1,5 +1,5 @@
 use super::{
-    node::{FANOUT_MAX, FANOUT_MIN},
+    node::FANOUT_MAX,
     search::{AfterKey, BeforeKey},
     *,
 };
@@ -58,47 +58,8 @@ impl TestKey for BytesKey {
     }
 }
 
-/// Checks the invariants of `node.rs`.
-fn assert_invariants<K: Key + fmt::Debug, V: Counted>(tree: &Tree<K, V>) {
-    fn walk<K: Key + fmt::Debug, V: Counted>(
-        node: &Node<K, V>,
-        is_root: bool,
-        is_rightmost: bool,
-        counts: EntryCounts,
-    ) -> (usize, Option<K>) {
-        assert_eq!(node.counts(), counts);
-        assert!(node.fanout() <= FANOUT_MAX);
-        assert!(is_root || is_rightmost || node.fanout() >= FANOUT_MIN, "{} is too few", node.fanout());
-        assert!(is_root || node.fanout() > 0);
-        match node {
-            Node::Leaf(leaf) => {
-                leaf.assert_abbreviated_keys();
-                assert!(leaf.keys.is_sorted_by(|a, b| a < b));
-                assert_eq!(leaf.keys.len(), leaf.values.len());
-                (0, leaf.keys.first().cloned())
-            }
-            Node::Branch(branch) => {
-                assert_eq!(branch.separators.len() + 1, branch.children.len());
-                assert!(branch.separators.is_sorted_by(|a, b| a < b));
-                let last = branch.children.len() - 1;
-                let subtrees: Vec<_> = (branch.children.iter().enumerate())
-                    .map(|(at, child)| walk(&child.node, false, is_rightmost && at == last, child.counts))
-                    .collect();
-                for (at, (depth, first)) in subtrees.iter().enumerate() {
-                    assert_eq!(*depth, subtrees[0].0);
-                    if at > 0 {
-                        assert_eq!(first.as_ref(), Some(&branch.separators[at - 1]));
-                    }
-                }
-                (subtrees[0].0 + 1, subtrees[0].1.clone())
-            }
-        }
-    }
-    walk(&tree.root, true, true, tree.entry_counts);
-}
-
 fn assert_matches_model<K: TestKey>(tree: &Tree<K, CountedIfOdd>, model: &BTreeMap<u32, u32>) {
-    assert_invariants(tree);
+    tree.assert_invariants();
     assert_eq!(tree.len(), model.len());
     assert!(tree.iter().map(|(k, v)| (k.number(), v.0)).eq(model.iter().map(|(k, v)| (*k, *v))));
     assert!(tree.iter().rev().map(|(k, v)| (k.number(), v.0)).eq(model.iter().rev().map(|(k, v)| (*k, *v))));
@@ -284,7 +245,7 @@ fn an_abbreviated_key_is_eight_zero_padded_bytes_after_the_prefix() {
 fn guess_leaf_mostly_succeeds_and_detects_wrong_guesses() {
     let key = |number: u32| BytesKey(format!("/registry/pods/{number:06}").into_bytes(), 0);
     let tree: Tree<BytesKey, ()> = (0..20_000).map(|n| (key(n * 7_919 % 20_000), ())).collect();
-    assert_invariants(&tree);
+    tree.assert_invariants();
     let right = (0..20_000).filter(|n| tree.root.guess_leaf(&AfterKey(&key(*n))).is_some()).count();
     assert!(right > 17_000, "{right} of 20,000");
     // These keys abbreviate like keys in the tree, but have a different prefix.
@@ -297,7 +258,7 @@ fn guess_leaf_mostly_succeeds_and_detects_wrong_guesses() {
 #[test]
 fn appending_fills_leaves_completely() {
     let tree: Tree<u32, ()> = (0..10_000).map(|n| (n, ())).collect();
-    assert_invariants(&tree);
+    tree.assert_invariants();
     fn leaves(node: &Node<u32, ()>) -> usize {
         match node {
             Node::Leaf(_) => 1,
@@ -315,10 +276,10 @@ fn entries_can_be_removed_from_either_end() {
             let key = *key;
             assert_eq!(tree.remove(&key), Some((key, ())));
             if key % 97 == 0 {
-                assert_invariants(&tree);
+                tree.assert_invariants();
             }
         }
-        assert_invariants(&tree);
+        tree.assert_invariants();
         assert!(tree.is_empty());
     }
 }
