@@ -3,7 +3,8 @@ use super::{entries, same};
 use crate::check::{checkers::difference::is_equal, scenarios::Stage};
 use detcd_core::{
     ClientError, Config, Member, MemberId, SeededBugs,
-    state::{ApplyEvent, State},
+    state::{ApplyEvent, State, bootstrap_entries},
+    version::SERVER_VERSION,
 };
 use detcd_proto::{
     etcdserverpb::InternalRaftRequest,
@@ -55,6 +56,10 @@ impl Roster {
 pub fn check(rng: &mut Rng, bugs: SeededBugs) -> Result<(), String> {
     let mut roster = Roster { learners_max: rng.index(3), ..Roster::default() };
     let mut state = State::new(&Config { max_learners: roster.learners_max, bugs, ..Stage::config(0, 1) });
+    let mut founders = [0, 1, 2].map(founder);
+    let first_entries = bootstrap_entries(&founders);
+    founders.swap(rng.index(2), 2);
+    same("the first entries for reordered founders", bootstrap_entries(&founders), first_entries)?;
     for index in 1..30 {
         let kind = *rng.pick(&[Add, Add, Add, AddLearner, AddLearner, Update, Update, Remove]);
         let member = Member {
@@ -92,7 +97,7 @@ pub fn check(rng: &mut Rng, bugs: SeededBugs) -> Result<(), String> {
 fn check_announcement(state: &mut State, roster: &mut Roster, rng: &mut Rng) -> Result<(), String> {
     let (mut request, mut versions) =
         (InternalRaftRequest::default(), [state.cluster_version.clone(), state.downgrade.clone()]);
-    let ver = String::from(*rng.pick(&["3.5.0", "3.6.9", "9.0.0", "three"]));
+    let ver = String::from(*rng.pick(&["3.5.0", "3.6.9", &SERVER_VERSION.to_string(), "9.0.0", "three"]));
     // `None` stands for an unsupported entry.
     let expected = match rng.below(3) {
         0 => {

@@ -1,6 +1,9 @@
 //! Random requests about keys, leases and alarms.
 use super::Pair;
-use crate::check::reference::{Model, outcomes, responses::written};
+use crate::check::reference::{
+    Model, outcomes,
+    responses::{all_of, written},
+};
 use bytes::Bytes;
 use detcd_proto::etcdserverpb::{
     self as pb, InternalRaftRequest, RequestOp, compare::TargetUnion, request_op::Request,
@@ -22,6 +25,7 @@ impl<'a> Draw<'a> {
 
     pub fn request(&mut self) -> InternalRaftRequest {
         let mut request = InternalRaftRequest { header: Some(self.header(300)), ..Default::default() };
+        request.id = self.rng.below(3);
         // An alarm refuses most requests, so it must not last.
         if let Some(active) = outcomes::alarms(self.model).first().filter(|_| self.rng.permille(200)) {
             request.alarm =
@@ -127,7 +131,7 @@ impl<'a> Draw<'a> {
         }
     }
 
-    fn put(&mut self) -> pb::PutRequest {
+    pub fn put(&mut self) -> pb::PutRequest {
         let (ignore_value, ignore_lease) = (self.rng.permille(100), self.rng.permille(100));
         let is_invalid = self.invalid_permille > 0 && self.rng.coin();
         let value = if ignore_value && !is_invalid { Bytes::new() } else { self.value() };
@@ -135,7 +139,7 @@ impl<'a> Draw<'a> {
         pb::PutRequest { key: self.key(), value, lease, prev_kv: self.rng.coin(), ignore_value, ignore_lease }
     }
 
-    fn delete(&mut self) -> pb::DeleteRangeRequest {
+    pub fn delete(&mut self) -> pb::DeleteRangeRequest {
         let (key, range_end) = self.interval();
         pb::DeleteRangeRequest { key, range_end, prev_kv: self.rng.coin() }
     }
@@ -152,6 +156,13 @@ impl<'a> Draw<'a> {
         };
         let target = if self.rng.permille(200) { self.number(6) } else { operand };
         pb::Compare { key, range_end, target, result: self.number(5), target_union }
+    }
+
+    /// Overlapping intervals alone decide whether this transaction has a duplicate key.
+    pub fn put_among_deletes(&mut self) -> pb::TxnRequest {
+        let mut requests = self.several(6, |draw| Request::RequestDeleteRange(draw.delete()));
+        requests.push(Request::RequestPut(self.put()));
+        all_of(&requests)
     }
 
     pub fn txn(&mut self, depth: u32) -> pb::TxnRequest {

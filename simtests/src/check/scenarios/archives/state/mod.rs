@@ -1,17 +1,21 @@
 //! The core's state machine beside the reference model, without a world.
 //!
 //! `draw` and `draw_auth` generate requests, `pair` applies them to both sides, `effects` has their events and metrics,
-//! `reads` compares every read path, `upkeep` moves and removes records, and `cluster` has the entries about members.
+//! `reads` and `history` compare every read path, `upkeep` moves and removes records, and `cluster` has
+//! the entries about members.
 mod cluster;
 mod draw;
 mod draw_auth;
 mod effects;
 pub mod entries;
+mod history;
 mod pair;
 mod reads;
 mod upkeep;
 
-pub use upkeep::image;
+pub use pair::{Pair, is_part_of, metered};
+pub use reads::check_range;
+pub use upkeep::{image, spill_file};
 
 use super::same;
 use crate::check::{
@@ -22,7 +26,6 @@ use bytes::Bytes;
 use detcd_core::{KeyRange, state::State};
 use detcd_proto::etcdserverpb::{self as pb, InternalRaftRequest, request_op::Request};
 use draw::Draw;
-use pair::Pair;
 
 /// Requests of all kinds, over so few keys and names that they conflict often.
 pub fn play_requests(context: &mut Context) -> Result<(), String> {
@@ -31,6 +34,7 @@ pub fn play_requests(context: &mut Context) -> Result<(), String> {
     let keys = ["\0\0", "a", "a\0", "ab", "b", &"b".repeat(*rng.pick(&[2, 40, 300])), "c", "\u{ffff}"];
     let keys = keys.map(|key| Bytes::from(key.to_owned()));
     let mut pair = Pair::new(context.bugs, *rng.pick(&[-1, 0, 0, 20_544, 20_740]));
+    pair.slice_records = *rng.pick(&[1, 2, 5, 40, usize::MAX]);
     let auth_permille = *rng.pick(&[0, 200, 500]);
     for step in 0..200 {
         if step == 50 && auth_permille > 0 {
@@ -52,9 +56,11 @@ pub fn play_requests(context: &mut Context) -> Result<(), String> {
             context.count("state-machine: a user without the role root writes");
         }
         if step % 8 == 0 {
+            history::check(&pair, &mut Draw::new(&mut context.rng, &keys, &pair))?;
             pair.upkeep(&mut context.rng, 4)?;
         }
     }
+    pair.check_import()?;
     reads::check_row_encoding(&mut context.rng)?;
     // The final comparison asks for the hash at the last compaction, where 0 would mean the current revision.
     let compaction = Some(pb::CompactionRequest { revision: 1, physical: false });
@@ -132,6 +138,7 @@ pub fn play_sizes(context: &mut Context) -> Result<(), String> {
         pair.upkeep(rng, 1_500)?;
         reads::check(&pair, &mut Draw::new(rng, &keys, &pair))?;
     }
+    history::check(&pair, &mut Draw::new(rng, &keys, &pair))?;
     pair.finish()?;
     same("the hash of an old view", before.keyspace.hash_kv(0), expected)
 }

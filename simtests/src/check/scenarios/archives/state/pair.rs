@@ -5,23 +5,46 @@ use crate::check::{
     scenarios::Stage,
 };
 use detcd_core::{
-    ClientError, Config, SeededBugs,
-    state::{ApplyEvent, ApplyResult, State},
+    ClientError, Config, Reply, SeededBugs,
+    meter::{self, Work},
+    state::{ApplyBudget, ApplyEvent, ApplyResult, State, revoked_lease},
     store::{Change, Record},
 };
 use detcd_proto::etcdserverpb::InternalRaftRequest;
+
+/// Also returns the work that the core did meanwhile.
+pub fn metered<T>(run: impl FnOnce() -> T) -> (T, Work) {
+    meter::unmetered(|| (run(), meter::replace(Work::default())))
+}
+
+/// Compares addresses. An empty slice is part of nothing: it can point at the start of the next allocation.
+pub fn is_part_of(part: &[u8], buffer: &[u8]) -> bool {
+    !part.is_empty() && buffer.as_ptr_range().contains(&part.as_ptr())
+}
 
 pub struct Pair {
     pub config: Config,
     pub state: State,
     pub model: Model,
     pub index: u64,
+    /// The apply budget of one turn.
+    pub slice_records: usize,
+    /// A restart has lost the hashes of the compactions up to this revision.
+    pub forgotten_compaction: i64,
 }
 
 impl Pair {
     pub fn new(bugs: SeededBugs, quota_backend_bytes: i64) -> Pair {
-        let config = Config { bugs, quota_backend_bytes, ..Stage::config(0, 1) };
-        Pair { state: State::new(&config), model: Model::new(2), config, index: 0 }
+        let mut config = Config { bugs, quota_backend_bytes, ..Stage::config(0, 1) };
+        config.limits.compaction_hashes = 3;
+        Pair {
+            state: State::new(&config),
+            model: Model::new(2),
+            config,
+            index: 0,
+            slice_records: usize::MAX,
+            forgotten_compaction: -1,
+        }
     }
 
     /// Like [`Pair::apply`], and also compares the outcome, the event and the metrics. It takes O(rows).
@@ -53,7 +76,15 @@ impl Pair {
         self.index += 1;
         let Pair { state, model, index, .. } = self;
         let (entry, before, mut changes) = (entries::of_request(*index, request), model.revision, Vec::new());
-        let result = state.apply(&entry, &mut changes);
+        let data = entry.data.clone().unwrap_or_default();
+        same("the lease that an entry revokes", revoked_lease(&data), request.lease_revoke.map(|it| it.id))?;
+        let result = loop {
+            let budget = &mut ApplyBudget::new(self.slice_records);
+            match state.apply_with_budget(&entry, &mut changes, budget, &|_| true) {
+                Some(result) => break ApplyResult { outcome: result.outcome.map(Reply::complete), ..result },
+                None => same("the revision during an entry", state.revision(), before)?,
+            }
+        };
         model.apply(&entry).map_err(|error| format!("{error:?}"))?;
         same(
             format_args!("the revision, auth revision and number of changes of entry {index}"),
@@ -61,6 +92,13 @@ impl Pair {
             (model.revision, model.auth.revision, model.rows_after(before).count()),
         )?;
         for (Change { record, prev }, (revision, row)) in changes.iter().zip(model.rows_after(before)) {
+            let value = record.unverified_value();
+            ensure!(
+                !is_part_of(value, &data) || value.len() >= data.len() / 2,
+                "a value of {} bytes pins an entry of {} bytes",
+                value.len(),
+                data.len()
+            );
             let pair = (!record.is_tombstone()).then(|| record.to_kv());
             same(
                 format_args!("a change of entry {index}"),

@@ -1,5 +1,5 @@
 //! Everything that changes no state: each path of a read, cost estimates, validation and permissions.
-use super::{Draw, Pair, same};
+use super::{Draw, Pair, metered, same};
 use crate::check::{
     archive::at_once,
     reference::{outcomes, responses},
@@ -14,7 +14,8 @@ use detcd_core::{
 use detcd_proto::{
     Message as _,
     etcdserverpb::{
-        RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op::Request, response_op::Response,
+        PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op::Request,
+        response_op::Response,
     },
     mvccpb::KeyValue,
 };
@@ -22,14 +23,8 @@ use detcd_runtime_sim::Rng;
 use std::sync::Arc;
 
 pub fn check(pair: &Pair, draw: &mut Draw<'_>) -> Result<(), String> {
-    let at = draw.revision();
-    // Only a member that has not restarted remembers the hash of a compaction.
-    if draw.rng.permille(100) && !pair.model.compactions.contains_key(&at) {
-        return same(
-            format_args!("the hash at {at}"),
-            pair.state.store.keyspace().hash_kv(at),
-            responses::hash_kv(&pair.model, at),
-        );
+    if draw.rng.permille(100) {
+        return check_write_estimates(pair, draw);
     }
     if draw.rng.permille(800) {
         return check_range(pair, &draw.range(), draw.rng);
@@ -71,10 +66,16 @@ pub fn check_range(pair: &Pair, request: &RangeRequest, rng: &mut Rng) -> Result
         encodings.push(at_once(EncodedRange::read_prefix(keyspace.clone(), request.clone(), sizes, budget)));
     }
     let bytes = RangeResponse { header: None, ..expected.clone() }.encode_to_vec();
+    let pair_bytes_max = expected.kvs.iter().map(|kv| kv.encoded_len() + 16).max().unwrap_or(0);
     for encoded in encodings {
         same("the announced length", encoded.encoded_len(), bytes.len())?;
         let (mut chunks, mut tail) = encoded.into_chunks();
         while let Some((more, rest)) = tail.map(|tail| at_once(tail.read(budget))) {
+            let buffered: usize = more.iter().map(|chunk| chunk.len()).sum();
+            ensure!(
+                buffered <= piece_bytes + pair_bytes_max,
+                "a piece of {piece_bytes} bytes has {buffered}"
+            );
             chunks.extend(more);
             tail = rest;
         }
@@ -83,7 +84,14 @@ pub fn check_range(pair: &Pair, request: &RangeRequest, rng: &mut Rng) -> Result
     if query::check_streamable(request).is_ok() {
         let mut pieces = RangePieces::new(keyspace.clone(), request.clone(), rng.index(4), piece_bytes);
         let mut joined = RangeResponse::default();
-        while let Some(mut piece) = at_once(pieces.next_piece(budget)) {
+        // Pieces double until they are half full.
+        let mut pieces_left = 2 * len / piece_bytes.max(1) + (expected.kvs.len() + 1).ilog2() as usize + 2;
+        while let (Some(mut piece), work) = metered(|| at_once(pieces.next_piece(budget))) {
+            pieces_left = pieces_left.checked_sub(1).ok_or("the pieces of a range stay small")?;
+            ensure!(
+                query::check_divisible(request).is_err() || work.bytes <= piece.encoded_len() as u64,
+                "a piece reads the values of later pieces"
+            );
             let before_last: usize = piece.kvs.iter().rev().skip(1).map(KeyValue::encoded_len).sum();
             ensure!(before_last < piece_bytes.max(1), "a piece goes on after {piece_bytes} bytes");
             ensure!(
@@ -119,9 +127,27 @@ fn check_estimates(
     Ok(())
 }
 
+/// The estimate for a write covers the old values that it returns or copies.
+fn check_write_estimates(Pair { state, model, .. }: &Pair, draw: &mut Draw<'_>) -> Result<(), String> {
+    let (put, delete) = (draw.put(), draw.delete());
+    let copies = usize::from(put.prev_kv) + usize::from(put.ignore_value);
+    let deleted =
+        if delete.prev_kv { model.range(&delete.key, &delete.range_end, model.revision) } else { Vec::new() };
+    let bytes = model.get(&put.key, model.revision).map_or(0, |old| copies * old.value.len())
+        + deleted.iter().map(|old| old.encoded_len()).sum::<usize>();
+    let txn = responses::all_of(&[Request::RequestPut(put), Request::RequestDeleteRange(delete)]);
+    let memory = cost::txn_memory(state.store.keyspace(), &txn, usize::MAX) as usize;
+    ensure!(
+        (bytes..=bytes + 200 * deleted.len()).contains(&memory),
+        "{bytes} bytes are estimated at {memory}: {txn:?}"
+    );
+    Ok(())
+}
+
 pub fn check_validation(draw: &mut Draw<'_>) -> Result<(), String> {
     draw.invalid_permille = *draw.rng.pick(&[0, 30]);
-    let (txn, ops_max) = (draw.txn(2), *draw.rng.pick(&[3, 6, 128, 128]));
+    let txn = if draw.rng.coin() { draw.txn(2) } else { draw.put_among_deletes() };
+    let ops_max = *draw.rng.pick(&[3, 6, 128, 128]);
     draw.invalid_permille = 0;
     let found = check::txn(&txn, ops_max);
     let is_unique = responses::written(&txn.success).and(responses::written(&txn.failure)).map(drop);
@@ -133,7 +159,7 @@ pub fn check_validation(draw: &mut Draw<'_>) -> Result<(), String> {
     )
 }
 
-/// The permissions of reads, which no entry checks.
+/// The permissions of reads, which no entry checks, and of puts with a lease, which few entries have.
 pub fn check_rights(Pair { state, model, .. }: &Pair, draw: &mut Draw<'_>) -> Result<(), String> {
     let (header, (key, end), id) = (draw.header(0), draw.interval(), draw.lease());
     let user = Principal { name: header.username, revision: header.auth_revision };
@@ -143,6 +169,12 @@ pub fn check_rights(Pair { state, model, .. }: &Pair, draw: &mut Draw<'_>) -> Re
         format_args!("a read of {key:?}..{end:?}"),
         auth.permit_read(&user, &key, &end),
         verdict(rights.may_read(&key, &end)),
+    )?;
+    let put = PutRequest { lease: id, ..draw.put() };
+    same(
+        format_args!("{put:?}"),
+        auth.permit_put(&user, &state.leases, &put),
+        verdict(rights.may_put(&put)),
     )?;
     let is_current = !model.auth.is_enabled || [0, model.auth.revision].contains(&user.revision);
     same("a current auth revision", auth.require_current_revision(&user).is_ok(), is_current)?;
@@ -165,6 +197,7 @@ pub fn check_row_encoding(rng: &mut Rng) -> Result<(), String> {
         value: "v".into(),
         lease: -1,
     };
+    let original = load_row(&pair.encode_to_vec())?;
     for _ in 0..30 {
         let mut row = pair.encode_to_vec();
         let (at, byte) = (1 + rng.index(row.len() - 1), *rng.pick(&[0, 2, 0x80, 0x81]));
@@ -178,8 +211,16 @@ pub fn check_row_encoding(rng: &mut Rng) -> Result<(), String> {
                 && pair.mod_revision == 300
                 && pair.version.min(pair.create_revision) > 0
         });
-        let loaded = KeyspaceLoader::new(0, SeededBugs::NONE).push(&revision_key(300), &row);
+        let loaded = load_row(&row);
         ensure!(loaded.is_ok() == is_valid, "loading the row {row:?} gives {loaded:?}");
+        let is_equal = loaded.is_ok_and(|loaded| loaded.changes(0).eq(original.changes(0)));
+        same("the equality of two records", is_equal, row == pair.encode_to_vec())?;
     }
     Ok(())
+}
+
+fn load_row(row: &[u8]) -> Result<Keyspace, &'static str> {
+    let mut loader = KeyspaceLoader::new(0, SeededBugs::NONE);
+    loader.push(&revision_key(300), row)?;
+    loader.finish(None, None)
 }

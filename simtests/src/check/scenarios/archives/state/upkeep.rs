@@ -6,10 +6,10 @@ use crate::check::{
 };
 use bytes::Bytes;
 use detcd_core::{
-    KeyRange, View,
+    KeyRange, View, auth,
     checkpoint::{Image, Loader, LogPosition},
     state::State,
-    store::{BlockPacker, Record, RelocationOptions, RelocationTarget::Spill},
+    store::{BlockPacker, Keyspace, Record, RelocationOptions, RelocationTarget::Spill},
 };
 use detcd_proto::Message as _;
 use detcd_runtime_sim::Rng;
@@ -23,11 +23,21 @@ pub fn image(view: View, position: &LogPosition) -> Vec<u8> {
     file
 }
 
+pub fn spill_file(keyspace: &Keyspace) -> (BlockPacker, Vec<u8>) {
+    let (mut packer, mut file) = (BlockPacker::new(true).sharing_keys_with(keyspace.clone()), Vec::new());
+    for record in keyspace.hot_records() {
+        let offset = file.len();
+        record.write_backend_value(&mut file);
+        packer.add(record, &file[offset..], offset as u64);
+    }
+    (packer, file)
+}
+
 impl Pair {
     /// Advances each background job by about `visits` records, and may start one.
     pub fn upkeep(&mut self, rng: &mut Rng, visits: usize) -> Result<(), String> {
         match rng.below(12) {
-            0 => self.restart(rng)?,
+            0 => self.restart(rng.coin().then(|| rng.coin()))?,
             1..=5 if !self.state.store.is_relocating(Spill) => self.spill(rng),
             _ => {}
         }
@@ -90,23 +100,43 @@ impl Pair {
 
     pub fn spill(&mut self, rng: &mut Rng) {
         let keyspace = self.state.store.keyspace().clone();
-        let (mut packer, mut file) = (BlockPacker::new(true).sharing_keys_with(keyspace.clone()), Vec::new());
-        for record in keyspace.hot_records() {
-            let offset = file.len();
-            record.write_backend_value(&mut file);
-            packer.add(record, &file[offset..], offset as u64);
-        }
+        let (packer, file) = spill_file(&keyspace);
         let options =
             RelocationOptions { visits: keyspace.relocation_visits(), keeps_live_on_heap: rng.coin() };
         self.state.store.relocate(Spill, packer.finish(Bytes::from(file).into()), options);
     }
 
-    fn restart(&mut self, rng: &mut Rng) -> Result<(), String> {
-        let position = LogPosition { index: self.index, term: entries::TERM, conf_state: Default::default() };
-        let file = Bytes::from(image(self.state.view(), &position));
+    /// A file from another member can list roles and permissions in any order, and hold leases that are too short here.
+    pub fn check_import(&self) -> Result<(), String> {
+        let mut state = self.state.clone();
+        let mut users = Vec::from_iter(state.auth.users().map(|(_, user)| user.record().clone()));
+        let mut roles = Vec::from_iter(state.auth.roles().map(|(_, role)| role.record().clone()));
+        users.iter_mut().for_each(|user| user.roles.reverse());
+        roles.iter_mut().for_each(|role| role.key_permission.sort_by(|a, b| b.key.cmp(&a.key)));
+        let table = auth::Table::from_records(true, 1, users, roles);
+        ensure!(
+            table.users().eq(state.auth.users()) && table.roles().eq(state.auth.roles()),
+            "the order in a file changes users or roles"
+        );
+        state.set_lease_ttl_min(9);
+        same(
+            "the raised TTLs",
+            Vec::from_iter(state.leases.iter().map(|(_, lease)| lease.ttl)),
+            Vec::from_iter(self.model.leases.values().map(|lease| lease.ttl.max(9))),
+        )
+    }
+
+    pub fn position(&self) -> LogPosition {
+        LogPosition { index: self.index, term: entries::TERM, conf_state: Default::default() }
+    }
+
+    /// With `None`, the checkpoint is not mmapped at all.
+    pub fn restart(&mut self, maps_small_values: Option<bool>) -> Result<(), String> {
+        self.forgotten_compaction = self.model.compacted;
+        let file = Bytes::from(image(self.state.view(), &self.position()));
         let mut loader = Loader::new(file.len() as u64, self.config.bugs);
-        if rng.coin() {
-            loader = loader.with_image(file.clone().into(), rng.coin());
+        if let Some(maps_small_values) = maps_small_values {
+            loader = loader.with_image(file.clone().into(), maps_small_values);
         }
         let loaded =
             loader.feed_all(&file).and_then(|()| loader.finish()).map_err(|damage| damage.to_string())?;
