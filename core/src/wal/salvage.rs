@@ -263,8 +263,10 @@ impl<'a> ScannedWal<'a> {
         let later = self.runs.iter().filter(|(other, _)| other.last().position > last.position);
         let (leftovers, others): (Vec<_>, Vec<_>) =
             later.partition(|(other, origin)| is_leftover(other, *origin, run));
-        // The torn frame comes from a misdirected write if this member's later records lie inside its body, or an
-        // earlier run ends with the same CRC.
+        // The torn frame comes from a misdirected write if this member's later records lie inside its body, an
+        // earlier run ends with the same CRC, or it holds an entry that the member has already committed.
+        let committed = run.hard_states().next_back().map_or(0, |state| state.commit.min(end.last_index));
+        let is_committed = torn_write::entry_index(bytes, end_offset).is_some_and(|index| index <= committed);
         let is_in_body = |(other, origin): &(&RecordRun, RunOrigin)| {
             *origin == RunOrigin::Ours && byte_range(other, segment).start < from
         };
@@ -272,7 +274,7 @@ impl<'a> ScannedWal<'a> {
             other.last().position < last.position && other.last().crc == last.crc
         };
         if !run.is_followed_by_zeros
-            && (others.iter().any(is_in_body) || self.runs.iter().any(has_same_last_crc))
+            && (is_committed || others.iter().any(is_in_body) || self.runs.iter().any(has_same_last_crc))
         {
             return false;
         }

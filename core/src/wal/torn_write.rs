@@ -45,6 +45,13 @@ pub fn is_torn_write(segment: &[u8], end: &IntactPrefix, ignored: &[Range<usize>
     is_torn && is_rest_a_single_write(segment, end, ignored)
 }
 
+/// The index of the entry in the unreadable frame at `at`. Reads only the frame's first sector, because the zeros of a
+/// missing sector would decode as a lower index.
+pub fn entry_index(segment: &[u8], at: usize) -> Option<u64> {
+    let present = segment.get(..(at + 1).next_multiple_of(SECTOR_BYTES)).unwrap_or(segment);
+    FrameHeader::read(present, at)?.entry_index(present)
+}
+
 /// Whether all bytes in `range` are zero. Bytes beyond the end of the segment count as zero.
 pub fn is_zero(segment: &[u8], range: Range<usize>) -> bool {
     // There is no early exit within a chunk, so the compiler can vectorize the loop.

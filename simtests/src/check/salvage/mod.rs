@@ -1,5 +1,15 @@
 //! Runs `etcdutl salvage` at the end of a run: on every WAL that a fault has damaged, and in some runs on damaged copies of
 //! an intact WAL.
+
+macro_rules! require {
+    ($condition:expr, $($text:tt)*) => {
+        let holds: bool = $condition;
+        if !holds {
+            return Err(format!($($text)*));
+        }
+    };
+}
+
 mod damage;
 mod generated;
 mod history;

@@ -30,6 +30,16 @@ pub struct Frame {
     process: Option<u64>,
 }
 
+impl Frame {
+    pub fn entry(&self) -> Option<&Entry> {
+        if let Content::Entry(entry) = &self.content { Some(entry) } else { None }
+    }
+
+    pub fn state(&self) -> Option<&HardState> {
+        if let Content::State(state) = &self.content { Some(state) } else { None }
+    }
+}
+
 pub enum Content {
     Entry(Entry),
     State(HardState),
@@ -38,14 +48,6 @@ pub enum Content {
 }
 
 type Log<'a> = BTreeMap<u64, &'a Entry>;
-
-macro_rules! require {
-    ($condition:expr, $($text:tt)*) => {
-        if !$condition {
-            return Err(format!($($text)*));
-        }
-    };
-}
 
 impl Written {
     /// None if the member has lost entries or forced a new cluster, so that Raft's invariants do not hold for its WAL.
@@ -283,13 +285,12 @@ impl<'a> Case<'a> {
         let now = self.damaged[*segment];
         let is_missing =
             |at: usize| now.iter().take((at + 1).next_multiple_of(SECTOR)).skip(at).all(|byte| *byte == 0);
-        let mut sectors =
-            (bytes.start.next_multiple_of(SECTOR)..bytes.end).step_by(SECTOR).chain([bytes.start]);
-        let lacks_sector = now.len() < bytes.end.next_multiple_of(8) || sectors.any(is_missing);
+        let end = bytes.end.max(bytes.start + self.lookalike_bytes(time).unwrap_or(0));
+        let mut sectors = (bytes.start.next_multiple_of(SECTOR)..end).step_by(SECTOR).chain([bytes.start]);
+        let lacks_sector = now.len() < end.next_multiple_of(8) || sectors.any(is_missing);
         let stamp = |frame: &Frame| self.written.segments[frame.segment].1[frame.bytes.start + 7] >> 4 & 7;
         let later = || (time..frames.len()).filter(|at| self.is_verifiable(*at)).map(|at| &frames[at]);
-        let is_entry = |frame: &&Frame| matches!(frame.content, Content::Entry(_));
-        let is_state = |frame: &&Frame| matches!(frame.content, Content::State(_));
+        let (is_entry, is_state) = (|it: &&Frame| it.entry().is_some(), |it: &&Frame| it.state().is_some());
         let has_two_writes = later().any(|frame| stamp(frame) != stamp(&frames[time]))
             || later().skip_while(|it| !is_entry(it)).skip_while(|it| !is_state(it)).any(|it| is_entry(&it));
         // The only copy of the previous record may have landed on the end of the WAL.
@@ -300,6 +301,20 @@ impl<'a> Case<'a> {
             !self.intact[time - 1] && (0..last.len()).step_by(8).any(|at| last[at..].starts_with(frame))
         };
         !has_two_writes && (*segment + 1 == self.damaged.len() && lacks_sector || has_moved())
+    }
+
+    /// The length of the frame that now starts in the place of frame `time`, unless its entry is known to be committed.
+    fn lookalike_bytes(&self, time: usize) -> Option<usize> {
+        let frames = &self.written.frames;
+        let now: &[u8; 16] =
+            self.damaged[frames[time].segment].get(frames[time].bytes.start..)?.first_chunk()?;
+        let state =
+            (0..time).rev().take_while(|at| self.is_verifiable(*at)).find_map(|at| frames[at].state());
+        let source =
+            frames.iter().find(|it| self.written.segments[it.segment].1[it.bytes.clone()].starts_with(now));
+        let is_committed =
+            source.and_then(Frame::entry).zip(state).is_some_and(|(it, state)| it.index <= state.commit);
+        (!is_committed && now[3..7] == [0; 4]).then_some(8 + u32::from_le_bytes(*now.first_chunk()?) as usize)
     }
 
     /// A request is kept if its record and the record of its commit chain, and another request of its process is kept.
