@@ -196,8 +196,13 @@ impl SegmentScanner<'_> {
                 {
                     return Some(self.start_run(&previous, record));
                 }
-                let preceding_run = ended_run
-                    .filter(|_| at == from && (at - 1) / SECTOR_BYTES == (at + WORD_BYTES) / SECTOR_BYTES);
+                // The sector links two runs only if it holds a CRC or a request ID of the first run. The last few bytes of a
+                // record can be the same in another cluster's WAL.
+                let link_bytes = 4 * WORD_BYTES;
+                let preceding_run = ended_run.filter(|_| {
+                    at == from
+                        && at.saturating_sub(link_bytes) / SECTOR_BYTES == (at + WORD_BYTES) / SECTOR_BYTES
+                });
                 self.unverified_frames
                     .insert(header.next_offset(), UnverifiedFrame { header, is_suspect, preceding_run });
             }
