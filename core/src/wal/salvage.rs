@@ -105,9 +105,9 @@ pub fn salvage_analysis(
         return salvage_analysis;
     }
     for (run, origin) in wal.runs.iter_mut().filter(|(_, origin)| *origin == RunOrigin::Unverified) {
-        if classify_unverified(run, &salvage_analysis.kept_entries, base.start.index, salvage_analysis.commit)
-            == UnusedReason::Unverified
-        {
+        let SegmentPosition { segment, offset } = run.first().position;
+        let reported = (UnusedReason::Unverified, segments[segment].0, offset as u64);
+        if salvage_analysis.unused_runs.iter().any(|it| (it.kind, it.segment, it.offset) == reported) {
             *origin = RunOrigin::Ours;
         }
     }
