@@ -28,9 +28,12 @@ impl Group {
     /// The members `ahead` have one entry more.
     pub fn new(model: Model, ahead: &Ids, pre_vote: bool, bugs: SeededBugs) -> Group {
         let (index, term) = BASE;
+        // A snapshot need not list the voters in order.
+        let mut conf_state = model.conf_state();
+        conf_state.voters.reverse();
         let setup = |id| RaftSetup {
             id: MemberId(id),
-            conf_state: model.conf_state(),
+            conf_state: conf_state.clone(),
             hard_state: HardState { term, vote: 0, commit: index },
             entries: Vec::from_iter(ahead.contains(&id).then(|| Entry {
                 term,

@@ -63,6 +63,8 @@ fn lead(model: Model, leader: u64, bugs: SeededBugs, rng: &mut Rng) -> Checked {
         return interrupt_campaign(group, leader, rng);
     }
     group.run(leader, HEARTBEAT, &all)?;
+    let peers = Vec::from_iter(group.raft(leader).status().peers.iter().map(|peer| peer.id.0));
+    same("the peers", peers, group.model.members().into_iter().filter(|id| *id != leader).collect())?;
     let current = draw_ids(leader, rng);
     commit_and_read(group, leader, &current)?;
     if group.model.is_quorum(&current) {
