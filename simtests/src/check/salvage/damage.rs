@@ -6,7 +6,7 @@ use super::{
 use detcd_core::Rng;
 use detcd_runtime_sim::disk::SECTOR;
 
-const BLOCK: usize = 4096;
+pub const BLOCK: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -111,16 +111,16 @@ pub fn damage(rng: &mut Rng, written: &Written, has_checkpoint: bool) -> (Segmen
     (segments, story.join(", "))
 }
 
-fn below(rng: &mut Rng, bound: usize) -> usize {
+pub fn below(rng: &mut Rng, bound: usize) -> usize {
     rng.below(bound.max(1) as u64) as usize
 }
 
-fn part(bytes: &[u8], from: usize, len: usize) -> Vec<u8> {
+pub fn part(bytes: &[u8], from: usize, len: usize) -> Vec<u8> {
     bytes[from.min(bytes.len())..(from + len).min(bytes.len())].to_vec()
 }
 
 /// Overwrites `size` bytes with `content` and zeros.
-fn put(bytes: &mut Vec<u8>, at: usize, size: usize, content: &[u8]) {
+pub fn put(bytes: &mut Vec<u8>, at: usize, size: usize, content: &[u8]) {
     bytes.resize(bytes.len().max(at + size), 0);
     bytes[at..at + size].fill(0);
     bytes[at..at + content.len()].copy_from_slice(content);

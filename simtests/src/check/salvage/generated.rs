@@ -16,7 +16,7 @@ use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest};
 use std::collections::BTreeMap;
 
 /// Removes stamps and padding, as if etcd had written the WAL.
-fn unstamp(written: &mut Written) {
+pub fn unstamp(written: &mut Written) {
     for frame in &written.frames {
         let bytes = &mut written.segments[frame.segment].1;
         bytes[frame.bytes.start + 7] &= 0x87;

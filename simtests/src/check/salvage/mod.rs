@@ -14,10 +14,12 @@ mod damage;
 mod generated;
 mod history;
 mod oracle;
+mod single_faults;
 #[cfg(test)]
 mod tests;
 
 pub use generated::check_generated;
+pub use single_faults::check_single_faults;
 
 use self::{history::Segments, oracle::Written};
 use super::checkers::WrittenLogs;

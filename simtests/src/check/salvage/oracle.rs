@@ -27,7 +27,7 @@ pub struct Frame {
     pub bytes: Range<usize>,
     pub content: Content,
     /// The request ID of an entry without the low bits of its counter.
-    process: Option<u64>,
+    pub process: Option<u64>,
 }
 
 impl Frame {
@@ -47,7 +47,7 @@ pub enum Content {
     Header,
 }
 
-type Log<'a> = BTreeMap<u64, &'a Entry>;
+pub type Log<'a> = BTreeMap<u64, &'a Entry>;
 
 impl Written {
     /// None if the member has lost entries or forced a new cluster, so that Raft's invariants do not hold for its WAL.
@@ -183,7 +183,7 @@ fn process(entry: &Entry) -> Option<u64> {
 }
 
 /// Returns the entries that the frame replaces.
-fn apply<'a>(log: &mut Log<'a>, frame: &'a Frame) -> Log<'a> {
+pub fn apply<'a>(log: &mut Log<'a>, frame: &'a Frame) -> Log<'a> {
     match &frame.content {
         Content::Entry(entry) => {
             let replaced = log.split_off(&entry.index);

@@ -1,21 +1,35 @@
-//! Raft without a replica around it. Every input has an exact postcondition.
+//! Raft and the WAL without a replica around them. Every input has an exact postcondition.
 mod election;
 mod flow;
 mod follower;
 mod leader;
+mod replay;
 mod subject;
 
 use super::{Scenario, same};
+use crate::check::salvage::check_single_faults;
 
-pub const SCENARIOS: &[Scenario] = &[Scenario {
-    name: "raft-steps",
-    rule: "after each input, Raft has sent, written, committed, evicted and logged exactly what its rules require",
-    share: 4,
-    expected: &[],
-    play: |context| {
-        (0..2).try_for_each(|_| follower::check(&mut context.rng, context.bugs))?;
-        leader::check(&mut context.rng, context.bugs)
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "raft-steps",
+        rule: "after each input, Raft has sent, written, committed, evicted and logged exactly what its rules require",
+        share: 4,
+        expected: &[],
+        play: |context| {
+            (0..2).try_for_each(|_| follower::check(&mut context.rng, context.bugs))?;
+            leader::check(&mut context.rng, context.bugs)
+        },
     },
-}];
+    Scenario {
+        name: "wal-replay",
+        rule: "a WAL replays as what was saved, and after a single fault salvage loses only what it must",
+        share: 6,
+        expected: &[],
+        play: |context| {
+            replay::check(&mut context.rng, context.bugs)?;
+            check_single_faults(&mut detcd_core::Rng::from_seed(context.rng.u64()), context.bugs)
+        },
+    },
+];
 
 type Checked<T = ()> = Result<T, String>;

@@ -101,7 +101,12 @@ fn check_records(index: u64, term: u64, rng: &mut Rng) -> Result<(), String> {
             (segment([(4, Vec::new()), owner(1)].into_iter().chain(records)), Reader::default());
         let read = reader.read_segment_zero_copy(SegmentName::default(), &bytes, false);
         if read.is_ok() {
-            let later = reader.read_segment(SegmentName { seq: term, first_index: index }, &bytes, true);
+            let name = SegmentName { seq: term, first_index: index };
+            let later = if rng.coin() {
+                reader.read_segment(name, &bytes, true)
+            } else {
+                reader.read_segment_zero_copy(name, &bytes, true)
+            };
             ensure!(
                 later.is_err_and(|damage| damage.to_string().contains("is missing")),
                 "a missing segment is not reported"
