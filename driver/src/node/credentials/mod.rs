@@ -186,6 +186,14 @@ impl<R: Runtime> Node<R> {
         }
     }
 
+    /// The number of simple tokens in memory, including expired tokens that await their removal. For leak checks.
+    pub fn stored_tokens(&self) -> usize {
+        match &self.inner.credentials.tokens {
+            TokenStore::Simple(tokens) => tokens.count(),
+            TokenStore::None | TokenStore::Signed(_) => 0,
+        }
+    }
+
     pub(crate) fn wall_secs(&self) -> u64 {
         self.inner.rt.wall_nanos() / NANOS_PER_SEC
     }

@@ -79,6 +79,10 @@ impl SimpleTokens {
         }
     }
 
+    pub fn count(&self) -> usize {
+        self.lock().by_token.len()
+    }
+
     /// The index of the entry that assigned the token, if it is known.
     pub fn assigned_index(&self, token: &str) -> Option<u64> {
         let known = self.lock().stored_token(token)?;
