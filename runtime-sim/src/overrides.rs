@@ -1,18 +1,24 @@
 //! Behaviour of the simulated runtime that a scenario can replace.
 use crate::slot::Slot;
-use detcd_core::Moment;
-use detcd_driver::{AuthSettings, CallFailed, PeerResponse, RequestStep};
-use std::sync::Arc;
+use detcd_core::{Moment, Span};
+use detcd_driver::{AuthSettings, CallFailed, PeerCall, PeerResponse, RequestStep};
+use std::{pin::Pin, sync::Arc};
 
 pub type PeerResult = Result<PeerResponse, CallFailed>;
+pub type PendingPeerResult = Pin<Box<dyn Future<Output = PeerResult> + Send>>;
+/// Gets the called member, the call, and the future that would serve it.
+pub type Intercept = Arc<dyn Fn(Slot, PeerCall, PendingPeerResult) -> PendingPeerResult + Send + Sync>;
 
 #[derive(Default)]
 pub struct Overrides {
     /// For members that start from now on.
     pub auth: AuthSettings,
-    /// Replaces the responses to peer calls, so that a member can pose as another release. For members that start from
-    /// now on.
-    pub rewrite_response: Option<Arc<dyn Fn(Slot, PeerResult) -> PeerResult + Send + Sync>>,
+    /// Serves peer calls, so that a member can pose as a slow peer or another release. For members that start from now on.
+    pub intercept_call: Option<Intercept>,
+    /// A member's clock steps by this much when a script's call reads it, so that the call seems slow.
+    pub clock_read: Option<Span>,
+    /// The sum of the visits that requests report for traces.
+    pub records_visited: usize,
     /// The memory usage that the kernel reports for each process, in bytes.
     pub memory_used: Option<u64>,
     /// Whether the lines that scripts wait for are logged too.

@@ -79,12 +79,9 @@ impl Sim {
     /// Sets how calls of peers are answered.
     pub fn serve_peers(&self, serve: Serve) {
         let member = self.life.member;
-        let serve: Serve = match self.handle.enter(|world| world.overrides.rewrite_response.clone()) {
+        let serve: Serve = match self.handle.enter(|world| world.overrides.intercept_call.clone()) {
             None => serve,
-            Some(rewrite) => Arc::new(move |call| {
-                let (response, rewrite) = (serve(call), rewrite.clone());
-                Box::pin(async move { rewrite(member, response.await) })
-            }),
+            Some(intercept) => Arc::new(move |call| intercept(member, call.clone(), serve(call))),
         };
         self.handle.enter(|world| world.set_serve(&self.life, serve));
     }
@@ -112,7 +109,12 @@ impl Runtime for Sim {
     fn now(&self) -> Moment {
         let now = match self.life.shown() {
             Some(now) => now,
-            None => self.handle.enter(|world| world.clock_of(self.life.member).read(world.now())),
+            None => self.handle.enter(|world| {
+                if let Some(span) = world.overrides.clock_read {
+                    world.set_clock(self.life.member, |clock, now| clock.step(now, span.0));
+                }
+                world.clock_of(self.life.member).read(world.now())
+            }),
         };
         let spins = self.life.spins_on_clock();
         // No time passes while a task runs, so this one would hang the whole run.
@@ -192,6 +194,10 @@ impl Runtime for Sim {
     fn note_steps(&self, ended: &[(RequestStep, Moment)]) {
         self.handle
             .enter(|world| world.overrides.request_steps.iter_mut().for_each(|steps| steps.extend(ended)));
+    }
+
+    fn note_records_visited(&self, records: usize) {
+        self.handle.enter(|world| world.overrides.records_visited += records);
     }
 
     fn memory_used(&self) -> Option<u64> {
