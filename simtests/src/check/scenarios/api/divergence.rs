@@ -1,21 +1,23 @@
 //! Members are restored from different snapshots, and the corruption checks must name the right members.
 use super::{
-    requests::{compact, entry, message, put},
-    rig::{Check, Node, Rig, ensure, ensure_eq},
+    requests::{compact, put, view_after},
+    rig::{Check, Rig, Shared, ensure, ensure_eq, leads, occupy_pool},
 };
 use crate::{check::scenarios::Scenario, world::origin};
 use detcd_core::{
     ClientError, Config, MemberId, Span,
-    corruption::{CorruptionVerdict, PeerState, find_corrupt},
-    state::State,
+    corruption::{CorruptionVerdict, PeerState, find_corrupt, lacks_restored_data},
 };
+use detcd_driver::{CallFailed, PeerCall};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_sim::{Rng, Slot, founder};
+use futures_util::FutureExt as _;
+use std::sync::Arc;
 
 pub const SCENARIO: Scenario = Scenario {
     name: "divergence",
     rule: "the alarm CORRUPT names exactly the members that differ from the quorum, and they do not start",
-    share: 7,
+    share: 8,
     expected: &["divergence: an alarm", "divergence: a start is refused"],
     play: |context| Rig::play(context, MEMBERS, play),
 };
@@ -44,7 +46,15 @@ enum Trigger {
 }
 
 async fn play(rig: &Rig, rng: &mut Rng) -> Check {
-    (0..40).try_for_each(|_| check_verdict(rng))?;
+    (0..40).try_for_each(|_| check_verdict(rng).and_then(|()| check_restored_verdict(rng)))?;
+    if rng.permille(120) {
+        return check_busy_pool(rig, rng).await;
+    }
+    let is_lagging = Arc::<Shared<bool>>::default();
+    rig.intercept(is_lagging.clone(), |is_lagging, _, call, served| async move {
+        let lags = matches!(call, PeerCall::HashKv { .. }) && *is_lagging.lock();
+        if lags { Err(CallFailed::FutureRevision) } else { served.await }
+    });
     let trigger = *rng.pick(&[Trigger::Periodic, Trigger::Periodic, Trigger::Compaction, Trigger::Start]);
     let (data, blamed) = draw(trigger, rng);
     let config = Config {
@@ -55,13 +65,12 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     (0..MEMBERS).try_for_each(|slot| rig.restore(slot, &config, &data[slot].snapshot(&config)))?;
     rig.start(&config);
     let nodes = [rig.ready(0).await?, rig.ready(1).await?, rig.ready(2).await?];
-    let leads = |node: &Node| node.latest().raft_status.leader == Some(node.config().me.id);
     let leader = nodes.iter().position(leads).ok_or("a healthy cluster has no leader")?;
     let (node, case) = (&nodes[leader], format!("{trigger:?} of {data:?}, led by m{}", leader + 1));
     if trigger != Trigger::Periodic {
         let revision = node.put(put(0, 1)).await?.header.unwrap_or_default().revision;
         if trigger == Trigger::Start {
-            return check_start(rig, config, &data, leader, rng).await;
+            return check_start(rig, config, &data, leader, &is_lagging, rng).await;
         }
         node.compact(compact(revision)).await?;
     }
@@ -87,6 +96,12 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
             1,
         )?;
     }
+    if checks == 1 {
+        rig.sleep_ms(1_500).await;
+        let before = rig.logged(leader, finished);
+        rig.sleep_ms(1_500).await;
+        ensure_eq("checks of a verified compaction", rig.logged(leader, finished), before)?;
+    }
     ensure("only the leader checks", rig.logged((leader + 1) % MEMBERS, finished) == 0)?;
     ensure_eq("a write", node.put(put(0, 1)).await.err(), blamed.first().map(|_| ClientError::Corrupt))
 }
@@ -109,7 +124,14 @@ fn draw(trigger: Trigger, rng: &mut Rng) -> (Vec<Data>, Vec<MemberId>) {
 }
 
 /// Restarts a follower with the initial check. It halts only if it is certain that no quorum shares its data.
-async fn check_start(rig: &Rig, config: Config, data: &[Data], leader: Slot, rng: &mut Rng) -> Check {
+async fn check_start(
+    rig: &Rig,
+    config: Config,
+    data: &[Data],
+    leader: Slot,
+    is_lagging: &Shared<bool>,
+    rng: &mut Rng,
+) -> Check {
     let followers = rng.shuffled(Vec::from_iter((0..MEMBERS).filter(|slot| *slot != leader)));
     let (me, other, is_other_down) = (followers[0], followers[1], rng.permille(300));
     rig.settle().await;
@@ -120,6 +142,18 @@ async fn check_start(rig: &Rig, config: Config, data: &[Data], leader: Slot, rng
         }
     });
     rig.start(&Config { initial_corrupt_check: true, ..config });
+    if rng.permille(400) {
+        // Peers that catch up soon must not change the verdict.
+        *is_lagging.lock() = true;
+        rig.until("the check starts", || rig.logged(me, "starting initial corruption check") > 0).await?;
+        rig.settle().await;
+        ensure(
+            "a member waits for its check",
+            rig.node(me).is_some_and(|node| node.ready().now_or_never().is_none()),
+        )?;
+        rig.ready(leader).await?.put(put(0, 1)).await?;
+        *is_lagging.lock() = false;
+    }
     let blame = |slot: Slot| format!("Warn found data inconsistency of peers members={}", founder(slot).id);
     let verdict = match (data[me] == data[leader], data[me] == data[other]) {
         (true, _) if is_other_down => "initial corruption checking found nothing".to_owned(),
@@ -140,6 +174,30 @@ async fn check_start(rig: &Rig, config: Config, data: &[Data], leader: Slot, rng
     rig.within(1_000, rig.ready(me)).await.ok_or("a member does not serve after its initial check")?.map(drop)
 }
 
+/// Members serve although their checks wait for the worker pool, and warn if the pool refuses them.
+async fn check_busy_pool(rig: &Rig, rng: &mut Rng) -> Check {
+    let mut config =
+        Config { initial_corrupt_check: true, corrupt_check_interval: Some(INTERVAL), ..rig.config(MEMBERS) };
+    (config.limits.pool_jobs, config.limits.pool_jobs_waiting) = (1, 64);
+    rig.enter(|world| (1..MEMBERS).for_each(|slot| world.keep_down(slot, true)));
+    rig.start(&config);
+    rig.until("a member starts", || rig.node(0).is_some()).await?;
+    let (node, is_full) = (rig.node(0).ok_or(ClientError::Stopped)?, rng.coin());
+    let _jobs = occupy_pool(&node, if is_full { config.limits.pool_jobs_waiting } else { 0 });
+    rig.enter(|world| world.keep_down(1, false));
+    rig.start(&config);
+    rig.until("a member is published", || node.latest().raft_status.is_published).await?;
+    if !is_full {
+        return rig.takes("the wait for a stuck check", config.request_timeout(), node.ready()).await;
+    }
+    rig.takes("the wait for a failed check", Span::ZERO, node.ready()).await?;
+    rig.ensure_logged(0, "Warn initial corruption check failed")?;
+    if !leads(&node) {
+        rig.ready(1).await?.transfer_leadership(Some(config.me.id)).await?;
+    }
+    rig.until("the leader warns", || rig.logged(0, "Warn periodic corruption check failed") > 0).await
+}
+
 fn advice(slot: Slot) -> String {
     let member = founder(slot);
     format!("etcdctl member replace {} {}", member.id, member.peer_urls[0])
@@ -156,12 +214,8 @@ impl Data {
             Data::ExtraChange | Data::ExtraCompaction => (CHANGES + 1, 0),
             Data::Unrestored(changes) => (changes, 0),
         };
-        let mut state = State::new(config);
-        for index in 1..=changes {
-            let put = Some(put(index, if index == changes { last_len } else { 0 }));
-            state.apply(&entry(index, &message!(pb::InternalRaftRequest { put })), &mut Vec::new());
-        }
-        let mut view = state.view();
+        let puts = (1..=changes).map(|index| put(index, if index == changes { last_len } else { 0 }));
+        let mut view = view_after(config, puts);
         if self == Data::ExtraCompaction {
             view.keyspace = view.keyspace.with_bumped_revision(1).expect("the revision is small");
         }
@@ -201,4 +255,29 @@ fn check_verdict(rng: &mut Rng) -> Check {
     };
     let peers = rng.shuffled(Vec::from_iter(all.iter().copied().filter(|(id, _)| *id != me)));
     ensure_eq(format_args!("the verdict of {me} on {peers:?}"), find_corrupt(me, &peers), expected)
+}
+
+/// Members without the restored data are blamed even as a majority, and a member that merely lags never is.
+fn check_restored_verdict(rng: &mut Rng) -> Check {
+    let (restored, applied) = (rng.between(1, 6), rng.below(4));
+    let revision = restored + rng.below(applied + 1);
+    // A member that still waits for the data is at revision 1.
+    for peer in (restored..=revision).chain([1]) {
+        let is_blamed = lacks_restored_data(peer as i64, peer == revision, revision as i64, applied);
+        ensure(format_args!("revision {peer} only lags {revision}, restored at {restored}"), !is_blamed)?;
+    }
+    let (ids, lacking) = (rng.shuffled(Vec::from_iter((1..=5).map(MemberId))), 1 + rng.index(4));
+    let (me, mut blamed) = (*rng.pick(&ids), ids[..lacking].to_vec());
+    let state = |id| match (blamed.contains(&me), blamed.contains(&id)) {
+        (true, false) => PeerState::HasRestoredData,
+        (false, true) => PeerState::LacksRestoredData,
+        _ => PeerState::Same,
+    };
+    let peers = Vec::from_iter(ids.iter().filter(|id| **id != me).map(|&id| (id, state(id))));
+    blamed.sort();
+    ensure_eq(
+        format_args!("the verdict of {me} on {peers:?}"),
+        find_corrupt(me, &peers),
+        CorruptionVerdict::Corrupt(blamed),
+    )
 }

@@ -9,7 +9,7 @@ use crate::check::scenarios::Scenario;
 use detcd_core::{ClientError, Config, MemberId};
 use detcd_driver::{CallFailed, HealthProbe, PeerCall, PeerResponse, observe::meters::Direction};
 use detcd_proto::{etcdserverpb as pb, v3electionpb::CampaignRequest};
-use detcd_runtime_sim::{Rng, Slot, overrides::PeerResult, peer_url};
+use detcd_runtime_sim::{Rng, Slot, peer_url};
 use futures_util::future::join;
 use std::sync::Arc;
 
@@ -36,8 +36,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     (config.limits.lease_renewals_in_flight, config.limits.lease_renewal_calls) = (8, 4);
     let losses = degrade_leader(rig, rng.coin());
     rig.enter(|world| world.keep_down(LEARNER, true));
-    let mut nodes = [rig.boot(0, &config).await?, rig.ready(1).await?];
-    nodes.sort_by_key(|node| node.latest().raft_status.leader != Some(node.config().me.id));
+    let nodes = rig.boot_all(&config).await?;
     // The names hold after the transfer.
     let [follower, leader] = &nodes;
     follower
@@ -48,7 +47,8 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     }
     *losses.lock() = rng.below(4);
     check_renewals(follower, rng).await?;
-    *losses.lock() = 0;
+    *losses.lock() = rng.below(3);
+    follower.lease_time_to_live(Default::default()).await?;
     for call in [PeerCall::Renew(vec![1]), PeerCall::TimeToLive(Default::default())] {
         let response = follower.serve_peer_call(varied("serve_peer_call.call", call)).await;
         ensure_eq("a lease call to a follower", response, Err(CallFailed::Refused))?;
@@ -56,10 +56,10 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
 
     // Observe responds only if its election has a leader.
     leader.campaign(message!(CampaignRequest { lease: 1 })).await?;
-    let added = leader
-        .member_add(pb::MemberAddRequest { peer_urls: vec![peer_url(LEARNER)], is_learner: true })
-        .await?;
-    let id = added.member.unwrap_or_default().id;
+    let urls = vec![peer_url(LEARNER), peer_url(LEARNER).replace("http:", "https:")];
+    let request = pb::MemberAddRequest { peer_urls: rng.shuffled(urls.clone()), is_learner: true };
+    let pb::Member { id, peer_urls, .. } = leader.member_add(request).await?.member.unwrap_or_default();
+    ensure_eq("the sorted URLs of a new member", peer_urls, urls)?;
     let promote = async |id| follower.member_promote(pb::MemberPromoteRequest { id }).await;
     for (id, error) in [
         (id, ClientError::LearnerNotReady),
@@ -71,6 +71,8 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     }
     let refused = nodes.iter().flat_map(|node| node.meters().promotions_refused().into_values());
     ensure_eq("the metric of refused promotions", refused.collect(), vec![1; 3])?;
+    *losses.lock() = 1;
+    ensure("a lost response rules out a refusal", promote(id).await.is_err_and(|error| !error.is_refusal()))?;
     rig.settle().await;
     rig.enter(|world| {
         world.rename(LEARNER, MemberId(id));
@@ -102,21 +104,25 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     )
 }
 
-/// Returns the number of the next renewals and promotions whose responses are lost.
+/// Returns the number of the next lease calls and promotions whose responses are lost.
 fn degrade_leader(rig: &Rig, is_etcd: bool) -> Arc<Shared<u64>> {
     let losses = Arc::<Shared<u64>>::default();
-    let left = losses.clone();
-    let rewrite = move |_, response: PeerResult| match response? {
-        PeerResponse::Renewed(_) if is_etcd => Err(CallFailed::NotFound),
-        PeerResponse::Renewed(_) | PeerResponse::KeepAlive(_) | PeerResponse::Promoted(_)
-            if *left.lock() > 0 =>
-        {
-            *left.lock() -= 1;
-            Err(CallFailed::Unreachable)
+    rig.intercept(losses.clone(), move |left, _, call, served| async move {
+        let response = served.await;
+        match call {
+            PeerCall::Renew(_) if is_etcd => Err(CallFailed::NotFound),
+            PeerCall::Renew(_)
+            | PeerCall::KeepAlive(_)
+            | PeerCall::TimeToLive(_)
+            | PeerCall::Promote { .. }
+                if *left.lock() > 0 =>
+            {
+                *left.lock() -= 1;
+                Err(CallFailed::Unreachable)
+            }
+            _ => response,
         }
-        response => Ok(response),
-    };
-    rig.enter(|world| world.overrides.rewrite_response = Some(Arc::new(rewrite)));
+    });
     losses
 }
 

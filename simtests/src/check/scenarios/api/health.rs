@@ -10,7 +10,7 @@ use detcd_core::{ClientError, Config, Span};
 use detcd_driver::{DISK_FULL, HealthProbe};
 use detcd_proto::etcdserverpb::{self as pb, alarm_request::AlarmAction, watch_request::RequestUnion};
 use detcd_runtime_sim::Rng;
-use futures_util::future::join;
+use futures_util::{FutureExt as _, future::join};
 use std::collections::BTreeSet;
 
 pub const SCENARIO: Scenario = Scenario {
@@ -85,6 +85,11 @@ async fn check_lone_founder(rig: &Rig, config: &Config) -> Check {
 async fn lose_quorum(rig: &Rig, node: &Node, rng: &mut Rng) -> Check {
     let ((requests, mut strict), (_, mut patient)) = (node.watch(true)?, node.watch(false)?);
     rig.enter(|world| world.crash(1));
+    // A membership change has no timeout, so at the latest the stop must end it.
+    let id = detcd_runtime_sim::founder(1).id.0;
+    let request = pb::MemberUpdateRequest { id, peer_urls: vec![detcd_runtime_sim::peer_url(1)] };
+    let mut change = rng.coin().then(|| Box::pin(node.member_update(request)));
+    ensure("a membership change waits", change.as_mut().is_none_or(|it| it.now_or_never().is_none()))?;
     let leaderless = async {
         rig.until("the leader is lost", || node.require_leader().is_err()).await?;
         ensure_eq(
@@ -119,14 +124,23 @@ async fn lose_quorum(rig: &Rig, node: &Node, rng: &mut Rng) -> Check {
     ensure("a read fails", measure(node, &failed_read, node.range(get(0))).await?.is_err())?;
     let failed_put = [("request Put failed", 1), ("proposals_failed", 1)];
     ensure("a put fails", measure(node, &failed_put, node.put(put(0, 1))).await?.is_err())?;
-    let sweep =
-        || calls::sweep(rig, node, "without a quorum", |call, error| error.is_some() == call.needs_quorum);
+    let sweep = || {
+        calls::sweep(rig, node, "without a quorum", |call, error| {
+            // The local state may be stale, so it must not decide the error.
+            error.is_some() == call.needs_quorum && error != Some(&ClientError::AuthNotEnabled)
+        })
+    };
     sweep().await?;
     ensure("other streams stay open", rig.within(1, patient.next()).await.is_none())?;
     node.close_watch_streams();
     ensure_eq("a stream at shutdown", patient.next().await, Err(ClientError::Stopped))?;
     ensure_eq("a new stream at shutdown", node.watch(false).err(), Some(ClientError::Stopped))?;
-    node.stop().await;
+    let stop = rig.sleep_ms(100).then(|()| node.stop());
+    let (promotion, ()) = join(node.member_promote(pb::MemberPromoteRequest { id }), stop).await;
+    ensure(
+        "a stop fails the waiting membership changes",
+        promotion.is_err() && change.is_none_or(|it| matches!(it.now_or_never(), Some(Err(_)))),
+    )?;
     sweep().await
 }
 

@@ -7,7 +7,7 @@ use crate::check::scenarios::Scenario;
 use detcd_core::{ClientError, Config, MemberId, Span, state::counters::OPERATIONS};
 use detcd_driver::{
     RequestStep,
-    observe::meters::{Direction, Histogram, Meters, OutcomeHistograms},
+    observe::meters::{Direction, Histogram, Meters, OutcomeHistograms, SeenValues},
 };
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request};
 use detcd_runtime_sim::{Rng, observer, wall_nanos};
@@ -123,6 +123,8 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
         meters.late_heartbeats.get() as usize,
         rig.logged(0, "Warn leader failed to send out heartbeat"),
     )?;
+    check_size_probe(rig, &node).await?;
+    check_label_values(rng)?;
     check_histogram(rng)?;
     check_cardinality(rng)
 }
@@ -269,6 +271,31 @@ async fn check_latency(rig: &Rig, node: &Node) -> Check {
     ensure_eq("the WAL's bytes", [meters.wal_bytes.get(), meters.wal_durable_bytes.get()], [on_disk; 2])
 }
 
+/// The leak check relies on this probe. A measurement visits the whole state, so it must happen only on request.
+async fn check_size_probe(rig: &Rig, node: &Node) -> Check {
+    for id in [100, 101] {
+        let before = node.collection_sizes();
+        node.lease_grant(grant(id)).await?;
+        ensure_eq("the sizes without a request", &node.collection_sizes(), &before)?;
+        node.request_sizes();
+        node.put(put(0, 1)).await?;
+        rig.settle().await;
+        ensure("a request measures the sizes", node.collection_sizes() != before)?;
+    }
+    Ok(())
+}
+
+/// A series stays once a scrape has seen it.
+fn check_label_values(rng: &mut Rng) -> Check {
+    let (values, mut series) = (SeenValues::default(), BTreeMap::new());
+    (0..4).try_for_each(|_| {
+        let current = rng.subset(6, 2);
+        series.values_mut().for_each(|is_current| *is_current = false);
+        series.extend(current.iter().map(|value| (*value, true)));
+        ensure_eq("the series of a label", values.merge_current(current), Vec::from_iter(series.clone()))
+    })
+}
+
 /// Prometheus' upper bounds are inclusive.
 fn check_histogram(rng: &mut Rng) -> Check {
     let (first, len) = (rng.between(2, 1_000_000), rng.between(1, 8));
@@ -287,13 +314,18 @@ fn check_histogram(rng: &mut Rng) -> Check {
 /// Peers beyond the limit share the series of member 0.
 fn check_cardinality(rng: &mut Rng) -> Check {
     const PEERS_MAX: u64 = 1024;
-    let (meters, surplus) = (Meters::default(), rng.between(1, 5));
-    (1..=PEERS_MAX + surplus)
+    let (meters, peers) = (Meters::default(), rng.between(PEERS_MAX - 2, PEERS_MAX + 3));
+    (1..=peers)
         .chain([1])
         .for_each(|peer| meters.snapshots(Direction::Incoming, MemberId(peer)).failed.add(1));
     let series = meters
         .all_snapshots(Direction::Incoming)
         .into_iter()
         .map(|(peer, series)| (peer.0, series.failed.get()));
-    ensure_eq("the first series of snapshots", series.take(3).collect(), vec![(0, surplus), (1, 2), (2, 1)])
+    let shared = (peers > PEERS_MAX).then(|| (0, peers - PEERS_MAX));
+    let separate = (1..=peers.min(PEERS_MAX)).map(|peer| (peer, 1 + u64::from(peer == 1)));
+    ensure(
+        format_args!("the snapshots of {peers} peers have their series"),
+        series.eq(shared.into_iter().chain(separate)),
+    )
 }

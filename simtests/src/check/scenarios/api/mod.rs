@@ -4,12 +4,16 @@ mod calls;
 mod candidates;
 #[cfg(test)]
 mod completeness_tests;
+mod departures;
 mod divergence;
 mod forwarding;
 mod health;
+mod leases;
 mod metrics;
 mod mirror;
+mod placement;
 mod refusals;
+mod renewals;
 mod requests;
 mod rig;
 mod tokens;
@@ -21,11 +25,15 @@ use super::Scenario;
 pub const SCENARIOS: &[Scenario] = &[
     backup::SCENARIO,
     candidates::SCENARIO,
+    departures::SCENARIO,
     divergence::SCENARIO,
     forwarding::SCENARIO,
     health::SCENARIO,
+    leases::SCENARIO,
     metrics::SCENARIO,
+    placement::SCENARIO,
     refusals::SCENARIO,
+    renewals::SCENARIO,
     tokens::SCENARIO,
     versions::SCENARIO,
     watch_streams::SCENARIO,

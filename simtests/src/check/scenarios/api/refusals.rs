@@ -5,6 +5,7 @@ use super::{
 };
 use crate::check::scenarios::Scenario;
 use detcd_core::{ClientError, Config, MemoryBudget, Span};
+use detcd_driver::{ArchiveSettings, ArchiveTarget};
 use detcd_proto::etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request};
 use detcd_runtime_sim::Rng;
 use futures_util::{
@@ -69,6 +70,9 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
         rig.logged(0, "Warn memory is close to its limit"),
         usize::from(is_tight),
     )?;
+    if !is_tight {
+        check_small_requests(rig, &node, budget).await?;
+    }
     check_large_responses(&node, is_tight).await?;
     check_incoming(&node, budget, used, rng)?;
     if is_tight {
@@ -77,12 +81,62 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     }
     expect!(None; node.put(put(0, config.max_request_bytes - 40)), node.delete_range(delete(1, KEYS, false)));
 
-    let node = rig.boot(0, &Config { quota_backend_bytes: 1, memory: None, ..config }).await?;
-    node.admit_incoming_request(u64::MAX)?;
-    expect!(ClientError::NoSpace; node.lease_grant(grant(9)), node.put(put(0, 1)));
-    expect!(ClientError::NoSpace; node.txn(txn([Request::RequestPut(put(0, 1))])));
-    expect!(None; node.range(get(0)), node.delete_range(delete(0, 1, true)));
-    Ok(())
+    check_no_space(rig, config, budget, rng).await
+}
+
+/// The state exceeds the quota or its part of the memory. Only the alarm may take space in the log.
+async fn check_no_space(rig: &Rig, config: Config, budget: MemoryBudget, rng: &mut Rng) -> Check {
+    rig.enter(|world| world.overrides.memory_used = None);
+    let (is_quota, stays_alone) = (rng.coin(), rng.permille(200));
+    if stays_alone {
+        let settings = ArchiveSettings { stays_alone, ..Default::default() };
+        let target = move |_| ArchiveTarget { store: Arc::new(detcd_archive::Memory::default()), settings };
+        rig.enter(|world| world.archive = Some(Arc::new(target)));
+    }
+    let memory = (!is_quota).then_some(MemoryBudget { state: 1, ..budget });
+    let node = rig.boot(0, &Config { quota_backend_bytes: is_quota.into(), memory, ..config }).await?;
+    if is_quota {
+        node.admit_incoming_request(u64::MAX)?;
+    } else {
+        // Only a growing state raises the alarm.
+        write(&node, 60).await;
+        rig.until("the alarm is raised", || !node.latest().view.alarms.is_empty()).await?;
+    }
+    let applied = node.latest().raft_status.applied;
+    for number in rng.shuffled(vec![50, 51, 52]) {
+        ensure_eq("a write without space", write(&node, number).await, Some(ClientError::NoSpace))?;
+        ensure_eq(
+            "the entries of refused writes",
+            node.latest().raft_status.applied - applied,
+            is_quota.into(),
+        )?;
+    }
+    expect!(None; node.range(get(0)), node.txn(txn([Request::RequestRange(get(0))])), node.delete_range(delete(0, 1, true)));
+    let learner = pb::MemberAddRequest { peer_urls: vec![detcd_runtime_sim::peer_url(1)], is_learner: true };
+    ensure(
+        "a member that restores itself stays alone",
+        !stays_alone || matches!(node.member_add(learner).await, Err(ClientError::NotBuilt(_))),
+    )
+}
+
+/// One of the three kinds of writes that take space.
+async fn write(node: &Node, number: u64) -> Option<ClientError> {
+    match number % 3 {
+        0 => node.put(put(number, 100)).await.err(),
+        1 => node.txn(txn([Request::RequestPut(put(number, 100))])).await.err(),
+        _ => node.lease_grant(grant(number as i64)).await.err(),
+    }
+}
+
+/// Memory runs out while a large response is being read.
+async fn check_small_requests(rig: &Rig, node: &Node, budget: MemoryBudget) -> Check {
+    let mut large = Box::pin(node.range(get_all()));
+    let is_charged = (&mut large).now_or_never().is_none() && node.unread_budget().used_bytes() > 0;
+    ensure("a running range counts as unread", is_charged)?;
+    let used = rig.enter(|world| world.overrides.memory_used.replace(budget.limit));
+    let small = node.range(pb::RangeRequest { count_only: true, ..get_all() }).await;
+    rig.enter(|world| world.overrides.memory_used = used);
+    Ok(small.and(large.await).map(drop)?)
 }
 
 async fn check_malformed(node: &Node, rng: &mut Rng) -> Check {
@@ -226,15 +280,15 @@ fn check_incoming(node: &Node, budget: MemoryBudget, used: u64, rng: &mut Rng) -
 /// A burst fills the budget of writes in flight, then the share of waiting requests.
 async fn check_waiting_writes(node: &Node, rng: &mut Rng) -> Check {
     let (applied, first) = (node.latest().raft_status.applied, rng.between(20, 22));
-    let write = async |number| match number % 3 {
-        0 => node.put(put(number, 100)).await.err(),
-        1 => node.txn(txn([Request::RequestPut(put(number, 100))])).await.err(),
-        _ => node.lease_grant(grant(number as i64)).await.err(),
-    };
-    let errors = join_all((first..first + 15).map(write)).await;
+    let burst = join_all((first..first + 15).map(|number| write(node, number)));
+    let (errors, deleted) =
+        join(burst, node.txn(txn([Request::RequestDeleteRange(delete(98, 99, false))]))).await;
+    ensure_eq("a delete after a burst", deleted.err(), None)?;
     let accepted = errors.iter().take_while(|error| error.is_none()).count();
     let is_split = (6..=12).contains(&accepted)
         && errors[accepted..].iter().all(|error| *error == Some(ClientError::MemoryBusy));
     ensure(format_args!("only the tail of a burst is refused: {errors:?}"), is_split)?;
-    ensure_eq("the entries of a burst", node.latest().raft_status.applied - applied, accepted as u64)
+    ensure_eq("the entries of a burst", node.latest().raft_status.applied - applied, accepted as u64 + 1)?;
+    let _waiting = node.admit_incoming_request(9_000)?;
+    ensure_eq("a write that need not wait", write(node, 42).await, None)
 }

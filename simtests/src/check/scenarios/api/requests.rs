@@ -1,5 +1,6 @@
 //! Short constructors of requests.
 use bytes::Bytes;
+use detcd_core::{Config, View, state::State};
 use detcd_proto::{
     Message as _,
     etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion},
@@ -54,4 +55,13 @@ pub fn watch(request: RequestUnion) -> pb::WatchRequest {
 
 pub fn entry(index: u64, request: &pb::InternalRaftRequest) -> Entry {
     message!(Entry { index, term: 1, data: Some(request.encode_to_vec().into()) })
+}
+
+/// The state of a new cluster after these puts.
+pub fn view_after(config: &Config, puts: impl Iterator<Item = pb::PutRequest>) -> View {
+    let mut state = State::new(config);
+    for (index, put) in (1..).zip(puts) {
+        state.apply(&entry(index, &message!(pb::InternalRaftRequest { put: Some(put) })), &mut Vec::new());
+    }
+    state.view()
 }

@@ -4,8 +4,16 @@ use crate::{
     world::origin,
 };
 use detcd_core::{ClientError, Config, SeededBugs, Span, checkpoint::new_cluster};
-use detcd_runtime_sim::{Rng, Sim, Slot, World, founder, observer};
-use futures_util::future::{Either, select};
+use detcd_driver::PeerCall;
+use detcd_runtime_sim::{
+    Rng, Sim, Slot, World, founder, observer,
+    overrides::{PeerResult, PendingPeerResult},
+};
+use futures_util::{
+    FutureExt as _, StreamExt as _,
+    future::{Either, pending, select},
+    stream::FuturesUnordered,
+};
 use std::{
     fmt::{Debug, Display},
     panic::Location,
@@ -17,6 +25,8 @@ use std::{
 const SCRIPT_TIMEOUT_MS: u64 = 900_000;
 const PATIENCE_MS: u64 = 120_000;
 const POLL_INTERVAL_MS: u64 = 100;
+/// Longer than a few round trips, and shorter than a heartbeat interval.
+const SLACK_MS: u64 = 200;
 
 pub type Node = detcd_driver::Node<Sim>;
 pub type Check<T = ()> = Result<T, Failure>;
@@ -56,6 +66,8 @@ impl Rig {
                 world.add_observer(rig.log.clone());
             });
             let result = rig.within(SCRIPT_TIMEOUT_MS, Box::pin(script(&rig, rng))).await;
+            // An interceptor may hold a handle to the world, which would keep the world alive.
+            drop(rig.enter(|world| world.overrides.intercept_call.take()));
             result.ok_or("a call never returns")?.map_err(|failure| failure.0)
         })
     }
@@ -94,6 +106,31 @@ impl Rig {
         self.ready(slot).await
     }
 
+    /// Starts a cluster, and returns its members with the leader first.
+    pub async fn boot_all<const MEMBERS: usize>(&self, config: &Config) -> Check<[Node; MEMBERS]> {
+        self.start(config);
+        let mut nodes = Vec::new();
+        for slot in 0..MEMBERS {
+            nodes.push(self.ready(slot).await?);
+        }
+        nodes.sort_by_key(|node| !leads(node));
+        Ok(std::array::from_fn(|at| nodes[at].clone()))
+    }
+
+    pub fn slot(&self, node: &Node) -> Slot {
+        self.enter(|world| world.slot_of(node.config().me.id)).expect("every member has a machine")
+    }
+
+    /// Serves the peer calls of members that start from now on. Each call gets a clone of `state`.
+    pub fn intercept<S: Clone + Send + Sync + 'static, F: Future<Output = PeerResult> + Send + 'static>(
+        &self,
+        state: S,
+        serve: impl Fn(S, Slot, PeerCall, PendingPeerResult) -> F + Send + Sync + 'static,
+    ) {
+        let intercept = move |slot, call, served| serve(state.clone(), slot, call, served).boxed();
+        self.enter(|world| world.overrides.intercept_call = Some(Arc::new(intercept)));
+    }
+
     pub async fn ready(&self, slot: Slot) -> Check<Node> {
         self.until("a member starts", || self.node(slot).is_some()).await?;
         let node = self.node(slot).ok_or(ClientError::Stopped)?;
@@ -120,6 +157,18 @@ impl Rig {
             Either::Left((output, _)) => Some(output),
             Either::Right(_) => None,
         }
+    }
+
+    /// Runs `work`, which must last this long. The script's other timers do not poll it, so a lost wake-up shows.
+    pub async fn takes<T>(&self, subject: &str, span: Span, work: impl Future<Output = T>) -> Check<T> {
+        let (started_at, mut work) = (self.handle.now(), FuturesUnordered::from_iter([work]));
+        let output = self.within(span.as_millis() + SLACK_MS, work.next()).await.flatten();
+        let took = Span(self.handle.now() - started_at);
+        ensure(
+            format_args!("{subject} takes {span:?}, not {took:?}"),
+            took + Span::millis(SLACK_MS) >= span,
+        )?;
+        Ok(output.ok_or_else(|| format!("{subject} takes longer than {span:?}"))?)
     }
 
     pub async fn until(&self, goal: impl Display, is_reached: impl Fn() -> bool) -> Check {
@@ -152,6 +201,16 @@ impl Rig {
     pub fn ensure_logged(&self, slot: Slot, text: &str) -> Check {
         ensure(format_args!("m{} logs `{text}`", slot + 1), self.logged(slot, text) > 0)
     }
+}
+
+pub fn leads(node: &Node) -> bool {
+    node.latest().raft_status.leader == Some(node.config().me.id)
+}
+
+/// Holds all slots of long jobs, and this many places in their queue, until the result is dropped.
+pub fn occupy_pool(node: &Node, waiting: usize) -> Vec<impl Sized> {
+    let jobs = (0..node.config().limits.pool_jobs + waiting).map(|_| Box::pin(node.offload(pending::<()>())));
+    jobs.filter_map(|mut job| (&mut job).now_or_never().is_none().then_some(job)).collect()
 }
 
 pub fn ensure(promise: impl Display, holds: bool) -> Check {

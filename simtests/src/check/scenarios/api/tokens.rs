@@ -160,9 +160,23 @@ async fn expire_simple(rig: &Rig, node: &Node, ttl: Span, rng: &mut Rng) -> Chec
             }
         }
     }
+    check_sweeps(rig, node, ttl, rng).await?;
     rig.skip(0, ttl);
     rig.count("tokens: a simple token expires");
     Ok(tokens.swap_remove(rng.index(tokens.len())).0)
+}
+
+/// Unused tokens are freed within two TTLs. A sweep visits all tokens, so at most one login per TTL may sweep.
+async fn check_sweeps(rig: &Rig, node: &Node, ttl: Span, rng: &mut Rng) -> Check {
+    let (logins_per_ttl, mut sweeps) = (rng.between(2, 3), 0);
+    for _ in 0..4 * logins_per_ttl {
+        let before = node.stored_tokens();
+        rig.skip(0, Span(ttl.0 / logins_per_ttl));
+        log_in(node, ROOT, password()).await?;
+        sweeps += u64::from(node.stored_tokens() <= before);
+    }
+    ensure("expired tokens are freed", node.stored_tokens() as u64 <= 2 * logins_per_ttl)?;
+    ensure(format_args!("four TTLs have at most four sweeps, not {sweeps}"), sweeps <= 4)
 }
 
 /// A signed token is bound to its auth revision, and expires by the wall clock.
@@ -174,13 +188,19 @@ async fn expire_signed(rig: &Rig, node: &Node, ttl: Span) -> Check<String> {
     let user = with_token(node, &token);
     user.put(put(0, 1)).await?;
     user.role_add(pb::AuthRoleAddRequest { name: "role".into() }).await?;
-    let errors = [
-        user.put(put(0, 1)).await.err(),
-        user.range(get(0)).await.err(),
-        user.range_stream(get_all()).await.err(),
-        user.txn(txn([Request::RequestRange(get(0))])).await.err(),
-    ];
-    ensure_eq("calls with an old auth revision", errors, [const { Some(ClientError::AuthOldRevision) }; 4])?;
+    // A token has a later revision if an older snapshot was restored.
+    let later =
+        Claims { ttl }.sign(&Principal { revision: principal.revision + 2, ..principal }, now_secs)?;
+    let error = Some(ClientError::AuthOldRevision);
+    ensure_eq("a write with an old auth revision", &user.put(put(0, 1)).await.err(), &error)?;
+    for user in [user, with_token(node, &later)] {
+        let errors = [
+            user.range(get(0)).await.err(),
+            user.range_stream(get_all()).await.err(),
+            user.txn(txn([Request::RequestRange(get(0))])).await.err(),
+        ];
+        ensure_eq("reads with another auth revision", errors.each_ref(), [&error; 3])?;
+    }
     for _ in 0..2 {
         check_token(node, &token, true).await?;
         rig.enter(|world| world.set_clock(0, |clock, _| clock.step_wall(ttl.0 as i64 / 2)));
@@ -205,7 +225,7 @@ fn with_token(node: &Node, token: &str) -> Node {
     node.with_caller(varied("with_caller.caller", Caller::with_token(token).with_common_name(ROOT)))
 }
 
-async fn log_in(node: &Node, name: &str, password: String) -> Result<String, ClientError> {
+pub async fn log_in(node: &Node, name: &str, password: String) -> Result<String, ClientError> {
     Ok(node.authenticate(pb::AuthenticateRequest { name: name.into(), password }).await?.token)
 }
 

@@ -1,5 +1,8 @@
 //! The cluster version and downgrades, while the leader's peer poses as other releases of etcd.
-use super::rig::{Check, Node, Rig, Shared, ensure, ensure_eq, varied};
+use super::{
+    metrics::observations,
+    rig::{Check, Node, Rig, Shared, ensure, ensure_eq, leads, varied},
+};
 use crate::{check::scenarios::Scenario, world::origin};
 use detcd_core::{ClientError, Config, Span, View, state::State, version::SERVER_VERSION};
 use detcd_driver::{CallFailed, PeerCall, PeerResponse, Versions};
@@ -18,6 +21,8 @@ pub const SCENARIO: Scenario = Scenario {
 /// Versions are minor versions of etcd 3 here.
 const OURS: u32 = SERVER_VERSION.minor;
 const OLDEST_PEER: u32 = 5;
+/// With this interval, only a new leader checks whether a downgrade is complete.
+const RARELY: Span = Span::secs(3_600);
 
 /// etcd's `version.Monitor`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -30,16 +35,17 @@ struct Model {
 
 async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let downgrade_check_interval =
-        *rng.pick(&[None, Some(Span::secs(1)), Some(Span::secs(3)), Some(Span::secs(4))]);
+        *rng.pick(&[None, Some(Span::secs(1)), Some(RARELY), Some(RARELY), Some(Span::secs(4))]);
     let config = Config { downgrade_check_interval, ..rig.config(2) };
     let cluster = *rng.pick(&[0, OLDEST_PEER - 1, OLDEST_PEER - 1, OLDEST_PEER, OURS, OURS, OURS, OURS + 1]);
     let mut model =
         Model { cluster, target: None, peer: *rng.pick(&[None, Some(OLDEST_PEER - 1), Some(OLDEST_PEER)]) };
     if cluster == OURS && rng.coin() {
         // The cluster comes from the next release, and the peer may not be replaced yet.
-        (model.target, model.peer) = (Some(OURS), Some(OURS + rng.below(2) as u32));
+        (model.target, model.peer) = (Some(OURS), Some(OURS + u32::from(rng.permille(700))));
     }
-    let peer = pose(rig, rng);
+    let polls = Arc::<Shared<[u64; 2]>>::default();
+    let peer = pose(rig, polls.clone(), rng);
     *peer.lock() = model.peer;
     let view = View {
         cluster_version: Some(text(cluster).into()),
@@ -64,7 +70,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let node = rig.ready(0).await?;
     rig.ready(1).await?;
     model.converge(rig, &node).await?;
-    for _ in 0..4 {
+    for _ in 0..3 {
         let before = model;
         if model.target.is_some() && rng.permille(600) {
             model.peer = *rng.pick(&[model.target, model.target, None]);
@@ -78,25 +84,38 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
             }
         }
         *peer.lock() = model.peer;
+        if downgrade_check_interval == Some(RARELY) && [model.target, model.peer] == [Some(OURS); 2] {
+            rig.sleep_ms(5_000).await;
+            ensure("a downgrade lasts until its check", node.latest().view.downgrade.is_some())?;
+            rig.ready(usize::from(!leads(&node))).await?.transfer_leadership(None).await?;
+        }
         model.converge(rig, &node).await?;
     }
+    *polls.lock() = [0; 2];
+    rig.sleep_ms(4_500).await;
+    let [to_leader, to_follower] = [!leads(&node), leads(&node)].map(|slot| polls.lock()[usize::from(slot)]);
+    ensure(
+        "only the leader polls versions, at its intervals",
+        to_leader == 0 && (1..=5).contains(&to_follower),
+    )?;
     let series = node.meters().cluster_versions.merge_current([text(model.cluster)]);
     ensure("the metric keeps the first version", series.contains(&(text(cluster), cluster == model.cluster)))
 }
 
-/// Makes each member report the returned version to its peer.
-fn pose(rig: &Rig, rng: &mut Rng) -> Arc<Shared<Option<u32>>> {
+/// Makes each member report the returned version to its peer, and count the polls that it gets.
+fn pose(rig: &Rig, polls: Arc<Shared<[u64; 2]>>, rng: &mut Rng) -> Arc<Shared<Option<u32>>> {
     let (version, patch) =
         (Arc::<Shared<Option<u32>>>::default(), *rng.pick(&["0", "12", "0-rc.1", "3+git"]));
-    let reported = version.clone();
-    let rewrite = move |_, response| match response {
-        Ok(PeerResponse::Version(versions)) => {
-            let minor = reported.lock().ok_or(CallFailed::Unreachable)?;
-            Ok(PeerResponse::Version(Versions { server: format!("3.{minor}.{patch}"), ..versions }))
+    rig.intercept((version.clone(), polls), move |(reported, polls), slot, _, served| async move {
+        match served.await {
+            Ok(PeerResponse::Version(versions)) => {
+                polls.lock()[slot] += 1;
+                let minor = reported.lock().ok_or(CallFailed::Unreachable)?;
+                Ok(PeerResponse::Version(Versions { server: format!("3.{minor}.{patch}"), ..versions }))
+            }
+            response => response,
         }
-        response => response,
-    };
-    rig.enter(|world| world.overrides.rewrite_response = Some(Arc::new(rewrite)));
+    });
     version
 }
 
@@ -146,6 +165,9 @@ impl Model {
             Some(_) => {}
             None => self.cluster = self.cluster.max(lowest.unwrap_or(0)),
         }
+        if self.cluster < before.cluster {
+            check_storage_falls(rig, node, &text(self.cluster)).await?;
+        }
         rig.sleep_ms(5_000).await;
         let (cluster, enabled) = (text(self.cluster), self.target.is_some());
         rig.until(format_args!("{before:?} leads to {cluster}"), || node.versions().cluster == cluster)
@@ -169,12 +191,18 @@ impl Model {
             let series = node.meters().cluster_versions.merge_current([]);
             ensure("the metric has the new version", series.contains(&(cluster.clone(), false)))?;
         }
-        if self.cluster < before.cluster {
-            rig.count("versions: the cluster version falls");
-            rig.ensure_logged(0, &format!("The server is ready to downgrade target-version={cluster}"))?;
-        }
         Ok(())
     }
+}
+
+/// An older server cannot read the data before a checkpoint of its version is durable.
+async fn check_storage_falls(rig: &Rig, node: &Node, target: &str) -> Check {
+    while node.versions().storage != target {
+        rig.sleep_ms(5).await;
+    }
+    ensure("a checkpoint precedes a lower storage version", observations(&node.meters().snap_save) > 0)?;
+    rig.count("versions: the cluster version falls");
+    rig.ensure_logged(0, &format!("The server is ready to downgrade target-version={target}"))
 }
 
 fn text(minor: u32) -> String {
