@@ -166,7 +166,11 @@ impl Replica {
         let lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints });
         let request = Box::new(InternalRaftRequest { lease_checkpoint, ..Default::default() });
         let id = self.propose(now, waiter, request)?;
-        if let Some(deadlines) = &mut self.lease_deadlines {
+        // A renewal does not prolong the wait for a checkpoint in flight. Overlapping renewals of one lease would
+        // otherwise wait for each other's entries, and propose new entries, until the lease expires.
+        if let Some(deadlines) = &mut self.lease_deadlines
+            && !matches!(waiter, Waiter::LeaseRenewal { lease, .. } if deadlines.is_checkpointing(lease))
+        {
             deadlines.checkpointing(id, &leases);
         }
         Ok(())
