@@ -162,11 +162,20 @@ impl<R: Runtime> Node<R> {
     /// Proposes a membership change, and returns the resulting members.
     async fn change_members(&self, change: MemberChange) -> Result<Arc<Vec<Peer>>, ClientError> {
         self.require_admin().await?;
-        let order = AdminRequest::ChangeMembers(change);
-        expect_reply!(
-            self.inner.pending_requests.request(|ticket| Input::Admin { ticket, order }).await,
-            Members
-        )
+        loop {
+            let leadership = self.inner.latest_state.leadership();
+            let order = AdminRequest::ChangeMembers(change.clone());
+            let outcome = self.inner.pending_requests.request(|ticket| Input::Admin { ticket, order }).await;
+            if !matches!(outcome, Err(ClientError::NoLeader)) {
+                return expect_reply!(outcome, Members);
+            }
+            // The call itself waits for a leader, so a cancelled call is never proposed, as in etcd.
+            self.inner
+                .stopping
+                .run_until_open(leadership.changed.wait())
+                .await
+                .ok_or(ClientError::Stopped)?;
+        }
     }
 
     /// The response header of the Cluster service, which reports no revision.
