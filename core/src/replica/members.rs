@@ -55,6 +55,11 @@ impl Replica {
         }
     }
 
+    /// Whether `change` would pass this member's checks, and so be proposed or queued.
+    pub fn permits_change(&self, now: Moment, change: &MemberChange) -> bool {
+        self.checked_change(now, change.clone()).is_ok()
+    }
+
     /// Validates a membership change and converts it to the `ConfChange` for the log.
     fn checked_change(&self, now: Moment, change: MemberChange) -> Result<ConfChange, ClientError> {
         use ConfChangeType::{

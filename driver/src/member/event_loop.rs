@@ -11,8 +11,8 @@ use crate::{
     sync::{mailbox::Mailbox, pending_requests::TurnTimes},
 };
 use detcd_core::{
-    Effects, Input, Line, Moment, Pacer, Replica, Ticket, meter, saved::collection_sizes,
-    state::ApplyCounters,
+    AdminRequest, ClientError, Effects, Input, Line, Moment, Pacer, Replica, Ticket, meter,
+    saved::collection_sizes, state::ApplyCounters,
 };
 use std::{
     iter, mem,
@@ -93,6 +93,9 @@ impl<R: Runtime> EventLoop<R> {
                 &mut self.effects,
             );
         }
+        if self.replica.raft().leader().is_none() {
+            self.return_member_changes(started_at);
+        }
         let pace = self.pacer.before_turn(started_at, &self.replica);
         let (inputs, applied_before) = (self.batch.len(), self.replica.applied().0);
         self.batch.extend(pace.map(Input::Pace));
@@ -151,6 +154,20 @@ impl<R: Runtime> EventLoop<R> {
         if self.has_unlogged_compaction {
             self.log_finished_compaction();
         }
+    }
+
+    /// Returns permitted membership changes to their callers, which wait for a leader. The core would queue such a
+    /// change, and propose it however long after its client gave up.
+    fn return_member_changes(&mut self, now: Moment) {
+        self.batch.retain(|input| match input {
+            Input::Admin { ticket, order: AdminRequest::ChangeMembers(change) }
+                if self.replica.permits_change(now, change) =>
+            {
+                self.effects.reply(*ticket, Err(ClientError::NoLeader));
+                false
+            }
+            _ => true,
+        });
     }
 
     /// Logs a finished compaction once a published view shows it. Views lag while a large entry is partly applied.

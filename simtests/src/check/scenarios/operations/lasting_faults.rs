@@ -10,9 +10,10 @@ use crate::{
     check::scenarios::{Context, Scenario},
     world::shared::Shared,
 };
-use detcd_core::Config;
-use detcd_runtime_sim::{Rng, Slot, observer};
-use std::collections::BTreeMap;
+use detcd_core::{ClientError, Config};
+use detcd_proto::etcdserverpb::MemberUpdateRequest;
+use detcd_runtime_sim::{Receiver, Rng, Slot, observer, peer_url};
+use std::{collections::BTreeMap, future::poll_fn, task::Poll};
 
 const KEPT: &str = "lasting-faults: the leader stays";
 const REPLACED: &str = "lasting-faults: the leader is replaced";
@@ -106,17 +107,50 @@ async fn endure(clients: &Clients, role: Role, kind: Kind, rng: &mut Rng) -> Che
     same("the term during the fault", cluster.status(leader)?.term, term)?;
     cluster.count(if leader == first { KEPT } else { REPLACED });
 
+    let is_leaderless = matches!(kind, Kind::Isolated | Kind::Deaf) && victim < cluster.voters;
+    let change = if is_leaderless { Some(change_without_leader(cluster, victim).await?) } else { None };
     fault.heal(cluster);
     let missed = cluster.status(leader)?.commit;
     let has_caught_up =
         || same("the victim catches up under load", cluster.status(victim)?.applied >= missed, true);
     cluster.eventually(RECOVERY_NS, has_caught_up).await?;
     clients.finish().await?;
+    if let Some(mut change) = change {
+        let members = cluster.running(leader)?.latest().view.members.clone();
+        ensure!(
+            members.iter().all(|member| member.peer_urls.len() == 1),
+            "a cancelled membership change takes effect"
+        );
+        let result = change.until(handle, handle.now() + 1).await;
+        ensure!(
+            !matches!(result, Some(Err(_))),
+            "a membership change does not wait for a leader: {result:?}"
+        );
+    }
     ensure!(
         needs_election || cluster.status(leader)?.term == term,
         "the returning member deposes the leader"
     );
     Ok(())
+}
+
+/// Cancels a call that would add a peer URL, and leaves a call that changes nothing waiting for a leader.
+async fn change_without_leader(cluster: &Cluster, slot: Slot) -> Checked<Receiver<Result<(), ClientError>>> {
+    let (node, peer) = (cluster.running(slot)?, (slot + 1) % cluster.voters);
+    let update = |slot, peer_urls| MemberUpdateRequest { id: cluster.id(slot).0, peer_urls };
+    let (cancelled, patient) = (
+        update(slot, vec![peer_url(slot), peer_url(cluster.slots().end)]),
+        update(peer, vec![peer_url(peer)]),
+    );
+    let result = cluster.spawn_on(slot, async move {
+        let mut call = Box::pin(node.member_update(cancelled));
+        let is_pending = poll_fn(|cx| Poll::Ready(call.as_mut().poll(cx).is_pending())).await;
+        assert!(is_pending, "a membership change needs a turn");
+        drop(call);
+        node.member_update(patient).await.map(drop)
+    });
+    cluster.sleep_ms(100).await;
+    Ok(result)
 }
 
 /// A leader that can stay, and the members that it serves.
