@@ -12,6 +12,8 @@ mod replay;
 mod tape;
 mod workload;
 
+pub(super) use codec::cold_records;
+
 use super::{Scenario, same};
 
 pub const SCENARIOS: &[Scenario] = &[
