@@ -25,7 +25,7 @@ pub struct Backlog<'a> {
 }
 
 impl Replica {
-    pub(crate) fn backlog(&self) -> Backlog<'_> {
+    pub fn backlog(&self) -> Backlog<'_> {
         let store = &self.state.store;
         Backlog {
             keyspace: store.keyspace(),

@@ -59,9 +59,9 @@ use crate::{
     wal::LearnerLimit,
 };
 use alloc::{boxed::Box, collections::BTreeMap, sync::Arc, vec::Vec};
-pub(crate) use background::Backlog;
+pub use background::Backlog;
 pub use boot::RecoveredData;
-pub(crate) use checkpoints::CheckpointBacklog;
+pub use checkpoints::CheckpointBacklog;
 use checkpoints::Checkpoints;
 use compactor::Compactor;
 use detcd_proto::raftpb::{Entry, MessageType};

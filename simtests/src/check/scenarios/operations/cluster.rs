@@ -1,5 +1,5 @@
 //! A running cluster whose members are chosen by their roles.
-use super::Checked;
+use super::{Checked, same};
 use crate::check::{
     invariants::{ConfirmedReads, OneLeaderPerTerm},
     scenarios::Stage,
@@ -57,6 +57,14 @@ impl Cluster {
         });
         let cluster = Cluster { stage: stage.clone(), voters, bugs, tune };
         cluster.boot(0..voters).await?;
+        let has_version = || {
+            same(
+                "a new leader sets the cluster version",
+                cluster.running(0)?.latest().view.cluster_version.is_some(),
+                true,
+            )
+        };
+        cluster.eventually(ELECTION_NS, has_version).await?;
         Ok(cluster)
     }
 

@@ -1,4 +1,31 @@
-//! Replicas without a driver.
-use super::Scenario;
+//! Replicas without a driver. Time is exact and every turn is observed, so oracles can demand exact results.
+mod cluster;
+mod housekeeping;
+mod lease_timers;
+mod machine;
+mod membership;
+mod pacing;
+mod requests;
+mod storage;
+mod workload;
 
-pub const SCENARIOS: &[Scenario] = &[];
+use super::{Scenario, same};
+
+pub const SCENARIOS: &[Scenario] = &[
+    Scenario {
+        name: "replica-turns",
+        rule: "each turn of a replica responds, proposes and works in the background exactly when that is due",
+        share: 10,
+        expected: &[],
+        play: workload::play,
+    },
+    Scenario {
+        name: "lease-timers",
+        rule: "leases are revoked and checkpointed on time, in bounded batches and at a bounded rate",
+        share: 25,
+        expected: &[],
+        play: lease_timers::play,
+    },
+];
+
+type Checked = Result<(), String>;
