@@ -48,6 +48,16 @@ pub fn play(context: &mut Context) -> Checked {
         Limits { lease_revocations: batch, lease_checkpoints: batch, leases_spread: 8, ..Limits::default() };
     (-3..rng.below(9) as i64).for_each(|id| table.restore(id, rng.between(1, 4) as i64, 0));
     table.raise_ttls(2);
+    for _ in 0..8 {
+        let (key, start) = ([rng.below(8) as u8], [rng.below(8) as u8]);
+        table.attach(-1, &key);
+        let lease = table.get(-1).ok_or("a restored lease is missing")?;
+        same(
+            "the next attached key",
+            lease.first_key_from(&start),
+            lease.keys().find(|key| key[..] >= start[..]),
+        )?;
+    }
     let ttls = || table.iter().map(|(id, lease)| (*id, lease.ttl));
     ensure!(ttls().all(|(_, ttl)| ttl >= 2), "a restored lease is shorter than the minimum");
     let mut deadlines = Deadlines::for_new_leader(limits, now, ttls(), GRACE, INTERVAL, context.bugs);

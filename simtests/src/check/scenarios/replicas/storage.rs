@@ -165,6 +165,10 @@ impl Storage {
     fn check_accounts(&self, turn: &Turn<'_>, machine: &Machine) -> Checked {
         let (backlog, demand) = (machine.replica.backlog(), machine.replica.resource_demand());
         let (ledger, update) = (&self.ledger, &machine.state.update);
+        ensure!(
+            update.raft_status.applied > 0 || machine.replica.final_state().is_none(),
+            "a stop would save an empty state"
+        );
         ensure!(self.undecided == 0 || machine.is_writing, "a received snapshot is forgotten");
         ensure!(
             (turn.before.update.tally.put_bytes..=self.written_bytes).contains(&update.tally.put_bytes),
@@ -201,6 +205,7 @@ fn check_log(turn: &Turn<'_>, Machine { replica, state, .. }: &Machine) -> Check
         return Ok(());
     };
     ensure!(Arc::strong_count(&turn.before.update) == 1, "the replica retains a replaced view");
+    ensure!(std::ptr::eq(update, &*state.update), "the visible state is not the published state");
     let size = |entry: &Entry| entry.data.as_ref().map_or(0, |data| data.len());
     if let [_, between @ .., _] = &update.entries[..] {
         ensure!(
