@@ -164,7 +164,8 @@ async fn judge(
         ensure!(bench.logged("ignoring a damaged file") > 0, "damaged incarnations are not reported");
     }
     match snapshot {
-        Some(snapshot) if !is_recoverable => snapshot.deliver(bench).await?,
+        // Damage to a WAL can be harmless. A member that has recovered the snapshot ignores a second copy.
+        Some(snapshot) if !is_recoverable && !Snapshot::is_applied(bench) => snapshot.deliver(bench).await?,
         // A WAL that has lost its end looks complete, unless an image proves that it was longer.
         None if !sound.paths(".wal").last().is_some_and(is_intact) => {
             let revisions = images

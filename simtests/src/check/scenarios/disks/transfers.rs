@@ -92,8 +92,12 @@ impl Snapshot {
         Err("the member keeps refusing a snapshot".into())
     }
 
+    pub fn is_applied(bench: &Bench) -> bool {
+        bench.node().latest().raft_status.applied == INDEX
+    }
+
     async fn check_installed(&self, bench: &mut Bench) -> Result<(), String> {
-        bench.until("the installation", async || bench.node().latest().raft_status.applied == INDEX).await?;
+        bench.until("the installation", async || Snapshot::is_applied(bench)).await?;
         bench.writes = self.writes.clone();
         ensure!(
             bench.node().meters().snapshots_applying.get() == 0,
