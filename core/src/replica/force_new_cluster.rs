@@ -34,7 +34,8 @@ pub fn make_sole_member(
         }
     }
     let changes = changes(config, &members);
-    let last = entries.last().map_or(state.commit.max(log_position.index), |entry| entry.index);
+    // The commit index is no guide: it lies beyond the log if a leader's snapshot was lost.
+    let last = entries.last().map_or(log_position.index, |entry| entry.index);
     // A torn write can keep entries of a new term and lose the hard state after them.
     let last_term = entries.last().map_or(0, |entry| entry.term);
     if last_term > state.term {
