@@ -1,6 +1,6 @@
 //! The member under test: it starts again and again on prepared files, and its use of the disk is observed.
 use super::{
-    data::{self, BACKEND, Directory, Writes},
+    data::{self, BACKEND, Directory, Files, Writes},
     peer::Peer,
 };
 use crate::{
@@ -29,6 +29,7 @@ pub struct Bench {
     pub peer: Peer,
     pub writes: Writes,
     pub has_mmap: bool,
+    pub value_bytes: usize,
 }
 
 /// The member's latest process.
@@ -36,11 +37,12 @@ pub struct Bench {
 pub struct Life {
     node: Option<Node<Sim>>,
     pub halt: Option<String>,
+    pub files_at_boot: Files,
     log: String,
     synced_dirs: BTreeSet<String>,
 }
 
-/// Runs a script with a member that is down. In a cluster of two, the other member is the scripted [`Peer`].
+/// Runs a script with a member that is down. The scripted [`Peer`] plays the other members.
 pub fn run(
     context: &mut Context,
     members: usize,
@@ -58,7 +60,7 @@ pub fn run(
         limits: Limits {
             watch_hubs: 1,
             checkpoint_piece_bytes: 8192,
-            snapshot_synced_bytes: 16_384,
+            snapshot_synced_bytes: 8192,
             ..Limits::default()
         },
         bugs: context.bugs,
@@ -75,8 +77,15 @@ pub fn run(
             world.set_boot(Arc::new(move |sim| Box::pin(boot(sim, shared.clone()))));
             (PEER..members).for_each(|slot| world.start(slot));
         });
-        let mut bench =
-            Bench { stage: stage.clone(), config, life, peer, writes: Writes::default(), has_mmap: true };
+        let mut bench = Bench {
+            stage: stage.clone(),
+            config,
+            life,
+            peer,
+            writes: Writes::default(),
+            has_mmap: true,
+            value_bytes: 200,
+        };
         let result = script(&mut bench, rng).await;
         // Both refer to the world, which refers to them.
         drop((bench.life.with(std::mem::take), bench.peer.sim.with(Option::take)));
@@ -86,12 +95,13 @@ pub fn run(
 
 /// Like the server, this asks for the directory's owner first.
 async fn boot(sim: Sim, (config, life, peer): (Shared<Config>, Shared<Life>, Peer)) -> Result<(), Fault> {
-    if sim.member() == PEER {
+    if sim.member() != MEMBER {
         peer.start(&sim);
         return Ok(());
     }
     owner(sim.disk()).await?;
     let (node, turns) = start_polled(sim.clone(), config.with(|config| config.clone())).await?;
+    life.lock().files_at_boot = sim.handle().enter(|world| world.disk(MEMBER).files());
     sim.drive(turns);
     life.lock().node = Some(node);
     Ok(())
@@ -118,6 +128,13 @@ impl Bench {
     pub fn inject(&self, injection: Option<Injection>) -> Injector {
         let injector = Injector { injection, has_mmap: self.has_mmap, ..Injector::default() };
         self.disk(|disk| disk.injector.replace(injector)).unwrap_or_default()
+    }
+
+    /// Whether an injected error has hit this method.
+    pub fn has_failed(&self, method: &str) -> bool {
+        self.disk(|disk| {
+            disk.injector.iter().flat_map(|trace| &trace.failed).any(|site| site.method == method)
+        })
     }
 
     pub fn directory(&self) -> Directory {
@@ -185,7 +202,7 @@ impl Bench {
 
     /// One put, which the member may refuse.
     pub async fn put(&mut self) -> Result<(), String> {
-        let (node, put) = (self.node(), data::put(self.writes.0.len(), 200));
+        let (node, put) = (self.node(), data::put(self.writes.0.len(), self.value_bytes));
         let request = put.clone();
         if let Ok(response) = self.call("a put", async move { node.put(request).await }).await? {
             self.writes.0.insert(response.header.unwrap_or_default().revision, put);
@@ -246,11 +263,19 @@ fn durable<'a>(disk: &'a DiskContents, path: &str) -> Option<&'a [u8]> {
 /// Checks the order of disk calls directly: a power loss would expose a wrong order only by luck.
 struct DiskRules(Shared<Life>);
 
-fn check_rename(world: &mut World, name: &str) -> Result<(), String> {
+fn check_rename(world: &mut World, name: &str, is_booting: bool) -> Result<(), String> {
     let disk = world.disk_mut(MEMBER);
     let Some(file) = disk.exists(name).then(|| disk.open(name)) else { return Ok(()) };
     ensure!(!disk.is_dirty(file) || name.contains("tmp"), "{name} gets its name before its fsync");
-    let is_copy = name == BACKEND && disk.len(file) > 0;
+    if name == BACKEND && is_booting {
+        let mut moved = disk.cached(snap::SNAP_DIR).filter(|(path, _)| path.ends_with("/db.broken"));
+        ensure!(
+            moved.all(|(path, _)| durable(disk, path).is_some()),
+            "{name} is replaced before its move is durable"
+        );
+    }
+    // At boot, an image is the renamed `db`, which may be the only copy of the state.
+    let is_copy = name == BACKEND && disk.len(file) > 0 || is_booting && name.ends_with(".snap.db");
     ensure!(
         !is_copy || durable(disk, &format!("{name}.sums")).is_some(),
         "{name} gets its name before its checksums are durable"
@@ -279,7 +304,8 @@ observer! {
             check_removal(world.disk(MEMBER), name).unwrap_or_else(|why| world.report_violation("disk-errors", why))
         }
         Renamed { name, .. } => {
-            check_rename(world, name).unwrap_or_else(|why| world.report_violation("disk-errors", why))
+            let is_booting = self.0.lock().node.is_none();
+            check_rename(world, name, is_booting).unwrap_or_else(|why| world.report_violation("disk-errors", why))
         }
     }
 }

@@ -48,11 +48,7 @@ impl Writes {
     pub fn restore(&self, members: usize) -> MemberFiles {
         let mut state = State::new(&Stage::config(0, members));
         for (put, index) in self.0.values().zip(1..) {
-            let request = InternalRaftRequest { put: Some(put.clone()), ..Default::default() };
-            state.apply(
-                &Entry { r#type: 0, term: 1, index, data: Some(request.encode_to_vec().into()) },
-                &mut Vec::new(),
-            );
+            state.apply(&Entry { term: 1, index, ..entry(put) }, &mut Vec::new());
         }
         let loaded = try_load(&image(&state.view(), &LogPosition::default())).expect("a new image loads");
         new_cluster(loaded, (0..members).map(founder).collect(), founder(0).id, None)
@@ -92,6 +88,20 @@ impl Directory {
 pub fn put(number: usize, value_bytes: usize) -> PutRequest {
     let value = format!("{number:4}").repeat(value_bytes / 4);
     PutRequest { key: format!("k{}", number % 5).into(), value: value.into(), ..Default::default() }
+}
+
+pub fn entry(put: &PutRequest) -> Entry {
+    let request = InternalRaftRequest { put: Some(put.clone()), ..Default::default() };
+    Entry { data: Some(request.encode_to_vec().into()), ..Entry::default() }
+}
+
+pub fn image_path(index: u64) -> String {
+    format!("{}/{}", snap::SNAP_DIR, snap::image_name(index))
+}
+
+pub fn with_checksums(path: &str, image: Vec<u8>) -> [(String, Vec<u8>); 2] {
+    let sums = checksums(&image).encode();
+    [(path.to_owned(), image), (format!("{path}.sums"), sums)]
 }
 
 pub fn image(view: &View, position: &LogPosition) -> Bytes {

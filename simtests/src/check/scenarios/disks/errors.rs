@@ -190,6 +190,12 @@ impl Sweep {
         match self.activity {
             FirstBoot | RestoredBoot | Recovery => {
                 bench.boot().await?;
+                if bench.logged("failed to keep a copy") > 0 && !bench.has_failed("remove") {
+                    ensure!(
+                        bench.directory().paths(".wal.broken").is_empty(),
+                        "a partial copy of a segment stays"
+                    );
+                }
                 bench.write(1).await?;
             }
             InstalledBoot => bench.boot().await?,
@@ -219,7 +225,12 @@ impl Sweep {
                 }
                 bench.stage.handle.enter(|world| world.crash(MEMBER));
             }
-            Receive => self.snapshot.deliver(bench).await?,
+            Receive => {
+                // An earlier attempt could not remove its file.
+                let stale = format!("member/snap/tmp.{}", snap::checksums_name(transfers::INDEX));
+                bench.disk(|disk| disk.fill([(stale, DEBRIS.to_vec())].into()));
+                self.snapshot.deliver(bench).await?;
+            }
             Transmit => drop(transfers::fetch(bench, &self.directory.files[BACKEND][..1000]).await?),
             Meet => {
                 incarnations::introduce_peer(bench).await?;

@@ -1,36 +1,41 @@
 //! Meets the member with peers that remember another past (docs/internals/adr/0016-incarnations.md).
 use super::{
-    bench::{self, Bench, ELECTION_MS, MEMBER, PEER},
+    bench::{self, Bench, ELECTION_MS, PEER},
     data::Directory,
-    peer::{TERM, message},
+    peer::{TERM, members, message},
+    stamps,
 };
-use crate::check::scenarios::{Context, Stage};
+use crate::check::scenarios::Context;
 use detcd_driver::{OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
 use detcd_proto::raftpb::{Message, MessageType as T};
 use detcd_runtime_sim::{Rng, founder};
 
 pub fn play(context: &mut Context) -> Result<(), String> {
     bench::run(context, 2, async |bench, rng| {
-        for has_started in [None, Some(false), Some(true)] {
-            for is_leader in [false, true] {
-                let met = meet_etcd(bench, has_started, is_leader).await;
-                met.map_err(|why| {
-                    format!("{why} (etcd leads: {is_leader}, knows the member: {has_started:?})")
-                })?;
-            }
+        let (has_started, is_leader) = (*rng.pick(&[None, Some(false), Some(true)]), rng.coin());
+        let met = meet_etcd(bench, has_started, is_leader).await;
+        met.map_err(|why| format!("{why} (etcd leads: {is_leader}, knows the member: {has_started:?})"))?;
+        if rng.below(4) == 0 {
+            meet_other_histories(bench, rng).await
+        } else {
+            stamps::walk(bench, rng).await
         }
-        meet_other_histories(bench, rng).await
     })
 }
 
 /// etcd sends no incarnations, so a blank member asks it whether a member with this ID has run before.
 async fn meet_etcd(bench: &mut Bench, has_started: Option<bool>, is_leader: bool) -> Result<(), String> {
     bench.reset(&Directory::default());
-    let members = |has_started| {
-        if has_started { vec![founder(MEMBER), founder(PEER)] } else { Stage::config(PEER, 2).bootstrap }
-    };
     bench.peer.script.lock().members = has_started.map(members);
     bench.boot().await?;
+    if !is_leader {
+        // A founder without data cannot know an earlier directory.
+        let request = Message { log_term: 1, index: 2, ..message(T::MsgPreVote, 2) };
+        ensure!(
+            bench.responds(&request, T::MsgPreVoteResp).await,
+            "a blank member ignores a blank candidate"
+        );
+    }
     let (request, response) = match is_leader {
         true => (message(T::MsgHeartbeat, TERM), T::MsgHeartbeatResp),
         false => (Message { log_term: 2, index: 9, ..message(T::MsgVote, TERM) }, T::MsgVoteResp),

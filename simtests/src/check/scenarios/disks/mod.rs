@@ -1,14 +1,19 @@
 //! One member against failing disk calls, damaged files and a scripted peer.
 
 mod bench;
+mod bulk;
 mod damage;
 mod data;
 mod errors;
 mod formats;
+mod history;
 mod incarnations;
 mod matrix;
 mod outages;
 mod peer;
+mod recovery;
+mod replay;
+mod stamps;
 mod transfers;
 
 use super::Scenario;
@@ -30,6 +35,27 @@ pub const SCENARIOS: &[Scenario] = &[
         play: damage::play,
     },
     Scenario {
+        name: "recovery",
+        rule: "a member starts from its newest usable state, and discards no file that may hold unique data",
+        share: 25,
+        expected: &["recovery: refused", "recovery: only the leader has the state"],
+        play: recovery::play,
+    },
+    Scenario {
+        name: "wal-replay",
+        rule: "a replay rebuilds the state within the memory budget, and keeps the entries that peers can use",
+        share: 20,
+        expected: &[],
+        play: replay::play,
+    },
+    Scenario {
+        name: "large-files",
+        rule: "large files are written in bounded bursts, read once, and delay neither a stop nor a purge",
+        share: 40,
+        expected: &[],
+        play: bulk::play,
+    },
+    Scenario {
         name: "snapshot-streams",
         rule: "a member sends and installs only intact snapshots, and resumes a broken stream where it broke",
         share: 100,
@@ -39,7 +65,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "incarnations",
         rule: "two members exchange Raft messages unless one of them has lost its data",
-        share: 200,
+        share: 25,
         expected: &["incarnations: a peer is ahead"],
         play: incarnations::play,
     },

@@ -1,9 +1,10 @@
 //! Faults of the whole disk that outlast the process: it is slow, stuck, full or unmounted.
 use super::{
     bench::Bench,
-    data::{Directory, Writes},
+    data::{self, Directory, Writes},
 };
-use detcd_core::Span;
+use crate::check::scenarios::same;
+use detcd_core::{ClientError, Span};
 use detcd_runtime_sim::{Latency, Rng, disk::Knobs};
 
 pub async fn check(bench: &mut Bench, rng: &mut Rng) -> Result<(), String> {
@@ -11,6 +12,8 @@ pub async fn check(bench: &mut Bench, rng: &mut Rng) -> Result<(), String> {
     let slack = Span::secs(1);
     bench.config.with(|config| {
         (config.limits.checkpoint_piece_bytes, config.limits.snapshot_synced_bytes) = (4096, 1);
+        // The WAL writer alone must notice a full disk.
+        (config.disk, config.memory) = (None, None);
     });
     let directory = Directory::restored_with(Writes::generate(60, 2000), 1);
     let outages = [
@@ -30,11 +33,7 @@ pub async fn check(bench: &mut Bench, rng: &mut Rng) -> Result<(), String> {
         bench.stage.sleep_ms(500).await;
         bench.disk(|disk| disk.knobs = knobs.clone());
         if knobs.full {
-            bench.put().await?;
-            ensure!(
-                bench.node().is_disk_full() && bench.logged("waits for space") == 1,
-                "a full disk is not reported once"
-            );
+            check_full(bench).await?;
         }
         let deadline = bench.stage.handle.now() + stop_max.as_nanos();
         bench.stop().await?;
@@ -55,5 +54,19 @@ pub async fn check(bench: &mut Bench, rng: &mut Rng) -> Result<(), String> {
         halts && bench.directory().paths(".wal").is_empty(),
         "the member begins a new WAL in a deleted directory"
     );
+    Ok(())
+}
+
+/// While a WAL write waits for space, further writes are refused, and the log says so once a minute.
+async fn check_full(bench: &mut Bench) -> Result<(), String> {
+    let (since, node) = (bench.stage.handle.now(), bench.node());
+    bench.put().await?;
+    ensure!(node.is_disk_full(), "a full disk is not reported");
+    let refused = bench.call("a put", async move { node.put(data::put(0, 4)).await }).await?;
+    same("a put to a full disk", refused.err(), Some(ClientError::NoSpace))?;
+    for (secs, lines) in [(58, 1), (65, 2)] {
+        bench.stage.handle.sleep_until(since + Span::secs(secs).as_nanos()).await;
+        same(format!("log lines after {secs} s of a full disk"), bench.logged("waits for space"), lines)?;
+    }
     Ok(())
 }

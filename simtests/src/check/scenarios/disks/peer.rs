@@ -1,6 +1,6 @@
 //! A scripted peer. It costs far less than a member, and can act as etcd, or as a member with other data.
 use super::bench::{Bench, ELECTION_MS, MEMBER, PEER};
-use crate::world::shared::Shared;
+use crate::{check::scenarios::Stage, world::shared::Shared};
 use detcd_core::{
     Member,
     checkpoint::{Checksums, ImagePrefix},
@@ -8,7 +8,10 @@ use detcd_core::{
 use detcd_driver::{CallFailed, InboundSnapshot, Net as _, PeerCall, PeerEvent, PeerResponse, Runtime as _};
 use detcd_proto::raftpb::{Message, MessageType as T};
 use detcd_runtime_sim::{Sim, founder};
-use std::{future::ready, sync::Arc};
+use std::{
+    future::{pending, ready},
+    sync::Arc,
+};
 
 /// The term in which the peer leads.
 pub const TERM: u64 = 5;
@@ -26,6 +29,10 @@ pub struct Script {
     pub members: Option<Vec<Member>>,
     /// The checksums of its partial snapshot.
     pub partial: Option<Checksums>,
+    /// The peer reads a snapshot and never acks it.
+    pub is_stalled: bool,
+    /// The reasons with which the member has refused snapshots.
+    pub refusals: Vec<String>,
     pub heard: Vec<Message>,
     /// The last complete stream.
     pub received: Option<(ImagePrefix, Vec<u8>)>,
@@ -42,6 +49,11 @@ pub fn message(kind: T, term: u64) -> Message {
     }
 }
 
+/// etcd's member list, before or after the members have published their URLs.
+pub fn members(has_started: bool) -> Vec<Member> {
+    if has_started { vec![founder(MEMBER), founder(PEER)] } else { Stage::config(PEER, 2).bootstrap }
+}
+
 impl Peer {
     pub fn start(&self, sim: &Sim) {
         *self.sim.lock() = Some(sim.clone());
@@ -55,16 +67,15 @@ impl Peer {
             };
             Box::pin(ready(response.ok_or(CallFailed::NotFound)))
         }));
-        sim.spawn("messages", self.clone().answer_messages());
-        sim.spawn("streams", self.clone().accept_streams());
+        sim.spawn("messages", self.clone().answer_messages(sim.clone()));
+        sim.spawn("streams", self.clone().accept_streams(sim.clone()));
     }
 
     pub fn sim(&self) -> Sim {
         self.sim.lock().clone().expect("the peer has booted")
     }
 
-    async fn answer_messages(self) {
-        let sim = self.sim();
+    async fn answer_messages(self, sim: Sim) {
         loop {
             let PeerEvent::Message(request) = sim.net().recv().await else { continue };
             self.script.lock().heard.push(Message::clone(&request));
@@ -89,13 +100,15 @@ impl Peer {
         }
     }
 
-    async fn accept_streams(self) {
-        let sim = self.sim();
+    async fn accept_streams(self, sim: Sim) {
         loop {
             let InboundSnapshot { skipped, mut body, ack, .. } = sim.net().next_stream().await;
             let mut bytes = Vec::new();
             while let Ok(chunk) = body.pull().await {
                 let Some(chunk) = chunk else {
+                    if self.script.lock().is_stalled {
+                        return pending().await;
+                    }
                     self.script
                         .with(|script| (script.received, script.follows_at) = (Some((skipped, bytes)), None));
                     ack.send(Ok(())).await;

@@ -1,24 +1,30 @@
 //! Snapshot streams between the member and the scripted peer: broken, resumed, overtaken, damaged and oversized.
 use super::{
-    bench::{self, Bench, MEMBER},
+    bench::{self, Bench, MEMBER, PEER},
     damage::Damage,
     data::{self, BACKEND, Directory, Files, Writes},
     peer::{TERM, message},
 };
-use crate::{check::scenarios::Context, world::origin::try_load};
+use crate::{
+    check::scenarios::{Context, same},
+    world::origin::try_load,
+};
 use bytes::Bytes;
 use detcd_core::{
     MemoryBudget, Span,
-    checkpoint::{Checksums, LogPosition, MemberFiles, snap},
+    checkpoint::{Checksummer, Checksums, LogPosition, MemberFiles, snap},
     replica::RESTART_FOR_SNAPSHOT,
 };
-use detcd_driver::{Net as _, PeerCall, PeerResponse, Runtime as _, runtime::pipe::pipe};
+use detcd_driver::{
+    Net as _, PeerCall, PeerResponse, Runtime as _, StreamFailed, observe::meters::Direction,
+    runtime::pipe::pipe,
+};
 use detcd_proto::raftpb::{Message, MessageType};
-use detcd_runtime_sim::Rng;
+use detcd_runtime_sim::{Rng, founder};
 use std::ops::Range;
 
 /// The index of every snapshot from the peer.
-const INDEX: u64 = 20;
+pub const INDEX: u64 = 20;
 
 #[derive(Clone)]
 pub struct Snapshot {
@@ -26,6 +32,7 @@ pub struct Snapshot {
     image: Bytes,
     writes: Writes,
     heap_bytes: u64,
+    piece_bytes: usize,
 }
 
 impl Snapshot {
@@ -38,7 +45,18 @@ impl Snapshot {
             ..message(MessageType::MsgSnap, TERM)
         };
         let image = data::image(&view, &LogPosition { index: INDEX.saturating_add_signed(skew), ..position });
-        Snapshot { message, image, writes, heap_bytes: view.heap_usage().index_bytes }
+        Snapshot {
+            message,
+            image,
+            writes,
+            heap_bytes: view.heap_usage().index_bytes,
+            piece_bytes: usize::MAX,
+        }
+    }
+
+    /// Its streams pause after each piece of this size.
+    pub fn in_pieces(&self, piece_bytes: usize) -> Snapshot {
+        Snapshot { piece_bytes, ..self.clone() }
     }
 
     /// Streams a part of the image and pauses. Then the stream breaks, unless the image is complete. True if it was acked.
@@ -48,20 +66,40 @@ impl Snapshot {
         part: Range<usize>,
         pause_ms: u64,
     ) -> impl Future<Output = bool> + Send + use<> {
-        let (Snapshot { message, image, .. }, sim, (writer, body)) =
+        let (Snapshot { message, image, piece_bytes, .. }, sim, (writer, body)) =
             (self.clone(), bench.peer.sim(), pipe(1));
         let (skipped, handle) = (data::checksums(&image[..part.start]).image_prefix(), sim.handle().clone());
         sim.handle().spawn(async move {
-            let is_complete = writer.push(image.slice(part.clone())).await.is_ok() && part.end == image.len();
-            handle.sleep(Span::millis(pause_ms).as_nanos()).await;
-            if is_complete {
+            for piece in image[part.clone()].chunks(piece_bytes) {
+                if writer.push(image.slice_ref(piece)).await.is_err() {
+                    return;
+                }
+                handle.sleep(Span::millis(pause_ms).as_nanos()).await;
+            }
+            if part.end == image.len() {
                 writer.finish();
             }
         });
-        async move { sim.net().stream_to(message, skipped, body).await.is_ok() }
+        let script = bench.peer.script.clone();
+        async move {
+            let result = sim.net().stream_to(message, skipped, body).await;
+            if let Err(StreamFailed::Refused(reason)) = &result {
+                script.lock().refusals.push(reason.clone());
+            }
+            result.is_ok()
+        }
     }
 
-    async fn send_from(&self, bench: &Bench, offset: usize) -> Result<bool, String> {
+    /// Begins a stream in the background, and returns halfway through its first pause.
+    async fn begin_stream(&self, bench: &Bench, len: usize, pause_ms: u64) {
+        let stream = self.stream(bench, 0..len, pause_ms);
+        bench.stage.handle.spawn(async move {
+            stream.await;
+        });
+        bench.stage.sleep_ms(pause_ms / 2).await;
+    }
+
+    pub async fn send_from(&self, bench: &Bench, offset: usize) -> Result<bool, String> {
         bench.call("a snapshot's ack", self.stream(bench, offset..self.image.len(), 0)).await
     }
 
@@ -72,9 +110,15 @@ impl Snapshot {
             !bench.call("a broken stream", self.stream(bench, 0..len, pause_ms)).await?,
             "a broken stream is acked"
         );
-        let node = bench.node();
+        self.held_bytes(bench).await
+    }
+
+    async fn held_bytes(&self, bench: &Bench) -> Result<usize, String> {
+        let (node, deadline) = (bench.node(), bench.stage.handle.now() + Span::millis(200).as_nanos());
         let query = async move { node.serve_peer_call(PeerCall::Draft { term: TERM, index: INDEX }).await };
-        let Ok(PeerResponse::Draft(held)) = bench.call("checksums", query).await? else { return Ok(0) };
+        let response = bench.call("checksums", query).await?;
+        ensure!(bench.stage.handle.now() < deadline, "a request for checksums waits for a stream");
+        let Ok(PeerResponse::Draft(held)) = response else { return Ok(0) };
         let len = held.image_len() as usize;
         ensure!(held == data::checksums(&self.image[..len]), "the checksums of a partial snapshot are wrong");
         Ok(len)
@@ -88,6 +132,18 @@ impl Snapshot {
                 return self.check_installed(bench).await;
             }
             bench.stage.sleep_ms(500).await;
+            let names = bench.disk(|disk| disk.list(snap::SNAP_DIR));
+            let is_partial =
+                names.contains(&snap::image_name(INDEX)) && !names.contains(&snap::file_name(TERM, INDEX));
+            ensure!(
+                !is_partial || bench.has_failed("remove") || bench.has_failed("list"),
+                "a refused image stays"
+            );
+            let refusal = bench.peer.script.lock().refusals.pop();
+            ensure!(
+                refusal.iter().all(|reason| reason.starts_with("failed to")),
+                "a refusal has no reason: {refusal:?}"
+            );
         }
         Err("the member keeps refusing a snapshot".into())
     }
@@ -103,6 +159,14 @@ impl Snapshot {
             bench.node().meters().snapshots_applying.get() == 0,
             "an installed snapshot counts as being applied"
         );
+        let meter = bench.node().meters().snapshots(Direction::Incoming, founder(PEER).id);
+        let logged = [bench.logged("received and saved"), bench.logged("failed to save incoming"), 0];
+        same(
+            "complete, failed and open streams",
+            [&meter.succeeded, &meter.failed, &meter.inflight].map(|count| count.get() as usize),
+            logged,
+        )?;
+        same("bytes of a partial snapshot", self.held_bytes(bench).await?, 0)?;
         let name = snap::file_name(TERM, INDEX);
         let is_durable =
             bench.disk(|disk| disk.durable(snap::SNAP_DIR).any(|(path, _)| path.ends_with(&name)));
@@ -128,6 +192,9 @@ pub async fn fetch(bench: &Bench, partial: &[u8]) -> Result<usize, String> {
 
 pub fn play(context: &mut Context) -> Result<(), String> {
     let is_large = context.rng.below(3) == 0;
+    if !is_large {
+        bench::run(context, 4, async |bench, rng| send_to_stalled_peers(bench, 1 + rng.index(2)).await)?;
+    }
     bench::run(context, 2, async move |bench, rng| {
         let restored = Directory::restored(2);
         if is_large {
@@ -142,6 +209,7 @@ pub fn play(context: &mut Context) -> Result<(), String> {
 }
 
 async fn refuse_bad_streams(bench: &mut Bench, restored: &Directory, rng: &mut Rng) -> Result<(), String> {
+    bench.config.lock().limits.snapshot_partial_ttl_ms = 2000;
     bench.reset(restored);
     bench.boot().await?;
     let writes = Writes::generate(3 + rng.index(4), 100);
@@ -164,15 +232,19 @@ async fn refuse_bad_streams(bench: &mut Bench, restored: &Directory, rng: &mut R
         prefix.send_prefix(bench, cut).await?;
         ensure!(!good.send_from(bench, offset).await?, "a stream resumes after bytes that the member lacks");
     }
+    bench.stage.sleep_ms(10).await;
+    same("refused resumptions", (bench.logged("bytes are not here"), good.held_bytes(bench).await?), (2, 0))?;
+    // A new sender takes over from a stream that hangs.
+    good.begin_stream(bench, cut, 1000).await;
+    same("bytes of a hanging stream", good.held_bytes(bench).await?, cut)?;
+    // An overtaken stream ends with its next piece, and a partial file expires.
+    good.in_pieces(good.image.len() / 2).begin_stream(bench, good.image.len(), 200).await;
+    good.send_prefix(bench, cut).await?;
     bench.check_no_temporary_file().await?;
     ensure!(bench.node().latest().raft_status.applied < INDEX, "a bad snapshot is installed");
 
     // A stream that breaks after it was overtaken must not replace the newer partial file.
-    let overtaken = good.stream(bench, 0..cut / 2 + 1, 200);
-    bench.stage.handle.spawn(async move {
-        overtaken.await;
-    });
-    bench.stage.sleep_ms(100).await;
+    good.begin_stream(bench, cut / 2 + 1, 200).await;
     let held = good.send_prefix(bench, cut).await?;
     bench.stage.sleep_ms(200).await;
     ensure!(held == cut && good.send_from(bench, cut).await?, "a stream does not resume at byte {cut}");
@@ -181,6 +253,21 @@ async fn refuse_bad_streams(bench: &mut Bench, restored: &Directory, rng: &mut R
     ensure!(good.send_from(bench, 0).await?, "a repeated snapshot is not acked");
     bench.check_no_temporary_file().await?;
     bench.check_durability().await
+}
+
+/// Transfers beyond the limit wait, until a peer that never acks times out.
+async fn send_to_stalled_peers(bench: &mut Bench, limit: usize) -> Result<(), String> {
+    bench.config.with(|config| {
+        (config.limits.snapshots_sent, config.limits.snapshot_install_timeout_ms) = (limit, 2000)
+    });
+    bench.reset(&Directory::restored(4));
+    bench.peer.script.with(|script| (script.follows_at, script.is_stalled) = (Some(0), true));
+    bench.boot().await?;
+    let begun = || bench.logged("sending database snapshot");
+    bench.until("a snapshot", async || begun() > 0).await?;
+    bench.stage.sleep_ms(1000).await;
+    same("concurrent transfers", begun(), limit)?;
+    bench.until("the next transfer", async || begun() > limit).await
 }
 
 /// An image of several checksum blocks resumes after the last common block, in both directions.
@@ -192,6 +279,12 @@ async fn resume_at_block(bench: &mut Bench, restored: &Directory, rng: &mut Rng)
     snapshot.send_prefix(bench, cut).await?;
     ensure!(snapshot.send_from(bench, BLOCK).await?, "a stream does not resume at a block");
     snapshot.check_installed(bench).await?;
+    let mut checksummer = Checksummer::default();
+    checksummer.feed(&snapshot.image[..cut]);
+    for (len, can_rewind) in [(2 * BLOCK, false), (BLOCK - 1, false), (0, true)] {
+        same(format!("checksums rewind to byte {len}"), checksummer.rewind_to(len as u64), can_rewind)?;
+    }
+    same("rewound checksums", checksummer.finish(), data::checksums(&[]))?;
     let mut partial = snapshot.image[..cut].to_vec();
     partial[cut - 1] ^= 1;
     ensure!(fetch(bench, &partial).await? == BLOCK, "the member does not skip exactly the common block");
@@ -256,6 +349,11 @@ async fn send_damaged_checkpoints(
                 let skipped = fetch(bench, &restored.files[BACKEND][..held]).await?;
                 ensure!(skipped == held, "the member skips {skipped} bytes, and the peer has {held}");
                 ensure!(bench.logged("failed to send") > 0, "the damage is not reported");
+                same(
+                    "a missing file is reported",
+                    bench.logged("is missing") > 0,
+                    damage == Damage::Removed,
+                )?;
                 bench.check_durability().await
             };
             checked.await.map_err(|why| format!("{why} ({damage:?} {path})"))?;
