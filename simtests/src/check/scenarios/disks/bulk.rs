@@ -6,9 +6,9 @@ use super::{
 };
 use crate::{
     check::scenarios::{Context, same},
-    world::shared::Shared,
+    world::{shared::Shared, wal::FOLDER},
 };
-use detcd_core::{DiskBudget, Span, checkpoint::Checksums};
+use detcd_core::{DiskBudget, Span, checkpoint::Checksums, wal::SegmentName};
 use detcd_proto::etcdserverpb::CompactionRequest;
 use detcd_runtime_sim::{Latency, Rng, disk::path_pattern, observer};
 use std::collections::BTreeMap;
@@ -95,7 +95,10 @@ pub fn play(context: &mut Context) -> Result<(), String> {
                 bursts.check_bytes("tmp.received.*", limit)
             }
             1 => verify_blocks(bench, rng).await,
-            2 | 3 => spill(bench, &bursts, limit, part == 3).await,
+            2 | 3 => {
+                bench.has_mmap = rng.below(4) > 0;
+                spill(bench, &bursts, limit, part == 3).await
+            }
             _ => {
                 bench.reset(&Directory::restored_with(writes, 1));
                 match part {
@@ -166,15 +169,21 @@ async fn urgent_checkpoint(bench: &mut Bench, bursts: &Bursts) -> Result<(), Str
 async fn interrupt_checkpoint(bench: &mut Bench, bursts: &Bursts, rng: &mut Rng) -> Result<(), String> {
     bench.config.with(|config| {
         config.limits.checkpoint_pieces_synced = *rng.pick(&[1, 100]);
-        config.disk = Some(DiskBudget { floor: 1 << 20, reserve: 1000 });
+        (config.disk, config.segment_bytes) =
+            (Some(DiskBudget { floor: 1 << 20, reserve: 1000 }), PAGE as u64);
     });
+    // Each of the first puts fills a segment.
+    bench.value_bytes = PAGE;
     bench.boot().await?;
     bench.write_until("a checkpoint", |bench| bench.logged("saved snapshot") > 0).await?;
     bursts.0.lock().clear();
+    bench.value_bytes = 4;
     bench.disk(|disk| disk.knobs.append = millis(100));
     write_until_begun(bench, bursts, IMAGE).await?;
     bench.disk(|disk| disk.space.foreign = disk.free_bytes().unwrap_or(0) - 1600 * PUTS as u64);
-    bench.until("a purge", async || !bench.disk(|disk| disk.exists(&data::image_path(1)))).await?;
+    for path in [data::image_path(1), format!("{FOLDER}/{}", SegmentName::default())] {
+        bench.until("a purge", async || !bench.disk(|disk| disk.exists(&path))).await?;
+    }
     ensure!(bursts.appends(".sums") == 0, "a purge waits for a checkpoint");
     check_stop_interrupts(bench, bursts, IMAGE).await
 }
@@ -206,6 +215,10 @@ async fn spill(bench: &mut Bench, bursts: &Bursts, limit: usize, stops: bool) ->
     bench.value_bytes = 2 * PAGE;
     bench.reset(&Directory::default());
     bench.boot().await?;
+    if !bench.has_mmap {
+        bench.write(16).await?;
+        return same("appends to a spill file that cannot be mmapped", bursts.appends(SPILL), 0);
+    }
     bench.disk(|disk| disk.knobs.sync = millis(10));
     write_until_begun(bench, bursts, SPILL).await?;
     if stops {

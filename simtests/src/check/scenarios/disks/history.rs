@@ -157,7 +157,7 @@ impl Extent {
     }
 }
 
-fn change(kind: ConfChangeType, member: Member) -> Entry {
+pub fn change(kind: ConfChangeType, member: Member) -> Entry {
     let addition = bootstrap_entries(&[member]).remove(0).data.unwrap_or_default();
     let change =
         ConfChange { r#type: kind as i32, ..ConfChange::decode(addition).expect("it was just encoded") };

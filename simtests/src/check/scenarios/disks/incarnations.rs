@@ -2,12 +2,13 @@
 use super::{
     bench::{self, Bench, ELECTION_MS, PEER},
     data::Directory,
+    history::change,
     peer::{TERM, members, message},
     stamps,
 };
 use crate::check::scenarios::Context;
 use detcd_driver::{OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
-use detcd_proto::raftpb::{Message, MessageType as T};
+use detcd_proto::raftpb::{ConfChangeType::*, Entry, Message, MessageType as T};
 use detcd_runtime_sim::{Rng, founder};
 
 pub fn play(context: &mut Context) -> Result<(), String> {
@@ -69,6 +70,7 @@ async fn meet_other_histories(bench: &mut Bench, rng: &mut Rng) -> Result<(), St
     introduce_peer(bench).await?;
     bench.check_durability().await?;
     check_peer_is_remembered(bench).await?;
+    check_removed_are_forgotten(bench).await?;
 
     bench.reset(&restored);
     bench.boot().await?;
@@ -80,6 +82,25 @@ async fn meet_other_histories(bench: &mut Bench, rng: &mut Rng) -> Result<(), St
     );
     ensure!(bench.node().latest().raft_status.term < TERM, "the member listens to a peer that is ahead");
     bench.stage.count("incarnations: a peer is ahead");
+    Ok(())
+}
+
+/// The file does not grow with the number of members that have come and gone.
+async fn check_removed_are_forgotten(bench: &Bench) -> Result<(), String> {
+    let mut sizes = Vec::new();
+    for (index, log_term) in [(2, 1), (4, TERM), (6, TERM)] {
+        let guest = founder(index as usize);
+        let entries = [(ConfChangeAddNode, index + 1), (ConfChangeRemoveNode, index + 2)]
+            .map(|(kind, index)| Entry { index, term: TERM, ..change(kind, guest.clone()) });
+        let stamped =
+            Message { vote: 10 << 32, reject_hint: guest.id.0 << 32 | 20, ..message(T::MsgApp, TERM) };
+        let append = Message { index, log_term, commit: index, entries: entries.into(), ..stamped };
+        for request in [append.clone(), Message { commit: index + 2, ..append }] {
+            ensure!(bench.responds(&request, T::MsgAppResp).await, "the member ignores an append");
+        }
+        sizes.push(bench.directory().files.get(stamps::FILE).map(Vec::len));
+    }
+    ensure!(sizes[2] <= sizes[0], "{} grows to {sizes:?} bytes", stamps::FILE);
     Ok(())
 }
 

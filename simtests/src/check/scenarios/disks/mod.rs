@@ -37,7 +37,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "recovery",
         rule: "a member starts from its newest usable state, and discards no file that may hold unique data",
-        share: 25,
+        share: 40,
         expected: &["recovery: refused", "recovery: only the leader has the state"],
         play: recovery::play,
     },

@@ -43,6 +43,8 @@ struct Case {
     backend: Backend,
     are_images_unreadable: bool,
     forces_new_cluster: bool,
+    /// A checkpoint beyond the WAL. Only an interrupted snapshot from a peer excuses it.
+    has_stray: bool,
 }
 
 pub fn play(context: &mut Context) -> Result<(), String> {
@@ -110,9 +112,11 @@ impl Case {
             ShutdownCopy(index) => files.extend(data::with_checksums(BACKEND, image(index))),
             Foreign(index) => files.extend([(BACKEND.into(), image(index))]),
         }
-        let [are_images_unreadable, forces_new_cluster] = [5, 8].map(|odds| rng.below(odds) == 0);
+        let [are_images_unreadable, forces_new_cluster, has_stray] =
+            [5, 8, 8].map(|odds| rng.below(odds) == 0);
+        files.extend(has_stray.then(|| (snap_path(history, LAST), vec![1])));
         (
-            Case { wal, checkpoints, backend, are_images_unreadable, forces_new_cluster },
+            Case { wal, checkpoints, backend, are_images_unreadable, forces_new_cluster, has_stray },
             Directory { files, ..Directory::default() },
         )
     }
@@ -133,6 +137,7 @@ impl Case {
             && self.checkpoints.range(start.unwrap_or(0)..).any(|(_, kind)| matches!(kind, Intact | Damaged));
         let is_alone = self.forces_new_cluster || history.view(commit).members.len() == 1;
         match (start, self.backend) {
+            _ if self.has_stray && history.view(commit).members.len() == 1 => true,
             (None, _) if may_heal || is_alone || history.voters(commit).len() == 1 => true,
             (None, Garbage) => true,
             (None, Foreign(index)) => self.wal.marks.iter().all(|mark| *mark <= index),

@@ -10,7 +10,7 @@ use detcd_proto::raftpb::{Message, MessageType as T};
 use detcd_runtime_sim::{Rng, founder};
 use std::collections::BTreeMap;
 
-const FILE: &str = "member/incarnations";
+pub const FILE: &str = "member/incarnations";
 const NONE: u32 = 0;
 const INHERITED: u32 = 1;
 const STARTED: u32 = 2;
@@ -37,7 +37,9 @@ fn join(high: u32, low: u32) -> u64 {
 pub async fn walk(bench: &mut Bench, rng: &mut Rng) -> Result<(), String> {
     let mut model = Model { is_restored: rng.below(3) == 0, ..Model::default() };
     bench.reset(&if model.is_restored { Directory::restored(2) } else { Directory::default() });
-    model.restart(bench).await?;
+    for _ in 0..=rng.below(2) {
+        model.restart(bench).await?;
+    }
     for term in (10..120).step_by(10) {
         let result = match rng.below(12) {
             0 => model.restart(bench).await,

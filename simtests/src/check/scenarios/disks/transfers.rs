@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     check::scenarios::{Context, same},
-    world::origin::try_load,
+    world::{origin::try_load, shared::Shared},
 };
 use bytes::Bytes;
 use detcd_core::{
@@ -90,13 +90,16 @@ impl Snapshot {
         }
     }
 
-    /// Begins a stream in the background, and returns halfway through its first pause.
-    async fn begin_stream(&self, bench: &Bench, len: usize, pause_ms: u64) {
-        let stream = self.stream(bench, 0..len, pause_ms);
+    /// Begins a stream in the background, and returns halfway through its first pause. The flag shows its end.
+    async fn begin_stream(&self, bench: &Bench, len: usize, pause_ms: u64) -> Shared<bool> {
+        let has_ended = Shared::new(false);
+        let (stream, flag) = (self.stream(bench, 0..len, pause_ms), has_ended.clone());
         bench.stage.handle.spawn(async move {
             stream.await;
+            *flag.lock() = true;
         });
         bench.stage.sleep_ms(pause_ms / 2).await;
+        has_ended
     }
 
     pub async fn send_from(&self, bench: &Bench, offset: usize) -> Result<bool, String> {
@@ -237,6 +240,10 @@ async fn refuse_bad_streams(bench: &mut Bench, restored: &Directory, rng: &mut R
     // A new sender takes over from a stream that hangs.
     good.begin_stream(bench, cut, 1000).await;
     same("bytes of a hanging stream", good.held_bytes(bench).await?, cut)?;
+    let has_ended = good.in_pieces(1000).begin_stream(bench, good.image.len(), 100).await;
+    good.held_bytes(bench).await?;
+    bench.stage.sleep_ms(500).await;
+    ensure!(*has_ended.lock(), "the sender of an aborted stream stays blocked");
     // An overtaken stream ends with its next piece, and a partial file expires.
     good.in_pieces(good.image.len() / 2).begin_stream(bench, good.image.len(), 200).await;
     good.send_prefix(bench, cut).await?;
