@@ -8,6 +8,7 @@ use crate::{
     Level,
     startup::{
         BootstrapRole, FileType, Files, Host,
+        files::parent_of,
         text::format_path_error,
         wal_dir::{
             IMPORTED_DIR, claim_external_dirs, ensure_symlink, link_wal_dir, owned_dir, replace_symlink,
@@ -123,6 +124,8 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
         ));
     }
 
+    // A rollback and the backup rely on symlinks that a killed process may not have fsynced.
+    fs.fsync_dir(member)?;
     let work = data_dir.join(WORK_DIR);
     let staging_dir = work.join("member");
     fs.create_dir_all(&staging_dir)?;
@@ -143,7 +146,6 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
     // Relative symlinks would break when the old `member` directory is moved.
     make_absolute(fs, &old_snap_dir)?;
     make_absolute(fs, &old_wal_dir)?;
-    fs.fsync_dir(member)?;
     if fs.exchange(&staging_dir, member).is_err() {
         // The file system has no atomic exchange: fall back to plain renames.
         fs.rename_durably(member, &work.join(ORIGINAL_TEMP_DIR))?;
@@ -206,6 +208,8 @@ fn remove_staging_dir(fs: Files, data_dir: &Path, work: &Path) -> Result<(), Str
         let own = owned_dir(fs, data_dir, &format!("member/{name}"))?;
         if own.is_some() && elsewhere.parent() == own.as_deref() {
             fs.remove_all(&elsewhere)?;
+            // The directory must not outlive its symlink.
+            fs.fsync_dir(parent_of(&elsewhere))?;
         }
     }
     let staging_dir = work.join("member");
@@ -246,6 +250,8 @@ fn create_dir_like(fs: Files, old: &Path, new: &Path) -> Result<(), String> {
     let elsewhere = fs.canonicalize(old).map_err(|error| format_path_error("open", old, &error))?;
     let directory = fs.unused_path(&elsewhere, IMPORTED_DIR);
     fs.symlink(&directory, new).map_err(|error| format_path_error("symlink", new, &error))?;
+    // A rollback finds the directory only through the symlink, and would otherwise leave a copy of the keyspace behind.
+    fs.fsync_dir(parent_of(new))?;
     fs.create_dir_all(&directory)?;
     fs.fsync_dir(&elsewhere)
 }
