@@ -1,5 +1,8 @@
 //! Errors that are injected into single calls, reads included.
-use std::io::{self, ErrorKind};
+use std::{
+    io::{self, ErrorKind},
+    path::PathBuf,
+};
 
 /// The classes of errors that do not follow from the files themselves, as `ENOENT` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,14 +34,30 @@ pub struct CallError {
     pub errno: Errno,
 }
 
+/// A call that changes something, or tries to.
+#[derive(Clone, Debug)]
+pub struct Step {
+    /// The position among all calls.
+    pub call: usize,
+    pub path: PathBuf,
+    /// The path of the latest `stat` before the step.
+    pub last_stat: PathBuf,
+}
+
 #[derive(Clone, Default)]
 pub(super) struct Calls {
     pub trace: Vec<&'static str>,
+    pub steps: Vec<Step>,
+    pub last_stat: PathBuf,
     pub planned: Option<CallError>,
     pub is_denied: bool,
 }
 
 impl Calls {
+    pub fn trace_step(&mut self, path: PathBuf) {
+        self.steps.push(Step { call: self.trace.len() - 1, path, last_stat: self.last_stat.clone() });
+    }
+
     pub fn enter(&mut self, method: &'static str) -> Result<(), Errno> {
         self.trace.push(method);
         match &mut self.planned {

@@ -9,7 +9,7 @@ mod file;
 mod tree;
 
 pub use data_dir::MemoryDataDir;
-pub use errors::{CallError, Errno};
+pub use errors::{CallError, Errno, Step};
 
 use crate::Rng;
 use bytes::Bytes;
@@ -36,6 +36,8 @@ pub struct Features {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     PowerLoss,
+    /// The last change of a name stays in the cache while later changes reach the disk. The power fails at its fsync.
+    LostChange,
     /// The process dies, and the cache stays.
     Kill,
     /// Nothing more can be created or written.
@@ -56,6 +58,7 @@ struct State {
     /// The operation of that step, once it has come.
     failed: Option<String>,
     calls: Calls,
+    free_bytes: u64,
     locks: BTreeMap<Inode, Weak<()>>,
 }
 
@@ -63,7 +66,12 @@ impl State {
     /// Counts an operation that changes something. `grows`: it needs space.
     fn step(&mut self, what: &str, path: &Path, grows: bool) -> io::Result<&mut Tree> {
         self.steps += 1;
-        if let Some((_, failure)) = self.fuse.filter(|(at, _)| self.steps > *at) {
+        self.calls.trace_step(path.into());
+        if let Some((at, Failure::LostChange)) = self.fuse {
+            if self.steps == at + 1 {
+                self.tree.hold_last_change();
+            }
+        } else if let Some((_, failure)) = self.fuse.filter(|(at, _)| self.steps > *at) {
             self.failed.get_or_insert_with(|| format!("{what} {}", path.display()));
             if failure != Failure::DiskFull {
                 return Err(io::Error::other("the process has ended"));
@@ -89,6 +97,7 @@ impl MemoryFileSystem {
             fuse: None,
             failed: None,
             calls: Calls::default(),
+            free_bytes: u64::MAX,
             locks: BTreeMap::new(),
         })))
     }
@@ -101,10 +110,10 @@ impl MemoryFileSystem {
         fork
     }
 
-    /// Copies as `cp -a` does: only modification times are preserved.
-    pub fn copy(&self, from: &Path, to: &Path) -> io::Result<()> {
+    /// Copies as `cp -a` does: only modification times are preserved. A file system's snapshot has the birth times too.
+    pub fn copy(&self, from: &Path, to: &Path, is_snapshot: bool) -> io::Result<()> {
         let tree = &mut self.state().tree;
-        tree.copy(tree.find(from, false)?.existing()?, to)
+        tree.copy(tree.find(from, false)?.existing()?, to, is_snapshot)
     }
 
     /// Creates a directory that is the root of another device.
@@ -115,9 +124,19 @@ impl MemoryFileSystem {
         Ok(())
     }
 
-    /// The number of operations that have changed something, or tried to.
-    pub fn steps(&self) -> u64 {
-        self.state().steps
+    /// The steps since the last repair, in order.
+    pub fn steps(&self) -> Vec<Step> {
+        self.state().calls.steps.clone()
+    }
+
+    /// Sets the free space that is reported. Writes do not use it up.
+    pub fn set_free_bytes(&self, bytes: u64) {
+        self.state().free_bytes = bytes;
+    }
+
+    /// All paths, each with its type and length. Symbolic links are not followed.
+    pub fn listing(&self) -> Vec<(String, FileType, u64)> {
+        self.state().tree.listing()
     }
 
     /// Lets so many further steps succeed.
@@ -148,7 +167,8 @@ impl MemoryFileSystem {
 
     /// Runs operations that are not counted and do not fail.
     pub fn reliably<T>(&self, work: impl FnOnce() -> T) -> T {
-        let (steps, fuse) = (self.steps(), self.state().fuse.take());
+        let steps = self.state().steps;
+        let fuse = self.state().fuse.take();
         let calls = std::mem::take(&mut self.state().calls);
         let result = work();
         let mut state = self.state();
@@ -192,6 +212,7 @@ impl MemoryFileSystem {
 
     fn facts(&self, path: &Path, follows: bool) -> io::Result<Metadata> {
         let mut state = self.call(if follows { "FileSystem::stat" } else { "FileSystem::lstat" }, path)?;
+        path.clone_into(&mut state.calls.last_stat);
         state.tree.look_up(path, follows).map(|inode| state.facts(inode))
     }
 
@@ -289,7 +310,12 @@ impl FileSystem for MemoryFileSystem {
     fn sync_dir(&self, directory: &Path) -> io::Result<()> {
         let mut state = self.call("FileSystem::sync_dir", directory)?;
         let tree = state.step("fsync", directory, false)?;
-        tree.sync(tree.find(directory, true)?.existing()?);
+        let inode = tree.look_up(directory, true)?;
+        if tree.holds_change_in(inode) && state.fuse.is_some() {
+            state.fuse = Some((0, Failure::PowerLoss));
+            state.step("fsync", directory, false)?;
+        }
+        state.tree.sync(inode);
         Ok(())
     }
 
@@ -316,7 +342,7 @@ impl FileSystem for MemoryFileSystem {
 
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
         let state = self.call("FileSystem::free_bytes", directory)?;
-        Ok(if state.fuse.is_some_and(|(at, _)| state.steps > at) { 0 } else { u64::MAX })
+        Ok(if state.fuse.is_some() && state.failed.is_some() { 0 } else { state.free_bytes })
     }
 
     fn scratch(&self, directory: &Path, _: Option<detcd_core::MemoryBudget>) -> io::Result<Box<dyn Scratch>> {

@@ -36,9 +36,15 @@ struct Change {
     names: Vec<(Place, Option<Inode>)>,
     /// The inode that loses its name.
     replaced: Option<Inode>,
+    /// A power loss drops this change and keeps all others.
+    is_held: bool,
 }
 
 impl Change {
+    fn is_in(&self, directory: Inode) -> bool {
+        self.names.iter().any(|(place, _)| place.0 == directory)
+    }
+
     /// Whether this change cannot be durable without an earlier one: it uses the same name, or removes a directory that the
     /// other has emptied. POSIX promises no other order.
     fn needs(&self, earlier: &Change) -> bool {
@@ -159,11 +165,14 @@ impl Tree {
         Ok(inode)
     }
 
-    pub fn copy(&mut self, from: Inode, to: &Path) -> io::Result<()> {
+    pub fn copy(&mut self, from: Inode, to: &Path, is_snapshot: bool) -> io::Result<()> {
         let Node { facts, data, entries, .. } = self.nodes[from].clone();
         let copy = self.create(&self.find(to, false)?, facts.kind, data)?;
-        entries.iter().try_for_each(|(name, inode)| self.copy(*inode, &to.join(name)))?;
+        entries.iter().try_for_each(|(name, inode)| self.copy(*inode, &to.join(name), is_snapshot))?;
         self.nodes[copy].facts.mtime = facts.mtime;
+        if is_snapshot {
+            self.nodes[copy].facts.birth_time = facts.birth_time;
+        }
         Ok(())
     }
 
@@ -193,7 +202,7 @@ impl Tree {
             }
         }
         self.lookups = Default::default();
-        self.unsynced.push(Change { names, replaced });
+        self.unsynced.push(Change { names, replaced, is_held: false });
     }
 
     pub fn write(&mut self, inode: Inode, data: Bytes) {
@@ -205,7 +214,27 @@ impl Tree {
 
     pub fn sync(&mut self, inode: Inode) {
         self.nodes[inode].synced_data = self.nodes[inode].data.clone();
-        self.persist(|change| change.names.iter().any(|((directory, _), _)| *directory == inode));
+        self.persist(|change| change.is_in(inode));
+    }
+
+    pub fn hold_last_change(&mut self) {
+        if let Some(change) = self.unsynced.last_mut() {
+            change.is_held = true;
+        }
+    }
+
+    pub fn holds_change_in(&self, directory: Inode) -> bool {
+        self.unsynced.iter().any(|change| change.is_held && change.is_in(directory))
+    }
+
+    pub fn listing(&self) -> Vec<(String, FileType, u64)> {
+        let (mut listing, mut pending) = (Vec::new(), vec![(String::new(), ROOT)]);
+        while let Some((path, inode)) = pending.pop() {
+            let node = &self.nodes[inode];
+            pending.extend(node.entries.iter().map(|(name, inode)| (format!("{path}/{name}"), *inode)));
+            listing.push((path, node.facts.kind, node.facts.len));
+        }
+        listing
     }
 
     pub fn sync_all(&mut self) {
@@ -231,7 +260,8 @@ impl Tree {
     /// Keeps a random part of what is not durable, which is often nothing.
     pub fn lose_power(&mut self, rng: &mut Rng) {
         let keeps = rng.coin();
-        self.persist(|_| keeps && rng.coin());
+        let holds = self.unsynced.iter().any(|change| change.is_held);
+        self.persist(|change| if holds { !change.is_held } else { keeps && rng.coin() });
         self.unsynced.clear();
         self.lookups = Default::default();
         for node in &mut self.nodes {
