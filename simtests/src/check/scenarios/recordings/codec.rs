@@ -106,7 +106,11 @@ pub fn check_values(rng: &mut Rng) -> Result<(), String> {
     let keys = Vec::from_iter((0..2).map(|_| (Bytes::from(vec![rng.below(3) as u8]), ())));
     same("a list loads as a tree", reload::<Tree<Bytes, ()>>(&keys).is_some(), keys[0] < keys[1])?;
     let items = (0..12).map(|byte| (Bytes::from(vec![byte; 50_000]), ()));
-    match rng.below(3) {
+    match rng.below(4) {
+        // With the lengths before it, the first item ends within a byte of a full chunk.
+        3 => check_streaming(&Vec::from(
+            [(256 << 10) - 5 + rng.index(3), 120_000].map(|len| Bytes::from(vec![0; len])),
+        )),
         0 => check_streaming(&Vec::from_iter(items)),
         1 => check_streaming(&BTreeMap::from_iter(items)),
         _ => check_streaming(&Tree::from_iter(items)),

@@ -4,7 +4,7 @@ use detcd_driver::recorder::{Difference, Replayer, UnreadableRecording};
 
 pub const PREAMBLE: &[u8] = b"detcdrec\x01\0\0\0";
 /// The length, checksum and kind before a payload.
-const FRAMING_BYTES: usize = 9;
+pub const FRAMING_BYTES: usize = 9;
 
 pub const HEADER: u8 = 1;
 pub const STATE: u8 = 2;

@@ -23,5 +23,6 @@ pub fn play(context: &mut Context) -> Result<(), String> {
         same(format!("the replay of layout {layout}"), replay(bytes), Ok(file.clean_replay()))?;
         codec::check_state(&file, &mut context.rng)?;
     }
+    (0..6).try_for_each(|_| old_pacing::check_burst(&mut context.rng))?;
     old_pacing::check()
 }

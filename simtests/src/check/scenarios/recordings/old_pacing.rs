@@ -29,6 +29,46 @@ pub fn check() -> Result<(), String> {
     same("the frozen pacing", found, PINNED)
 }
 
+/// A large checkpoint is due after enough entries, once the log has a quarter of its size. Below half of its size,
+/// layout 4 waits until the writes have ended.
+pub fn check_burst(rng: &mut detcd_runtime_sim::Rng) -> Result<(), String> {
+    const CHECKPOINT_BYTES: u64 = 80_000;
+    let (layout, puts, eighths) = (*rng.pick(&[3, 4, 4]), *rng.pick(&[4, 5, 8]), *rng.pick(&[1, 3, 3, 5]));
+    let (mut effects, mut now) = (Effects::default(), Moment(0));
+    let mut replica = as_legacy(&Replica::boot(config(layout, None), None, 0, now, &mut effects), layout);
+    let mut tickets = (0..).map(Ticket);
+    // Writes a burst, and returns the delay of the checkpoint that follows it.
+    let mut burst = |puts: u64, bytes: u64| {
+        let put = PutRequest {
+            key: "k".into(),
+            value: vec![0; (bytes / puts) as usize].into(),
+            ..Default::default()
+        };
+        let request = Box::new(InternalRaftRequest { put: Some(put), ..Default::default() });
+        let propose = |ticket| Input::Propose { ticket, request: request.clone() };
+        let mut inputs = Vec::from_iter(tickets.by_ref().take(puts as usize).map(propose));
+        let mut delay_ms = None;
+        for elapsed_ms in (0..1_000).step_by(50) {
+            replica.turn(now, inputs.drain(..), &mut effects);
+            for mut input in effects.drain().filter_map(complete) {
+                if let Input::CheckpointDone { bytes, .. } = &mut input {
+                    (*bytes, delay_ms) = (CHECKPOINT_BYTES, Some(elapsed_ms));
+                }
+                inputs.push(input);
+            }
+            now = now + Span::millis(50);
+        }
+        delay_ms
+    };
+    burst(1, 0);
+    burst(8, CHECKPOINT_BYTES).ok_or("a long log gets no checkpoint")?;
+    same(
+        format!("layout {layout} delays the checkpoint after {puts} puts of {eighths}/8 of its size"),
+        burst(puts, CHECKPOINT_BYTES * eighths / 8).map(|delay_ms| delay_ms >= 500),
+        (puts > 4 && eighths > 2).then_some(layout == 4 && eighths < 4),
+    )
+}
+
 fn config(layout: u32, hot: Option<u64>) -> Config {
     let memory =
         |hot| MemoryBudget { hot, state: 3000, checkpoint_entries: 25, ..MemoryBudget::from_limit(1 << 30) };

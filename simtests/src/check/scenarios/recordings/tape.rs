@@ -1,5 +1,9 @@
 //! Records a replica into a slow sink, and keeps an independent account of its turns.
-use super::{ensure, workload::KEYS};
+use super::{
+    ensure,
+    file::{FRAMING_BYTES, INPUTS},
+    workload::KEYS,
+};
 use crate::world::shared::Shared;
 use detcd_core::{Effect, Effects, Input, Moment, Replica, raft::Status, store::ColdRecords};
 use detcd_driver::recorder::{
@@ -71,6 +75,8 @@ pub fn describe(input: &Input) -> String {
 struct Backlog {
     /// Deferred records, each with the encoded records that follow it.
     records: Vec<(DeferredRecords, Vec<u8>)>,
+    /// The kind of the first record in the last append.
+    last_kind: Option<u8>,
     is_file_full: bool,
     started_ns_min: u64,
 }
@@ -81,6 +87,7 @@ impl Sink for Shared<Backlog> {
     }
 
     fn append_records(&mut self, records: &[u8]) {
+        self.lock().last_kind = records.get(FRAMING_BYTES - 1).copied();
         self.lock().records.last_mut().expect("a recording begins with a state").1.extend_from_slice(records);
     }
 
@@ -142,6 +149,8 @@ impl Tape {
             });
         }
         assert!(self.recorder.begin_turn(now, &inputs, replica, || wall_ns), "the sink has not stopped");
+        let last = self.backlog.lock().last_kind;
+        assert_eq!(last, Some(INPUTS), "the sink has the inputs before the turn can panic");
         let described = (!self.is_redacted && rng.coin()).then(|| inputs.iter().map(describe).collect());
         let prior_effects = effects.len();
         let wake = replica.turn(now, inputs.into_iter(), effects);

@@ -1,8 +1,9 @@
 //! The errors that each method of the file system returns, with a counter for each pair.
 use detcd_runtime_sim::{
     Rng,
-    file_system::{CallError, Errno},
+    file_system::{CallError, Errno, MemoryFileSystem, Step},
 };
+use std::path::Path;
 
 macro_rules! errors {
     ($($method:literal: $($errno:ident)+,)+) => {
@@ -50,22 +51,81 @@ errors! {
     "OpenFile::sync": Io Denied NoSpace,
 }
 
-/// An error at a random call of each method in `calls`: its counter, and whether a start must report it.
-pub fn in_each_method(calls: &[&str], rng: &mut Rng) -> Vec<(&'static str, CallError, bool)> {
-    let draw = |&(method, errors): &(&'static str, &[(Errno, &'static str)])| {
-        let places: Vec<usize> = (0..calls.len()).filter(|at| calls[*at] == method).collect();
-        places.first()?;
-        let (after, (errno, counter)) = (rng.index(places.len()), *rng.pick(errors));
-        let is_vital = match method {
-            // These have fallbacks.
-            "FileSystem::exchange" | "FileSystem::open" => false,
-            // The parent of a directory that already exists is fsynced only as a precaution.
-            "FileSystem::sync_dir" => !calls[..places[after]].ends_with(&["FileSystem::stat"]),
-            _ => errors.iter().any(|(errno, _)| *errno == Errno::NoSpace),
+/// The calls of a run without errors.
+pub struct Trace {
+    pub calls: Vec<&'static str>,
+    pub steps: Vec<Step>,
+}
+
+impl Trace {
+    pub fn of(system: &MemoryFileSystem) -> Trace {
+        Trace { calls: system.calls(), steps: system.steps() }
+    }
+
+    /// Errors at a random call of most methods: each with its counter, and whether a start must report it.
+    pub fn errors_by_method(&self, rng: &mut Rng) -> Vec<(&'static str, CallError, bool)> {
+        let draw = |&(method, errors): &(&'static str, &[(Errno, &'static str)])| {
+            let places: Vec<usize> = (0..self.calls.len()).filter(|at| self.calls[*at] == method).collect();
+            // Frequent methods occur in every procedure, and reach their counters with half of the seeds.
+            places.first().filter(|_| places.len() < 3 || rng.coin())?;
+            let (after, (errno, counter)) = (rng.index(places.len()), *rng.pick(errors));
+            let is_vital = match self.steps.iter().find(|step| step.call == places[after]) {
+                Some(step) => self.is_vital(step),
+                None => matches!(method, "FileSystem::unlink" | "FileSystem::rmdir" | "FileSystem::scratch"),
+            };
+            Some((counter, CallError { method, after, errno }, is_vital))
         };
-        Some((counter, CallError { method, after, errno }, is_vital))
-    };
-    ERRORS.iter().filter_map(draw).collect()
+        ERRORS.iter().filter_map(draw).collect()
+    }
+
+    /// `EIO` at each step whose failure must be reported, in random order. Omits the steps that `known` has too.
+    pub fn vital_errors(
+        &self,
+        known: Option<&Trace>,
+        rng: &mut Rng,
+    ) -> impl Iterator<Item = CallError> + use<'_> {
+        let known = Vec::from_iter(known.into_iter().flat_map(Trace::sites));
+        let steps = self.steps.iter().zip(self.sites());
+        let new = steps.filter(|(step, site)| self.is_vital(step) && !known.contains(site));
+        rng.shuffled(new.map(|(step, _)| step.call).collect()).into_iter().map(|call: usize| {
+            let method = self.calls[call];
+            let after = self.calls[..call].iter().filter(|earlier| **earlier == method).count();
+            CallError { method, after, errno: Errno::Io }
+        })
+    }
+
+    /// The path of a step and the methods that lead to it approximate its place in the code.
+    fn sites(&self) -> impl Iterator<Item = (&std::ffi::OsStr, &[&'static str])> {
+        self.steps
+            .iter()
+            .map(|step| (step.path.as_os_str(), &self.calls[step.call.saturating_sub(1)..=step.call]))
+    }
+
+    fn is_vital(&self, step: &Step) -> bool {
+        match self.calls[..=step.call] {
+            // Two renames are the fallback.
+            [.., "FileSystem::exchange"] => false,
+            // The parent of a directory that already exists is fsynced only as a precaution.
+            [.., "FileSystem::stat", "FileSystem::sync_dir"] => {
+                step.last_stat.parent().unwrap_or(Path::new(".")) != step.path
+            }
+            _ => true,
+        }
+    }
+
+    /// All steps in random order. Steps that follow the change of a name tend to come first, because it is not durable yet.
+    pub fn crash_points(&self, rng: &mut Rng) -> Vec<u64> {
+        let mut points = Vec::from_iter(0..self.steps.len() as u64);
+        points.sort_by_cached_key(|point| {
+            let weight = match self.steps[..*point as usize].last().map(|step| self.calls[step.call]) {
+                Some("FileSystem::rename" | "FileSystem::exchange") => 8,
+                Some("FileSystem::sync_dir" | "OpenFile::sync" | "OpenFile::append") => 1,
+                _ => 3,
+            };
+            rng.below(1 << 20) / weight
+        });
+        points
+    }
 }
 
 /// `EIO` at an early lookup of a path.

@@ -50,6 +50,13 @@ pub const SCENARIOS: &[Scenario] = &[
         play: etcd::backend::play,
     },
     Scenario {
+        name: "large-backend",
+        rule: "a bbolt file loads with bounded reads and the predicted memory, and is rewritten as a searchable tree",
+        share: 10,
+        expected: &["large-backend: one chunk", "large-backend: several chunks"],
+        play: etcd::large::play,
+    },
+    Scenario {
         name: "syntax",
         rule: "JSON, members and URLs are read and written as in etcd",
         share: 4,

@@ -1,6 +1,6 @@
 //! The procedures of a start, and the machine on which one begins.
 use super::{
-    host::WALL_MS,
+    host::{SimHost, WALL_MS},
     member::{Content, content},
     server::{self, FOLDERS, files},
 };
@@ -58,6 +58,8 @@ pub struct Setup {
     pub wal_dir: Option<&'static str>,
     /// Whether etcd's `member/snap` and `member/wal` are symbolic links.
     pub has_links: bool,
+    /// Whether detcd ran here before etcd did, and left its symlink, owner file and marker.
+    pub is_reimport: bool,
     pub force: ForceMode,
     pub archive: Option<ArchiveRestore>,
     pub config: Config,
@@ -65,7 +67,7 @@ pub struct Setup {
     pub expected: InitialStore,
     /// The state in the snapshot or the archive.
     pub view: View,
-    position: LogPosition,
+    pub position: LogPosition,
     /// The files of etcd.
     original: Content,
 }
@@ -88,6 +90,7 @@ impl Setup {
             features,
             wal_dir: *rng.pick(&[None, None, Some("/volume/wal"), Some("/data/m1/wal")]),
             has_links: has_etcd && rng.permille(400),
+            is_reimport: procedure == Procedure::Import && rng.coin(),
             force: if procedure == Procedure::ForceNewCluster || rng.permille(250) {
                 ForceMode::Once
             } else {
@@ -125,6 +128,9 @@ impl Setup {
     fn lay_out(&self) -> Result<(), String> {
         let (fs, data_dir) = (files(&self.system), Path::new(DATA_DIR));
         self.system.mount(Path::new(VOLUME)).map_err(|error| error.to_string())?;
+        if self.is_reimport {
+            server::admit(&self.system, fs, &SimHost::default(), self.flags())?;
+        }
         for (name, bytes) in &self.original {
             let (folder, name) = name.rsplit_once('/').expect("a file in a folder");
             let link = data_dir.join(folder);
@@ -191,12 +197,13 @@ impl Setup {
     /// Log messages, and whether the first start has to write each.
     pub fn announcements(&self) -> [(&'static str, bool); 7] {
         let (imports, has_flag) = (!self.original.is_empty(), self.wal_dir.is_some());
+        let links = imports && !self.is_reimport || self.procedure == Procedure::FirstStart;
         [
             ("importing etcd data", imports),
             ("imported etcd data", imports),
             ("kept the original files", imports),
             ("kept the original log", imports && has_flag),
-            ("linked the dedicated WAL", has_flag && (imports || self.procedure == Procedure::FirstStart)),
+            ("linked the dedicated WAL", has_flag && links),
             ("restored this member", self.archive.is_some()),
             ("cannot lock this file", !self.features.flock),
         ]
@@ -226,12 +233,19 @@ impl Setup {
         Ok(())
     }
 
+    pub fn check_backup(&self, system: &MemoryFileSystem, data_dir: &Path) -> Result<(), String> {
+        let backup = data_dir.join("before-import");
+        ensure!(
+            content(system, &backup) == self.original,
+            "{} does not have the files of etcd",
+            backup.display()
+        );
+        Ok(())
+    }
+
     /// Checks that etcd's files are where the log says, and that no temporary folder is left.
     pub fn check_leftovers(&self, system: &MemoryFileSystem) -> Result<(), String> {
-        let data_dir = Path::new(DATA_DIR);
-        if content(system, &data_dir.join("before-import")) != self.original {
-            return Err("before-import does not have the files of etcd".to_owned());
-        }
+        self.check_backup(system, DATA_DIR.as_ref())?;
         let folders = [DATA_DIR, "/data/m1/member", self.wal_dir.unwrap_or(DATA_DIR)];
         let mut names =
             folders.into_iter().flat_map(|folder| system.list(Path::new(folder)).unwrap_or_default());
@@ -249,6 +263,7 @@ impl fmt::Display for Setup {
         self.wal_dir.map_or(Ok(()), |wal_dir| write!(f, ", --wal-dir {wal_dir}"))?;
         let details = [
             (self.force == ForceMode::Once, "--force-new-cluster-once"),
+            (self.is_reimport, "after a rollback to etcd"),
             (self.has_links, "linked folders"),
             (!self.features.exchange, "no RENAME_EXCHANGE"),
             (!self.features.flock, "no flock"),

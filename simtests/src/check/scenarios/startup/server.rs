@@ -60,7 +60,7 @@ pub fn admit(
 }
 
 /// Opens the data directory as the server does, which probes each directory for write access.
-fn lock(system: &MemoryFileSystem, data_dir: &Path) -> Result<MemoryDataDir, String> {
+pub fn lock(system: &MemoryFileSystem, data_dir: &Path) -> Result<MemoryDataDir, String> {
     if system.is_broken() {
         return Err("cannot lock the data directory".into());
     }

@@ -1,7 +1,7 @@
 //! The core's JSON against `serde_json`, and URLs and sizes that are assembled from parts with a known meaning.
 use super::{Context, refused_if, same};
 use detcd_core::{
-    Member, MemberId, json,
+    ClusterId, Member, MemberId, json,
     state::member_json::{self, MemberContext},
     urls,
 };
@@ -26,6 +26,7 @@ pub fn play(context: &mut Context) -> Result<(), String> {
         check_url(&mut context.rng)?;
     }
     let rng = &mut context.rng;
+    check_ids(rng)?;
     (0..4).try_for_each(|_| check_member(rng))?;
     let (depth, (open, close)) = (DEPTH_MAX + rng.index(2), rng.pick(&[("[", "]"), ("{\"\":", "}")]));
     let nested = format!("{}0{}", open.repeat(depth), close.repeat(depth));
@@ -37,6 +38,22 @@ pub fn play(context: &mut Context) -> Result<(), String> {
         (rng.between(1, 12), *rng.pick(&[(1, "B"), (1_000, "kB"), (1_000_000, "MB")]));
     let decimals = if number < 10 && unit > 1 { ".0" } else { "" };
     same("a size", human_size(number * unit), format!("{number}{decimals} {name}"))
+}
+
+/// Founders compute their IDs independently, from flags in any order, and etcd may be among them.
+fn check_ids(rng: &mut Rng) -> Result<(), String> {
+    let urls = Vec::from_iter((0..3).map(|_| format!("http://{}:2380", rng.u64())));
+    let (id, time) = (MemberId::for_initial_member, rng.u64());
+    same("the ID for reordered URLs", id(&rng.shuffled(urls.clone()), "a"), id(&urls, "a"))?;
+    same("the ID of an added member", MemberId::for_added_member(&urls, time), id(&urls, &time.to_string()))?;
+    let ids = vec![id(&urls, "a"), id(&urls, "b"), id(&urls[1..], "a")];
+    ensure!(!ids[1..].contains(&ids[0]), "an ID does not depend on the token and on every URL");
+    let cluster = ClusterId::from_members;
+    ensure!(
+        cluster(ids[1..].to_vec()) != cluster(ids.clone()),
+        "a cluster's ID does not depend on every member"
+    );
+    same("the ID for reordered members", cluster(rng.shuffled(ids.clone())), cluster(ids))
 }
 
 fn string(rng: &mut Rng) -> String {

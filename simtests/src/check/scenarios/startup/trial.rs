@@ -4,23 +4,28 @@
 //! The power fails, the process is killed or the disk fills up at one step, and perhaps again in the next start. Then the member
 //! must start with the same flags and serve the expected data, also after one more power loss.
 //! Each method of the file system also returns an error once, which the start must report or tolerate.
+//! Whatever has failed, the machine ends with the directories of a run without failures.
 use super::{
-    Context, errors,
+    Context,
+    errors::{self, Trace},
     host::SimHost,
     member::Members,
     procedure::{DATA_DIR, Procedure, Setup},
+    same,
     server::{self, Log, files},
 };
 use detcd_core::SeededBugs;
-use detcd_driver::startup::{self, Files, ForceMode, ResolvedIdentity, restored};
+use detcd_driver::startup::{self, FileType, Files, ForceMode, ResolvedIdentity, restored};
 use detcd_runtime_sim::{
     Rng,
     file_system::{CallError, Errno, Failure, MemoryFileSystem},
 };
-use std::{fmt::Write as _, path::Path};
+use std::{cell::RefCell, fmt::Write as _, path::Path};
 
 /// The steps at which a seed fails its procedure. Other seeds draw the other steps.
-const STEPS: usize = 20;
+const STEPS: usize = 12;
+/// The steps that return an error in a first start, and in each start that recovers.
+const ERRORS: usize = 4;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -47,36 +52,59 @@ fn check_procedure(
     count: &mut dyn FnMut(&'static str),
 ) -> Result<(), String> {
     count(setup.procedure.counted());
-    let members = &mut Members::new(setup.config.clone(), rng.coin());
-    let (steps, calls) = Trial::new(setup, bugs, members).run(&[], rng)?;
-    for step in rng.subset(steps as usize, steps_max.min(steps as usize)) {
-        let draw = |rng: &mut Rng| {
-            *rng.pick(&[Failure::PowerLoss, Failure::PowerLoss, Failure::Kill, Failure::DiskFull])
-        };
-        let mut failures = vec![Fault::Step(step as u64, draw(rng))];
-        if rng.coin() {
-            count("start-up: fails again");
-            // A start that only completes a procedure is short.
-            let within = if rng.coin() { steps } else { steps.min(12) };
-            failures.push(Fault::Step(rng.below(within), draw(rng)));
-        } else if rng.coin() {
-            failures.push(Fault::Call { error: errors::in_lookup(rng), is_vital: false });
-        }
+    let members = Members::new(setup.config.clone(), rng.coin());
+    let memo = &RefCell::new(Memo { members, directories: None, restarted: Vec::new() });
+    let new = Trial::new(setup, bugs, memo);
+    let clean = new.fork().finish(rng)?;
+    let steps = clean.steps.len() as u64;
+    for step in clean.crash_points(rng).into_iter().take(steps_max) {
+        use Failure::{DiskFull, Kill, LostChange, PowerLoss};
+        const FAILURES: [Failure; 6] = [PowerLoss, LostChange, LostChange, Kill, Kill, DiskFull];
         count("start-up: fails at a step");
-        Trial::new(setup, bugs, members).run(&failures, rng)?;
+        let (mut trial, failure) = (new.fork(), *rng.pick(&FAILURES));
+        trial.fail(Fault::Step(step, failure), rng)?;
+        let second = match rng.below(6) {
+            // The next start must not build on a change that the killed process has not fsynced.
+            0..4 if failure == Kill => Fault::Step(0, LostChange),
+            // A start that only completes a procedure is short.
+            0 | 4 => Fault::Step(rng.below(steps.min(12)), *rng.pick(&FAILURES)),
+            1 => Fault::Step(rng.below(steps), *rng.pick(&FAILURES)),
+            2 => Fault::Call { error: errors::in_lookup(rng), is_vital: false },
+            _ => {
+                let recovery = trial.fork().finish(rng)?;
+                for error in recovery.vital_errors(Some(&clean), rng).take(ERRORS) {
+                    trial.fork().check_error(error, true, rng)?;
+                }
+                continue;
+            }
+        };
+        count("start-up: fails again");
+        trial.fail(second, rng)?;
+        trial.finish(rng)?;
     }
-    for (counter, error, is_vital) in errors::in_each_method(&calls, rng) {
+    for (counter, error, is_vital) in clean.errors_by_method(rng) {
         count(counter);
-        Trial::new(setup, bugs, members).run(&[Fault::Call { error, is_vital }], rng)?;
+        new.fork().check_error(error, is_vital, rng)?;
     }
-    Ok(())
+    clean.vital_errors(None, rng).take(ERRORS).try_for_each(|error| new.fork().check_error(error, true, rng))
+}
+
+/// Results that the trials of one setup share.
+struct Memo {
+    members: Members,
+    /// The directories after the first trial, which has no failure.
+    directories: Option<Vec<String>>,
+    /// The listings on which a member has restarted. Most failures lead to the same files in the end.
+    restarted: Vec<Vec<(String, FileType, u64)>>,
 }
 
 /// One machine, from the files of a [`Setup`] until its member has served twice.
 struct Trial<'a> {
     setup: &'a Setup,
     bugs: SeededBugs,
-    members: &'a mut Members,
+    memo: &'a RefCell<Memo>,
+    /// The setup and the failures so far.
+    story: String,
     system: MemoryFileSystem,
     /// Whether `etcdutl snapshot restore` still has to succeed.
     needs_tool: bool,
@@ -94,12 +122,13 @@ enum Unserved {
 }
 
 impl<'a> Trial<'a> {
-    fn new(setup: &'a Setup, bugs: SeededBugs, members: &'a mut Members) -> Trial<'a> {
+    fn new(setup: &'a Setup, bugs: SeededBugs, memo: &'a RefCell<Memo>) -> Trial<'a> {
         let needs_tool = setup.procedure == Procedure::SnapshotRestore;
         Trial {
             setup,
             bugs,
-            members,
+            memo,
+            story: setup.to_string(),
             system: setup.system.fork(),
             needs_tool,
             served: 0,
@@ -107,53 +136,91 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// Starts once for each failure, and twice without. Returns the steps and the calls of the first of those two.
-    fn run(mut self, failures: &[Fault], rng: &mut Rng) -> Result<(u64, Vec<&'static str>), String> {
-        let mut story = self.setup.to_string();
-        for &fault in failures {
-            match fault {
-                Fault::Step(step, failure) => self.system.fail_after(step, failure),
-                Fault::Call { error, .. } => self.system.fail_call(error),
-            }
-            let (result, failed) = (self.attempt(), self.system.failed());
-            let at = failed.as_ref().map_or_else(|| "after the start".to_owned(), |at| format!("at `{at}`"));
-            let cause: &dyn std::fmt::Debug = match &fault {
-                Fault::Step(_, failure) => failure,
-                Fault::Call { error, .. } => &error.errno,
-            };
-            write!(story, "; {cause:?} {at}").expect("a String grows as needed");
-            let message = match result {
-                Err(Unserved::Failed(why)) if failed.is_some() => why,
-                Err(Unserved::Failed(why) | Unserved::Wrong(why)) => return Err(format!("{story}: {why}")),
-                Ok(()) => String::new(),
-            };
-            self.system.repair();
-            match fault {
-                Fault::Step(_, Failure::PowerLoss) => self.system.lose_power(rng),
-                Fault::Call { error, is_vital: true } if error.errno != Errno::Denied => {
-                    let cause = error.errno.error().to_string();
-                    if !message.contains(&cause) && !self.log.has(&cause) {
-                        return Err(format!("{story}: the error is not reported: {message}"));
-                    }
-                }
-                _ => {}
-            }
-            // A start that exits with an error leaves much the same files as a killed start, so a sample of them goes on.
-            if matches!(failures, [Fault::Call { .. }]) && !message.is_empty() && rng.permille(750) {
-                return Ok(Default::default());
-            }
+    fn fork(&self) -> Trial<'a> {
+        Trial { system: self.system.fork(), story: self.story.clone(), log: Log::default(), ..*self }
+    }
+
+    fn check_error(mut self, error: CallError, is_vital: bool, rng: &mut Rng) -> Result<(), String> {
+        // A start that exits with an error leaves much the same files as a killed start, so a sample of them goes on.
+        if self.fail(Fault::Call { error, is_vital }, rng)? || rng.permille(100) {
+            self.finish(rng)?;
         }
-        let text = |story: &str, (Unserved::Failed(why) | Unserved::Wrong(why))| format!("{story}: {why}");
-        self.attempt().map_err(|why| text(&story, why))?;
-        let steps = (self.system.steps(), self.system.calls());
-        if failures.is_empty() {
-            self.log.require(&self.setup.announcements()).map_err(|why| format!("{story}: {why}"))?;
+        Ok(())
+    }
+
+    /// Starts with a fault. Returns whether the member has served nevertheless.
+    fn fail(&mut self, fault: Fault, rng: &mut Rng) -> Result<bool, String> {
+        match fault {
+            Fault::Step(step, failure) => self.system.fail_after(step, failure),
+            Fault::Call { error, .. } => self.system.fail_call(error),
+        }
+        let (result, failed, story) = (self.attempt(), self.system.failed(), &mut self.story);
+        let at = failed.as_ref().map_or_else(|| "after the start".to_owned(), |at| format!("at `{at}`"));
+        let cause: &dyn std::fmt::Debug = match &fault {
+            Fault::Step(_, failure) => failure,
+            Fault::Call { error, .. } => &error.errno,
+        };
+        write!(story, "; {cause:?} {at}").expect("a String grows as needed");
+        let message = match result {
+            Err(Unserved::Failed(why)) if failed.is_some() => why,
+            Err(Unserved::Failed(why) | Unserved::Wrong(why)) => return Err(format!("{story}: {why}")),
+            Ok(()) => String::new(),
+        };
+        self.system.repair();
+        match fault {
+            Fault::Step(_, Failure::PowerLoss | Failure::LostChange) => self.system.lose_power(rng),
+            Fault::Call { error, is_vital: true } if error.errno != Errno::Denied => {
+                let cause = error.errno.error().to_string();
+                ensure!(
+                    message.contains(&cause) || self.log.has(&cause),
+                    "{story}: the error is not reported: {message}"
+                );
+            }
+            _ => {}
+        }
+        Ok(message.is_empty())
+    }
+
+    /// Starts without a fault, and again after a power loss. Returns the calls of the first start.
+    fn finish(mut self, rng: &mut Rng) -> Result<Trace, String> {
+        self.serve_twice(rng).map_err(|why| format!("{}: {why}", self.story))
+    }
+
+    fn serve_twice(&mut self, rng: &mut Rng) -> Result<Trace, String> {
+        let text = |(Unserved::Failed(why) | Unserved::Wrong(why))| why;
+        self.attempt().map_err(text)?;
+        let (trace, is_clean) = (Trace::of(&self.system), self.memo.borrow().directories.is_none());
+        if is_clean {
+            self.log.require(&self.setup.announcements())?;
+            self.setup.check_leftovers(&self.system)?;
         }
         self.system.lose_power(rng);
-        story.push_str("; the member serves; PowerLoss");
-        self.attempt().map_err(|why| text(&story, why))?;
-        self.setup.check_leftovers(&self.system).map_err(|why| format!("{story}: {why}"))?;
-        Ok(steps)
+        let listing = self.system.listing();
+        if self.memo.borrow().restarted.contains(&listing) {
+            return Ok(trace);
+        }
+        self.memo.borrow_mut().restarted.push(listing);
+        self.story.push_str("; the member serves; PowerLoss");
+        self.system.repair();
+        self.attempt().map_err(text)?;
+        self.setup.check_leftovers(&self.system)?;
+        let listing = self.system.listing().into_iter();
+        let directories =
+            listing.filter(|(path, kind, _)| *kind == FileType::Directory && !path.contains("aside"));
+        let found = Vec::from_iter(directories.map(|(path, ..)| path));
+        same(
+            "the directories",
+            &found,
+            self.memo.borrow_mut().directories.get_or_insert_with(|| found.clone()),
+        )?;
+        if is_clean {
+            ensure!(!self.system.calls().contains(&"OpenFile::append"), "a restart needs free disk space");
+            // The backup must stay usable when the data directory is moved.
+            let moved = Path::new("/data/moved");
+            files(&self.system).rename_durably(DATA_DIR.as_ref(), moved)?;
+            self.setup.check_backup(&self.system, moved)?;
+        }
+        Ok(trace)
     }
 
     fn attempt(&mut self) -> Result<(), Unserved> {
@@ -204,7 +271,7 @@ impl<'a> Trial<'a> {
             ));
         }
         let (found, writes) = system
-            .reliably(|| self.members.run(system, flags.data_dir, forcing.is_due))
+            .reliably(|| self.memo.borrow_mut().members.run(system, flags.data_dir, forcing.is_due))
             .map_err(Unserved::Wrong)?;
         setup.judge(&found, writes, self.served).map_err(Unserved::Wrong)?;
         if is_probe {

@@ -4,6 +4,7 @@ use super::{
     bolt::{Buckets, File},
     damage,
     history::History,
+    snap_file,
 };
 use crate::check::reference::Model;
 use detcd_core::{
@@ -49,9 +50,13 @@ pub fn play(context: &mut Context) -> Result<(), String> {
     let position = BackendPosition { index, term: history.term(index), is_modified: true };
     same("the log position", fs.read_log_position(path)?, position)?;
     check_state(&found.loaded, &expected, &model, rng)?;
+    snap_file::check(&found.loaded, rng)?;
     check_bump(found.loaded, model.revision, rng)?;
-    damage::check_pages(&file, &stored, rng)?;
-    damage::check_rows(rng)?;
+    match rng.below(5) {
+        0 => damage::check_nested_buckets(rng)?,
+        1 | 2 => damage::check_pages(&file, &stored, rng)?,
+        _ => damage::check_rows(rng)?,
+    }
     check_limited(&system, &expected, &model, context)
 }
 
@@ -121,14 +126,17 @@ fn check_bump(loaded: LoadedState, revision: i64, rng: &mut Rng) -> Result<(), S
         (*rng.pick(&[0, 1, room, room + 1, i64::MAX]), rng.shuffled((0..3).map(founder).collect()));
     let found = new_cluster(loaded, members.clone(), founder(0).id, Some(bump)).map(|files| {
         let view = files.view;
+        // etcd takes its revision from the last row.
+        let last_row =
+            view.keyspace.surviving_records(0).last().map_or(0, |(_, record)| record.mod_revision());
         (
-            [view.keyspace.revision(), view.keyspace.compact_revision()],
+            [view.keyspace.revision(), view.keyspace.compact_revision(), last_row],
             view.members.to_vec(),
             view.removed.len(),
         )
     });
     members.sort_by_key(|member| member.id);
-    same("a restored state", found, (1..=room).contains(&bump).then(|| ([revision + bump; 2], members, 0)))
+    same("a restored state", found, (1..=room).contains(&bump).then(|| ([revision + bump; 3], members, 0)))
 }
 
 /// With a memory limit, an mmap or an I/O error, a load gives the whole state or an error.

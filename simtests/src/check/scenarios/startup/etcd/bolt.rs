@@ -130,6 +130,26 @@ impl File {
     }
 }
 
+/// bbolt finds a row only if each separator is the first key of its child. The file must have no free pages.
+pub fn check_separators(file: &[u8]) -> Result<(), String> {
+    let word = |at: usize| u32::from_le_bytes(*file[at..].first_chunk().expect("a field of a page")) as usize;
+    let (page_size, is_leaf) = (word(HEADER + 8), |page: usize| file[page + 8] == 2);
+    let key = |page: usize, element: usize| {
+        let position = element + if is_leaf(page) { 4 } else { 0 };
+        &file[element + word(position)..][..word(position + 4)]
+    };
+    let mut page = 2 * page_size;
+    while page < file.len() {
+        let children = if is_leaf(page) { 0 } else { word(page + 8) >> 16 };
+        for element in (page + HEADER..).step_by(HEADER).take(children) {
+            let child = word(element + 8) * page_size;
+            ensure!(key(page, element) == key(child, child + HEADER), "a wrong separator at byte {element}");
+        }
+        page += (1 + word(page + 12)) * page_size;
+    }
+    Ok(())
+}
+
 /// Sets the FNV-1a checksum of a meta page.
 pub fn seal(meta: &mut [u8]) {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
@@ -138,7 +158,7 @@ pub fn seal(meta: &mut [u8]) {
 }
 
 /// A leaf whose elements have these flags, or a branch whose values are page IDs.
-fn node(rows: &[(&Vec<u8>, &Vec<u8>)], leaf_flags: Option<u32>) -> Vec<u8> {
+pub fn node(rows: &[(&Vec<u8>, &Vec<u8>)], leaf_flags: Option<u32>) -> Vec<u8> {
     let mut page = vec![0; HEADER * (1 + rows.len())];
     (page[8], page[10]) = (if leaf_flags.is_some() { 2 } else { 1 }, rows.len() as u8);
     for (at, (key, value)) in (HEADER..).step_by(HEADER).zip(rows) {

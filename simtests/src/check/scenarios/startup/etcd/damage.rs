@@ -1,7 +1,7 @@
 //! Backend files that break one rule of bbolt or of etcd. The readers must reject each, and never panic.
 use super::{
     super::{procedure::FEATURES, same, server::files},
-    bolt::{Buckets, File, HEADER, Node, seal},
+    bolt::{Buckets, File, HEADER, Node, node, seal},
     history::revision,
 };
 use detcd_core::checkpoint::{Damage, PageWalker, RowSink};
@@ -31,6 +31,13 @@ fn walk(bytes: &[u8], len: usize) -> Result<Buckets, Damage> {
     walker.into_sink()
 }
 
+/// Every value is a well-formed bucket here, so a wrong bucket flag is the only flaw that it causes.
+pub fn check_nested_buckets(rng: &mut Rng) -> Result<(), String> {
+    let mut stored = Buckets::default();
+    (1..9).for_each(|key| stored.put("outer", [key], [vec![0; HEADER], node(&[], Some(0))].concat()));
+    check_pages(&File::write(&stored, rng), &stored, rng)
+}
+
 pub fn check_pages(file: &File, stored: &Buckets, rng: &mut Rng) -> Result<(), String> {
     let len = file.bytes.len();
     for _ in 0..16 {
@@ -44,6 +51,16 @@ pub fn check_pages(file: &File, stored: &Buckets, rng: &mut Rng) -> Result<(), S
     // The file is truncated before or after its length is read.
     let cut = if rng.coin() { rng.index(len) } else { len - 1 - rng.index(file.page_size) };
     same("a truncated file is accepted", walk(&file.bytes[..cut], *rng.pick(&[cut, len])).is_ok(), false)?;
+
+    // The high-water mark is below the last page, or beyond the file.
+    let (mut bytes, pages) = (file.bytes.clone(), len / file.page_size);
+    let (meta, mark) = (&mut bytes[file.active_meta * file.page_size..], *rng.pick(&[pages - 1, pages + 1]));
+    meta[56..64].copy_from_slice(&(mark as u64).to_le_bytes());
+    seal(meta);
+    ensure!(
+        walk(&bytes, len).is_err(),
+        "a file of {pages} pages is accepted with the high-water mark {mark}"
+    );
 
     let (mut bytes, first) = (file.bytes.clone(), rng.index(2));
     corrupt_meta(&mut bytes[first * file.page_size..], rng);
@@ -86,6 +103,14 @@ fn corrupt(bytes: &mut [u8], node: Node, file: &File, rng: &mut Rng) -> Option<&
             (element + 12, vec![rng.below(16) as u32], "a short bucket")
         }
         5 | 7 if !is_leaf => (element + 8, vec![*rng.pick(&[1, page, pages])], "an impossible child"),
+        8 if is_leaf && !is_inline && count > 1 => {
+            let value = HEADER as u32 + word(HEADER + 4) + word(HEADER + 8);
+            (
+                HEADER + 12,
+                vec![(word(12) + 1) * file.page_size as u32 - value],
+                "a value that covers other rows",
+            )
+        }
         8 if !is_leaf => (8, vec![1], "an empty branch"),
         9 if !is_leaf => {
             (position + 4, vec![word(position + 4) + 1], "a separator above its child's first key")

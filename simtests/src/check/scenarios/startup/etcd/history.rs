@@ -47,6 +47,9 @@ impl History {
                 JOINED => {
                     (EntryType::EntryConfChange, cluster.add(Member { is_learner: rng.coin(), ..founder(0) }))
                 }
+                3 if cluster.conf_state().learners.is_empty() && rng.permille(400) => {
+                    (EntryType::EntryConfChange, cluster.remove(founder(1).id.0))
+                }
                 _ if rng.permille(150) => (EntryType::EntryConfChange, cluster.change(index, rng)),
                 _ if rng.permille(300) => {
                     (EntryType::EntryNormal, history.housekeeping(&mut cluster, index, rng))
@@ -207,6 +210,12 @@ impl Cluster {
         conf_change(kind, member.id.0, describe(&member))
     }
 
+    fn remove(&mut self, id: u64) -> Vec<u8> {
+        self.members.remove(&id);
+        self.removed.push(id);
+        conf_change(ConfChangeType::ConfChangeRemoveNode, id, String::new())
+    }
+
     fn change(&mut self, index: u64, rng: &mut Rng) -> Vec<u8> {
         let is_learner = rng.coin() && self.conf_state().learners.is_empty();
         let (old, new) = (self.pick(rng), Member { is_learner, ..founder(index as usize) });
@@ -220,11 +229,7 @@ impl Cluster {
                     json!({ "id": id, "isPromote": true }).to_string(),
                 )
             }
-            1 | 2 if old.id != founder(0).id && self.conf_state().voters != [id] => {
-                self.members.remove(&id);
-                self.removed.push(id);
-                conf_change(ConfChangeType::ConfChangeRemoveNode, id, String::new())
-            }
+            1 | 2 if old.id != founder(0).id && self.conf_state().voters != [id] => self.remove(id),
             3 => self.add(Member { peer_urls: old.peer_urls, ..new }),
             _ => self.add(new),
         }

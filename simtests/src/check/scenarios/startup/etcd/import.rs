@@ -1,7 +1,8 @@
 //! The data directory of a stopped etcd is imported by `etcdutl import` and in place.
 use super::{
     super::{
-        Context, errors,
+        Context,
+        errors::{self, Trace},
         host::{SimHost, versions},
         member::{Content, Members, content},
         procedure::DATA_DIR,
@@ -33,7 +34,7 @@ impl Source {
         let base = self.shape.base();
         Some(match flaw {
             Flaw::NoFlock => "cannot lock",
-            Flaw::CorruptWal => ".wal",
+            Flaw::CorruptWal | Flaw::CorruptRecord => ".wal",
             Flaw::TruncatedBackend => "db: bolt: page",
             _ if is_purged && base < snapshot => " at entry ",
             Flaw::LostTail => "the log ends at entry",
@@ -50,26 +51,62 @@ impl Source {
     fn check(&self, context: &mut Context) -> Result<(), String> {
         let (system, log) = (self.system.fork(), Log::default());
         let result = run_tool(Files { log: &log.sink(), ..files(&system) });
-        let calls = system.calls();
+        let trace = Trace::of(&system);
         let imported = refused_if(result, self.refusal())?.map(|()| content(&system, TARGET.as_ref()));
         context.count(if imported.is_some() { "import: accepted" } else { "import: refused" });
         if let Some(imported) = &imported {
             system.lose_power(&mut context.rng);
             self.check_result(&system)?;
             self.check_warnings(&log)?;
-            let faulty = self.system.fork();
-            faulty.fail_call(errors::in_any(&calls, &mut context.rng));
-            if run_tool(files(&faulty)).is_ok()
-                && faulty.reliably(|| content(&faulty, TARGET.as_ref())) != *imported
-            {
-                return Err(format!("the result differs after EIO at {:?}", faulty.failed()));
-            }
+            self.check_faulty_disk(imported, &trace, &mut context.rng)?;
             if self.shape.commit == 0 || context.rng.permille(400) {
                 context.count("import: forced cluster");
                 self.check_forced(&system)?;
             }
         }
         self.check_in_place(imported, &mut context.rng).map_err(|why| format!("in place: {why}"))
+    }
+
+    fn check_faulty_disk(&self, imported: &Content, trace: &Trace, rng: &mut Rng) -> Result<(), String> {
+        let (system, size) =
+            (self.system.fork(), imported.values().map(|file| file.len() as u64).sum::<u64>());
+        let run = || run_tool(files(&system));
+        let written = || system.reliably(|| content(&system, TARGET.as_ref()));
+        match rng.below(5) {
+            0 if self.shape.commit > 0 => {
+                // The import's estimate omits the few bytes of checksums.
+                system.set_free_bytes(size - 100);
+                refused_if(run(), Some("no space left"))?;
+                ensure!(written().is_empty(), "an import that does not fit writes files");
+            }
+            1 | 2 => {
+                system.fail_call(trace.vital_errors(None, rng).next().ok_or("nothing is written")?);
+                refused_if(run(), Some("input/output error"))?;
+                let is_whole = written().iter().all(|(name, bytes)| imported.get(name) == Some(bytes));
+                ensure!(is_whole, "a partial file is left after EIO at {:?}", system.failed());
+            }
+            _ => {
+                system.fail_call(errors::in_any(&trace.calls, rng));
+                system.set_free_bytes(size);
+                let is_right = run().map_or_else(|_| system.failed().is_some(), |()| written() == *imported);
+                ensure!(is_right, "the result differs after EIO at {:?}", system.failed());
+            }
+        }
+        Ok(())
+    }
+
+    /// A memory budget, and whether a member with the imported state would raise NOSPACE under it.
+    fn draw_budget(&self, rng: &mut Rng) -> Result<(MemoryBudget, bool), String> {
+        let (state, is_short) = if self.shape.flaw == Flaw::None && self.shape.backend == self.shape.commit {
+            let view = files(&self.system).load(&Path::new(DATA_DIR).join("member/snap/db"))?.view;
+            let peak = MemoryBudget::peak_state_bytes(view.heap_usage(), view.members.len() != 1);
+            *rng.pick(&[(peak, true), (peak + 1, false), (peak + 1, false)])
+        } else if rng.permille(50) {
+            (0, true)
+        } else {
+            (1 << 29, false)
+        };
+        Ok((MemoryBudget { state, ..MemoryBudget::from_limit(1 << 30) }, is_short))
     }
 
     fn check_result(&self, system: &MemoryFileSystem) -> Result<(), String> {
@@ -100,8 +137,11 @@ impl Source {
         let Shape { flaw, snapshot, is_snap_intact, has_v2_keys, .. } = self.shape;
         let (reads_snap, writes) = ((1..=self.shape.base()).contains(&snapshot), &self.history.v2_writes);
         let loses_keys = has_v2_keys && reads_snap && is_snap_intact || writes.last() > Some(&snapshot);
-        // Keys that were written before the snapshot may have been deleted again.
-        if loses_keys || writes.is_empty() {
+        // Keys that were written before the snapshot may have been deleted again. Only an intact snapshot tells.
+        if loses_keys
+            || writes.is_empty()
+            || flaw == Flaw::None && is_snap_intact && !writes.contains(&snapshot)
+        {
             log.require(&[("keys of the v2 API", loses_keys)])?;
         }
         log.require(&[
@@ -132,24 +172,23 @@ impl Source {
         let (system, Shape { flaw, commit, last, .. }) = (&self.system, self.shape);
         let (original, cluster) =
             (content(system, DATA_DIR.as_ref()), &self.history.clusters[commit.min(last) as usize]);
-        let (peer, server) =
-            (founder(usize::from(rng.permille(800))).id, *rng.pick(&["3.4.9", "3.4.9", "3.5.0"]));
+        let (peer, server) = (founder(usize::from(rng.permille(800))).id, *rng.pick(&["3.4.9", "3.5.0"]));
         let host = SimHost { versions: vec![(peer, versions(server, "3.4.0"))], ..SimHost::default() };
         let is_peer = peer != founder(0).id && cluster.members.contains_key(&peer.0);
         let has_old_peer = is_peer && server < "3.5" && cluster.version == Some("3.4.0");
-        let budget = MemoryBudget {
-            state: if rng.permille(100) { 0 } else { 1 << 29 },
-            ..MemoryBudget::from_limit(1 << 30)
-        };
+        let (budget, is_short) = self.draw_budget(rng)?;
         let was_forced = rng.coin();
         if was_forced {
             self.write("", "forced-new-cluster", b"")?;
         }
         // These directories look like detcd's own, which recovery judges.
-        let is_native = matches!(flaw, Flaw::EmptyBackend | Flaw::Stale { has_checksums: true, .. });
+        let is_native = matches!(
+            flaw,
+            Flaw::EmptyBackend | Flaw::CorruptRecord | Flaw::Stale { has_checksums: true, .. }
+        );
         let refusal = self
             .refusal()
-            .or((budget.state == 0).then_some("needs a memory limit"))
+            .or(is_short.then_some("needs a memory limit"))
             .or(has_old_peer.then_some("Upgrade them first"));
         let flags = Flags { force: ForceMode::Once, ..server::flags(DATA_DIR, None) };
         let result =

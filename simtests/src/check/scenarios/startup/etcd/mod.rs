@@ -4,4 +4,6 @@ mod bolt;
 mod damage;
 mod history;
 pub mod import;
+pub mod large;
+mod snap_file;
 mod source;

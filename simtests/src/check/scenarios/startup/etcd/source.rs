@@ -41,6 +41,8 @@ pub enum Flaw {
     TruncatedBackend,
     NoIndex,
     CorruptWal,
+    /// The WAL is damaged after its header, and before its last write.
+    CorruptRecord,
     LostTail,
     ForeignWal,
     /// The last committed entry cannot be applied.
@@ -85,6 +87,7 @@ impl Shape {
                 TruncatedBackend,
                 NoIndex,
                 CorruptWal,
+                Flaw::CorruptRecord,
                 LostTail,
                 ForeignWal,
                 NoFlock,
@@ -176,12 +179,15 @@ impl Source {
         writer.save(if is_purged { &[] } else { before }, None);
         let conf_state = Some(history.clusters[index as usize].conf_state());
         writer.mark_checkpoint(&walpb::Snapshot { index, term: history.term(index), conf_state });
-        writer.save(after, Some(&self.hard_state));
-        let (segment, bytes) = writer.take_write().expect("something was written");
-        let mut bytes = bytes.to_vec();
-        if flaw == Flaw::CorruptWal {
-            bytes[8..40].fill(0xff);
+        let mut bytes = writer.take_write().expect("something was written").1.to_vec();
+        match flaw {
+            Flaw::CorruptWal => bytes[8..40].fill(0xff),
+            Flaw::CorruptRecord => bytes.iter_mut().rev().take(16).for_each(|byte| *byte = 0xff),
+            _ => {}
         }
+        writer.save(after, Some(&self.hard_state));
+        let (segment, last_write) = writer.take_write().expect("something was written");
+        bytes.extend_from_slice(&last_write);
         self.write("wal", &segment.file_name(), &bytes)
     }
 
@@ -211,14 +217,20 @@ impl Source {
         let mut bytes = snap::encode(&message);
         bytes[100] ^= u8::from(!is_snap_intact);
         self.write("snap", &snap::file_name(self.history.term(index), index), &bytes)?;
-        let Flaw::Stale { has_checksums, is_intact } = flaw else { return Ok(()) };
+        let (has_checksums, is_intact) = match flaw {
+            Flaw::Stale { has_checksums, is_intact } => (has_checksums, is_intact),
+            // A checkpoint from before a rollback to etcd is not newer than the backend, and must be ignored.
+            Flaw::None if rng.coin() => (true, rng.coin()),
+            _ => return Ok(()),
+        };
         let mut checksummer = Checksummer::default();
         checksummer.feed(&image);
         let mut checksums = checksummer.finish().encode().to_vec();
         match rng.below(4) {
             _ if is_intact => {}
             // Only the checksums cover the padding of a meta page.
-            0 | 1 if has_checksums => image[100] ^= 1,
+            0 if has_checksums => image[100] ^= 1,
+            1 if has_checksums => image.push(0),
             2 if has_checksums => checksums[0] ^= 1,
             _ => image.truncate(image.len() - 1),
         }

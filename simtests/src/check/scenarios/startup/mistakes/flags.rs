@@ -1,4 +1,4 @@
-//! Flags that stay in a unit file: `--force-new-cluster`, and `--archive-restore` with an unsuitable archive.
+//! Flags that stay in a unit file: `--force-new-cluster`, an old `--wal-dir`, and `--archive-restore` with an unsuitable archive.
 use super::super::{
     host::{SimHost, Time, WALL_MS},
     procedure::{DATA_DIR, FEATURES, Setup},
@@ -8,7 +8,9 @@ use super::super::{
 use crate::world::shared::Shared;
 use bytes::Bytes;
 use detcd_archive::{Answer, Listing, Memory, Object, Store, StoreError};
-use detcd_driver::startup::{Files, Flags, ForceMode, ForceNewCluster};
+use detcd_core::wal::Writer;
+use detcd_driver::startup::{Files, Flags, ForceMode, ForceNewCluster, restored};
+use detcd_proto::{etcdserverpb::Metadata, raftpb::Entry, walpb};
 use detcd_runtime_sim::{
     Rng,
     file_system::{CallError, Errno, MemoryFileSystem},
@@ -42,10 +44,40 @@ pub fn check_forcing(rng: &mut Rng) -> Result<(), String> {
     Ok(())
 }
 
+/// A restored member accepts a WAL that records its snapshot, or that is purged beyond the snapshot.
+pub fn check_wal_of_restore(setup: &Setup, rng: &mut Rng) -> Result<(), String> {
+    let (system, member) = (MemoryFileSystem::new(FEATURES), setup.restored());
+    let (fs, restored_at) = (files(&system), (member.log_position.index, member.log_position.term));
+    restored::write(fs, member, DATA_DIR.as_ref(), "/lost".as_ref())?;
+    fs.remove_all("/lost".as_ref())?;
+    let [index, term, first] =
+        [restored_at.0, restored_at.1, restored_at.0 + 1].map(|low| low + rng.below(2));
+    let mut writer = Writer::create(&Metadata { node_id: 1, cluster_id: 1 }, 1);
+    // The first segment is purged.
+    writer.take_write();
+    writer.mark_checkpoint(&walpb::Snapshot { index, term, conf_state: None });
+    writer.save(&[Entry { index: first, term, ..Entry::default() }], None);
+    let (segment, bytes) = writer.take_write().ok_or("nothing was written")?;
+    fs.create_dir_all("/wal".as_ref())?;
+    fs.write(&Path::new("/wal").join(segment.file_name()), &bytes)?;
+    let fits = (index, term) == restored_at || index.min(first - 1) > restored_at.0;
+    let result = server::admit(&system, fs, &SimHost::default(), server::flags(DATA_DIR, Some("/wal")));
+    refused_if(result, (!fits).then_some("is older than the snapshot"))
+        .map(drop)
+        .map_err(|why| format!("a WAL from entry {first} with a snapshot at {index} in term {term}: {why}"))
+}
+
 /// A member without data restores only a complete archive of its own that no member writes.
 pub fn check_archive_restore(setup: &mut Setup, rng: &mut Rng) -> Result<(), String> {
     let age_ms = *rng.pick(&[10, QUIET_MS - 1, QUIET_MS, 60_000]);
-    let (own, newer) = (setup.full_copy(WALL_MS - age_ms), setup.full_copy(WALL_MS));
+    let own = setup.full_copy(WALL_MS - age_ms);
+    setup.position.index += 1;
+    // The times of a chain stand still after the uploader's clock was set back.
+    let newer = setup.full_copy(WALL_MS - rng.pick(&[0, age_ms]));
+    if rng.coin() {
+        // An abandoned chain can have higher indexes.
+        own.objects().append(&mut setup.full_copy(WALL_MS - 100_000).objects());
+    }
     Arc::make_mut(&mut setup.view.members).push(founder(1));
     Arc::make_mut(&mut setup.view.members).sort_by_key(|member| member.id);
     for case in rng.subset(9, 4) {

@@ -25,12 +25,13 @@ pub fn play(context: &mut Context) -> Result<(), String> {
     let mut setup = loop {
         let setup = Setup::draw(procedure, rng);
         // The cases make their own symlinks.
-        if !setup.has_links {
+        if !setup.has_links && !setup.is_reimport {
             break setup;
         }
     };
     setup.force = ForceMode::Never;
     check_cases(&setup, context).map_err(|why| format!("{setup}: {why}"))?;
+    flags::check_wal_of_restore(&setup, &mut context.rng)?;
     flags::check_forcing(&mut context.rng)?;
     flags::check_archive_restore(&mut setup, &mut context.rng)
 }

@@ -37,6 +37,12 @@ impl Shell<'_> {
         Ok(match words[..] {
             ["etcd", dir] => self.start(server::flags(dir, None))?,
             ["etcd", dir, "--wal-dir", wal] => self.start(server::flags(dir, Some(wal)))?,
+            ["old-etcd", dir] => server::lock(&system, dir.as_ref())
+                .and_then(|_| self.members.run(&system, dir.as_ref(), false).map(drop)),
+            ["forget"] => {
+                self.served = 0;
+                Ok(())
+            }
             ["restore", dir, wal] => restored::check_target_dirs(fs, dir.as_ref(), wal.as_ref())
                 .and_then(|()| restored::write(fs, self.setup.restored(), dir.as_ref(), wal.as_ref())),
             ["etcdutl", "import", "--from-data-dir", from, "--data-dir", to] => {
@@ -72,7 +78,8 @@ impl Shell<'_> {
     fn utility(&mut self, words: &[&str]) -> io::Result<()> {
         let fs = files(&self.system);
         match *words {
-            ["cp", "-a", from, to] => self.system.copy(from.as_ref(), to.as_ref()),
+            ["cp", "-a", from, to] => self.system.copy(from.as_ref(), to.as_ref(), false),
+            ["snapshot", from, to] => self.system.copy(from.as_ref(), to.as_ref(), true),
             ["ln", "-s", target, link] => fs.symlink(target.as_ref(), link.as_ref()),
             ["mount", dir] => self.system.mount(dir.as_ref()),
             ["truncate", "-s", "0", path] => fs.open(path.as_ref(), OpenMode::Truncate).map(drop),
@@ -91,7 +98,7 @@ impl Shell<'_> {
         let (fs, from, to) = (files(&self.system), Path::new(from), Path::new(to));
         match fs.rename(from, to) {
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
-                self.system.copy(from, to).and_then(|()| fs.remove_all(from).map_err(io::Error::other))
+                self.system.copy(from, to, false).and_then(|()| fs.remove_all(from).map_err(io::Error::other))
             }
             renamed => renamed,
         }
