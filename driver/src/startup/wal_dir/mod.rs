@@ -93,6 +93,7 @@ pub(super) fn link_wal_dir(
                 }
                 fs.remove_dir(&link)?;
             }
+            owner::release_if_emptied(fs, &dedicated_dir)?;
             dedicated_dir
         }
     };

@@ -102,6 +102,14 @@ pub fn release(fs: Files, dir: &Path) -> Result<(), String> {
     fs.remove_file(&dir.join(OWNER_FILE))
 }
 
+/// Removes an owner file that has outlived its WAL. It would make a new WAL in `dir` look foreign at the next start.
+pub fn release_if_emptied(fs: Files, dir: &Path) -> Result<(), String> {
+    if fs.has_wal(dir)? {
+        return Ok(());
+    }
+    release(fs, dir).and_then(|()| fs.fsync_dir(dir))
+}
+
 /// Writes an empty owner file, so that the first data directory to start can claim `dir`.
 pub fn mark_unowned(fs: Files, dir: &Path) -> Result<(), String> {
     fs.write(&dir.join(OWNER_FILE), &[])?;
