@@ -30,14 +30,19 @@ pub fn check() -> Result<(), String> {
 }
 
 /// A large checkpoint is due after enough entries, once the log has a quarter of its size. Below half of its size,
-/// layout 4 waits until the writes have ended.
+/// layout 4 waits until the writes have ended. Layout 2 relocates a batch in each turn, which delays no checkpoint.
 pub fn check_burst(rng: &mut detcd_runtime_sim::Rng) -> Result<(), String> {
     const CHECKPOINT_BYTES: u64 = 80_000;
-    let (layout, puts, eighths) = (*rng.pick(&[3, 4, 4]), *rng.pick(&[4, 5, 8]), *rng.pick(&[1, 3, 3, 5]));
+    let (layout, puts, eighths) = (*rng.pick(&[2, 3, 4, 4]), *rng.pick(&[4, 5, 8]), *rng.pick(&[1, 3, 3, 5]));
     let (mut effects, mut now) = (Effects::default(), Moment(0));
-    let mut replica = as_legacy(&Replica::boot(config(layout, None), None, 0, now, &mut effects), layout);
+    let (mut config, is_small) = (config(layout, None), rng.permille(200));
+    config.limits.checkpoint_small_bytes = CHECKPOINT_BYTES as usize + usize::from(is_small);
+    config.limits.upkeep = rng.index(2);
+    // Half again as many batches as a burst has turns.
+    let records = 30 * config.relocation_batch;
+    let mut replica = as_legacy(&Replica::boot(config, None, 0, now, &mut effects), layout);
     let mut tickets = (0..).map(Ticket);
-    // Writes a burst, and returns the delay of the checkpoint that follows it.
+    // Writes a burst, and returns the delay of the checkpoint that follows it, and whether values still relocate.
     let mut burst = |puts: u64, bytes: u64| {
         let put = PutRequest {
             key: "k".into(),
@@ -51,21 +56,27 @@ pub fn check_burst(rng: &mut detcd_runtime_sim::Rng) -> Result<(), String> {
         for elapsed_ms in (0..1_000).step_by(50) {
             replica.turn(now, inputs.drain(..), &mut effects);
             for mut input in effects.drain().filter_map(complete) {
-                if let Input::CheckpointDone { bytes, .. } = &mut input {
+                if let Input::CheckpointDone { bytes, cold, .. } = &mut input {
+                    *cold = cold_records(true, records);
                     (*bytes, delay_ms) = (CHECKPOINT_BYTES, Some(elapsed_ms));
                 }
                 inputs.push(input);
             }
             now = now + Span::millis(50);
         }
-        delay_ms
+        (delay_ms, replica.resource_demand().is_relocating)
     };
     burst(1, 0);
-    burst(8, CHECKPOINT_BYTES).ok_or("a long log gets no checkpoint")?;
+    let (delay_ms, is_relocating) = burst(8, CHECKPOINT_BYTES);
+    same(
+        "a checkpoint and a lasting relocation follow a long log",
+        [delay_ms.is_some(), is_relocating],
+        [true, layout == 2],
+    )?;
     same(
         format!("layout {layout} delays the checkpoint after {puts} puts of {eighths}/8 of its size"),
-        burst(puts, CHECKPOINT_BYTES * eighths / 8).map(|delay_ms| delay_ms >= 500),
-        (puts > 4 && eighths > 2).then_some(layout == 4 && eighths < 4),
+        burst(puts, CHECKPOINT_BYTES * eighths / 8).0.map(|delay_ms| delay_ms >= 500),
+        (puts > 4 && (is_small || eighths > 2)).then_some(layout == 4 && !is_small && eighths < 4),
     )
 }
 

@@ -117,9 +117,13 @@ impl Trace {
     pub fn crash_points(&self, rng: &mut Rng) -> Vec<u64> {
         let mut points = Vec::from_iter(0..self.steps.len() as u64);
         points.sort_by_cached_key(|point| {
-            let weight = match self.steps[..*point as usize].last().map(|step| self.calls[step.call]) {
-                Some("FileSystem::rename" | "FileSystem::exchange") => 8,
-                Some("FileSystem::sync_dir" | "OpenFile::sync" | "OpenFile::append") => 1,
+            let calls =
+                self.steps[..*point as usize].last().map_or(&[][..], |step| &self.calls[..=step.call]);
+            let weight = match *calls {
+                // The end of an atomic write, which is frequent.
+                [.., "OpenFile::sync", "FileSystem::rename"] => 3,
+                [.., "FileSystem::rename" | "FileSystem::exchange"] => 12,
+                [.., "FileSystem::sync_dir" | "OpenFile::sync" | "OpenFile::append"] => 1,
                 _ => 3,
             };
             rng.below(1 << 20) / weight

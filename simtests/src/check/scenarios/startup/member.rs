@@ -3,7 +3,7 @@ use super::server::{FOLDERS, TOUCHED, files};
 use crate::world::origin::{InitialStore, initial};
 use bytes::Bytes;
 use detcd_core::Config;
-use detcd_driver::startup::{FileSystem as _, FileType};
+use detcd_driver::startup::{FileSystem as _, FileType, OpenMode};
 use detcd_proto::etcdserverpb::PutRequest;
 use detcd_runtime_sim::{
     Keep, Nodes, Setup, WorldHandle, clock::Clock, file_system::MemoryFileSystem, links::Weather,
@@ -104,7 +104,21 @@ fn write_back(
             if !fs.is_dir(data_dir.join(folder)) {
                 fs.create_dir_all(&data_dir.join(folder))?;
             }
-            written.iter().try_for_each(|(name, bytes)| fs.write(&data_dir.join(name), bytes))?;
+            for (name, bytes) in written {
+                let path = data_dir.join(name);
+                // A segment that grows keeps its birth time, by which a start recognizes copies.
+                match before
+                    .get(name)
+                    .filter(|_| name.ends_with(".wal"))
+                    .and_then(|old| bytes.strip_prefix(&old[..]))
+                {
+                    Some(tail) => fs
+                        .open(&path, OpenMode::Append)
+                        .and_then(|mut file| file.append(tail).and_then(|()| file.sync()))
+                        .map_err(|error| error.to_string())?,
+                    None => fs.write(&path, bytes)?,
+                }
+            }
             fs.fsync_dir(&data_dir.join(folder))?;
         }
     }

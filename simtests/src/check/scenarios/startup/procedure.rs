@@ -83,14 +83,14 @@ impl Setup {
         let etcd = StoppedEtcd::draw(past, &founders, &config, rng);
         let has_etcd = matches!(procedure, Procedure::Import | Procedure::ForceNewCluster);
         let features =
-            Features { exchange: rng.coin(), flock: has_etcd || rng.coin(), birth_times: rng.permille(800) };
+            Features { exchange: rng.coin(), flock: has_etcd || rng.coin(), birth_times: rng.permille(650) };
         let mut setup = Setup {
             procedure,
             system: MemoryFileSystem::new(features),
             features,
-            wal_dir: *rng.pick(&[None, None, Some("/volume/wal"), Some("/data/m1/wal")]),
+            wal_dir: *rng.pick(&[None, None, Some("/volume/wal"), Some("/volume/wal"), Some("/data/m1/wal")]),
             has_links: has_etcd && rng.permille(400),
-            is_reimport: procedure == Procedure::Import && rng.coin(),
+            is_reimport: has_etcd && rng.coin(),
             force: if procedure == Procedure::ForceNewCluster || rng.permille(250) {
                 ForceMode::Once
             } else {
@@ -129,7 +129,8 @@ impl Setup {
         let (fs, data_dir) = (files(&self.system), Path::new(DATA_DIR));
         self.system.mount(Path::new(VOLUME)).map_err(|error| error.to_string())?;
         if self.is_reimport {
-            server::admit(&self.system, fs, &SimHost::default(), self.flags())?;
+            let force = if self.procedure == Procedure::Import { self.force } else { ForceMode::Never };
+            server::admit(&self.system, fs, &SimHost::default(), Flags { force, ..self.flags() })?;
         }
         for (name, bytes) in &self.original {
             let (folder, name) = name.rsplit_once('/').expect("a file in a folder");

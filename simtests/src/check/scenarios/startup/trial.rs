@@ -23,7 +23,7 @@ use detcd_runtime_sim::{
 use std::{cell::RefCell, fmt::Write as _, path::Path};
 
 /// The steps at which a seed fails its procedure. Other seeds draw the other steps.
-const STEPS: usize = 12;
+const STEPS: usize = 16;
 /// The steps that return an error in a first start, and in each start that recovers.
 const ERRORS: usize = 4;
 
@@ -59,7 +59,7 @@ fn check_procedure(
     let steps = clean.steps.len() as u64;
     for step in clean.crash_points(rng).into_iter().take(steps_max) {
         use Failure::{DiskFull, Kill, LostChange, PowerLoss};
-        const FAILURES: [Failure; 6] = [PowerLoss, LostChange, LostChange, Kill, Kill, DiskFull];
+        const FAILURES: [Failure; 7] = [PowerLoss, LostChange, LostChange, Kill, Kill, Kill, DiskFull];
         count("start-up: fails at a step");
         let (mut trial, failure) = (new.fork(), *rng.pick(&FAILURES));
         trial.fail(Fault::Step(step, failure), rng)?;

@@ -220,7 +220,8 @@ impl Source {
         let (has_checksums, is_intact) = match flaw {
             Flaw::Stale { has_checksums, is_intact } => (has_checksums, is_intact),
             // A checkpoint from before a rollback to etcd is not newer than the backend, and must be ignored.
-            Flaw::None if rng.coin() => (true, rng.coin()),
+            // It is the fallback for an unreadable backend, which gives the same files only if the WAL has the commit index.
+            Flaw::None if rng.coin() => (true, rng.coin() && self.hard_state.commit == self.shape.commit),
             _ => return Ok(()),
         };
         let mut checksummer = Checksummer::default();

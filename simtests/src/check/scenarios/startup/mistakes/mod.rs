@@ -1,7 +1,7 @@
 //! Operators move and copy directories, name the wrong `--wal-dir`, start a second process and forget flags.
 //!
 //! `cases.txt` has their commands, which run on a drawn machine. A refused command must change no data, and must be refused
-//! despite an I/O error too. No start may change the files of another data directory.
+//! despite an I/O error too. No start may change the files of another data directory, and an admitted member can restart.
 mod flags;
 mod shell;
 
@@ -99,6 +99,9 @@ fn check_case(case: &str, shell: &mut Shell, context: &mut Context) -> Result<()
             let (result, failed) = (shell.run(command)?, shell.system.failed());
             shell.system.repair();
             result.or_else(|why| failed.map_or(Err(why), |_| shell.script(command)))?;
+            if command.starts_with("etcd ") && context.rng.permille(200) {
+                shell.script(command).map_err(|why| format!("a restart fails: {why}"))?;
+            }
             if before.is_some_and(|before| before != data(shell)) {
                 return Err(format!("`{command}` changes the files of {DATA_DIR}"));
             }
