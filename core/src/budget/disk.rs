@@ -57,6 +57,8 @@ pub struct DiskDemand {
     /// `pending_spill_bytes` to it.
     pub spilled_bytes: u64,
     pub pending_spill_bytes: u64,
+    /// The part of `pending_spill_bytes` that a checkpoint would move off the heap instead.
+    pub avoidable_spill_bytes: u64,
     pub is_checkpointing: bool,
     /// Whether a checkpoint could start now.
     pub may_checkpoint: bool,
@@ -114,17 +116,18 @@ impl DiskBudget {
 
         // The bytes that the next checkpoint frees, net of its own size.
         let stale_values = (usage.newest_checkpoint + demand.spilled_bytes).saturating_sub(image);
+        // A spill cannot wait for disk space, so the checkpoint must come before the spill takes its room.
+        let replaced_bytes = usage.newest_checkpoint + demand.spilled_bytes + demand.avoidable_spill_bytes;
         let is_worth_freeing =
             |garbage: u64, capacity: u64| garbage > growth_allowance.max(capacity / SEGMENT_SHARE_DIVISOR);
         let is_low_on_space = match usage.wal_free {
             Some(_) => {
-                is_worth_freeing(stale_values, usage.capacity)
+                is_worth_freeing(replaced_bytes.saturating_sub(image), usage.capacity)
                     || is_worth_freeing(usage.wal_closed, wal_capacity)
             }
-            None => is_worth_freeing(
-                (usage.newest_checkpoint + demand.spilled_bytes + usage.wal_closed).saturating_sub(image),
-                usage.capacity,
-            ),
+            None => {
+                is_worth_freeing((replaced_bytes + usage.wal_closed).saturating_sub(image), usage.capacity)
+            }
         };
         let older = usage.older_checkpoints + usage.wal_older;
         let current = usage.newest_checkpoint + usage.wal - usage.wal_older;

@@ -42,8 +42,11 @@ impl Replica {
         let (store, memory, me) = (&self.state.store, &self.memory, self.config.me.id);
         let (keyspace, leases) = (store.keyspace(), self.state.leases.len());
         let is_relocating = store.is_relocating(RelocationTarget::Checkpoint);
+        let heap = keyspace.heap_usage().with_leases(leases);
+        // After a failed spill, the retry or a restart spills all new values, however far they exceed their budget.
+        let new_value_bytes = memory.hot_bytes.min(memory.bytes_since_checkpoint).min(heap.value_bytes);
         ResourceDemand {
-            heap: keyspace.heap_usage().with_leases(leases),
+            heap,
             disk: DiskDemand {
                 data: keyspace.bytes_total() + leases as u64 * LEASE_ROW_BYTES,
                 deletion_bytes: keyspace.deletion_bytes(),
@@ -51,7 +54,8 @@ impl Replica {
                 pending_spill_bytes: self
                     .config
                     .memory
-                    .map_or(0, |budget| memory.hot_bytes.min(2 * budget.hot)),
+                    .map_or(0, |budget| memory.hot_bytes.min(2 * budget.hot).max(new_value_bytes)),
+                avoidable_spill_bytes: self.config.memory.map_or(0, |_| new_value_bytes),
                 is_checkpointing: self.checkpoints.is_in_progress(),
                 may_checkpoint: !is_relocating
                     && self.checkpoints.is_idle()
