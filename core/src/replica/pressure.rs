@@ -11,7 +11,7 @@ use detcd_proto::etcdserverpb::{AlarmMember, AlarmType};
 const LEASE_ROW_BYTES: u64 = 48;
 
 /// A member's demand for memory and disk space after a turn. Sizes are in bytes.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct ResourceDemand {
     pub heap: HeapUsage,
     pub disk: DiskDemand,
@@ -35,6 +35,15 @@ pub struct ResourceDemand {
     pub cannot_spill: bool,
     /// Bytes written to the WAL since this process started, plus the entries queued for it.
     pub wal_bytes: u64,
+    /// The size of the log in memory, and of its entries that wait for this member's disk or apply.
+    pub log_bytes: u64,
+    pub pending_bytes: u64,
+    pub applied: u64,
+    pub is_leader: bool,
+    /// Whether this member leads, and another voter could take over.
+    pub has_successor: bool,
+    /// Whether a peer cannot catch up until this leader writes a checkpoint.
+    pub peer_needs_snapshot: bool,
 }
 
 impl Replica {
@@ -77,6 +86,12 @@ impl Replica {
                 || store.is_relocating(RelocationTarget::Spill),
             cannot_spill: memory.has_spill_failed,
             wal_bytes: self.wal_writes.bytes_written() + self.raft.unwritten_bytes(),
+            log_bytes: self.raft.log_bytes(),
+            pending_bytes: self.raft.pending_bytes(),
+            applied: self.applied().0,
+            is_leader: self.raft.is_leader(),
+            has_successor: self.raft.transfer_target(|_| true).is_some(),
+            peer_needs_snapshot: self.raft.peer_needs_snapshot(),
         }
     }
 

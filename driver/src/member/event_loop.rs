@@ -87,7 +87,7 @@ impl<R: Runtime> EventLoop<R> {
         if let Some(governor) = &mut self.governor {
             governor.before_turn(
                 started_at,
-                &self.replica,
+                self.replica.resource_demand(),
                 &mut self.pacer,
                 &mut self.batch,
                 &mut self.effects,

@@ -11,8 +11,8 @@ use crate::{
     observe::meters::Meters,
 };
 use detcd_core::{
-    ClientError, Config, DiskBudget, Effects, Input, Line, MemoryBudget, Moment, Pacer, Pressure, Replica,
-    SeededBug, Span,
+    ClientError, Config, DiskBudget, Effects, Input, Line, MemoryBudget, Moment, Pacer, Pressure, SeededBug,
+    Span,
     budget::{DiskDemand, DiskPlan, FillLevel},
     quota,
     replica::ResourceDemand,
@@ -104,19 +104,19 @@ impl<R: Runtime> Governor<R> {
     pub fn before_turn(
         &mut self,
         now: Moment,
-        replica: &Replica,
+        demand: ResourceDemand,
         pacer: &mut Pacer,
         batch: &mut Vec<Input>,
         effects: &mut Effects,
     ) {
-        let (demand, mut pressure) = (replica.resource_demand(), Pressure::default());
+        let mut pressure = Pressure::default();
         let grows = demand.puts > self.last_put_count || demand.leases > self.last_lease_count;
         (self.last_put_count, self.last_lease_count, self.has_grown) =
             (demand.puts, demand.leases, self.has_grown || grows);
         let memory_needed = self.memory_needed(&demand);
         let sample = lock(&self.budgets.disk_sample).take();
         if let (Some(budget), Some(sample)) = (self.config.disk, &sample) {
-            let plan = self.plan_disk(now, budget, sample, (&demand, memory_needed), replica.applied().0);
+            let plan = self.plan_disk(now, budget, sample, &demand, memory_needed);
             (pressure.drops_older, pressure.cuts_segment) = (plan.drops_older_checkpoints, plan.cuts_segment);
             pressure.checkpoint = plan.wants_checkpoint;
             // Do not spill during a checkpoint: the spill file would duplicate its values on disk until the next
@@ -131,10 +131,10 @@ impl<R: Runtime> Governor<R> {
                 !demand.disk.is_checkpointing || plan.growth_allowance > plan.required_capacity;
             pressure.lacks_checkpoint_room = !plan.checkpoint_fits;
         }
-        let (memory, for_memory) = self.plan_memory(replica, &demand, memory_needed, &mut pressure);
+        let (memory, for_memory) = self.plan_memory(&demand, memory_needed, &mut pressure);
         pacer.spills_early = memory != FillLevel::HasRoom;
         pressure.checkpoint &= demand.disk.may_checkpoint && !pressure.lacks_checkpoint_room;
-        self.raise_nospace_if_full(now, replica, &demand, memory, &mut pressure);
+        self.raise_nospace_if_full(now, &demand, memory, &mut pressure);
         self.has_grown &= sample.is_none() && self.disk.is_some();
 
         let for_disk = self.disk_allowance(&demand);
@@ -146,7 +146,7 @@ impl<R: Runtime> Governor<R> {
         self.intake.throttle(now, allowance, self.config.limits.inputs_per_turn, batch, effects);
         // Release held proposals that cannot grow this log: a former leader forwards them, and a leader with a full WAL
         // disk rejects its clients' proposals.
-        let (is_leader, is_wal_full) = (replica.raft().is_leader(), self.meters.wal_full.get() > 0);
+        let (is_leader, is_wal_full) = (demand.is_leader, self.meters.wal_full.get() > 0);
         if std::mem::replace(&mut self.was_leader, is_leader) && !is_leader || is_leader && is_wal_full {
             self.intake.release_proposals(!is_leader, batch);
         }
@@ -157,8 +157,17 @@ impl<R: Runtime> Governor<R> {
                 .release_checkpoints_below
                 .store(if is_starved { demand.checkpoint_index } else { 0 }, Relaxed);
         }
-        if is_wal_full || waited.is_some_and(|waited| waited > self.config.election_timeout.times(2)) {
-            self.try_transfer_leadership(now, replica, &mut pressure);
+        // Without room for a checkpoint, this leader has no snapshot for a lagging peer. Another leader may have one.
+        let strands_peer = demand.peer_needs_snapshot
+            && self.disk.is_some_and(|DiskState { plan, .. }| {
+                !plan.checkpoint_fits && !plan.expects_free_space && plan.fill == FillLevel::Full
+            })
+            && !demand.disk.is_checkpointing;
+        if is_wal_full
+            || strands_peer
+            || waited.is_some_and(|waited| waited > self.config.election_timeout.times(2))
+        {
+            self.try_transfer_leadership(now, &demand, &mut pressure);
         }
         if pressure != self.last_pressure {
             self.last_pressure = Pressure {
@@ -185,17 +194,16 @@ impl<R: Runtime> Governor<R> {
     /// Returns how full the state's memory budget is, and how many bytes of entries may be appended.
     fn plan_memory(
         &mut self,
-        replica: &Replica,
         demand: &ResourceDemand,
         memory_needed: u64,
         pressure: &mut Pressure,
     ) -> (FillLevel, u64) {
         self.meters.memory_needed.set(memory_needed);
         let Some(budget) = self.config.memory else { return (FillLevel::HasRoom, u64::MAX) };
-        let (heap, raft) = (demand.heap, replica.raft());
+        let heap = demand.heap;
         self.meters
             .memory_accounted
-            .set(heap.index_bytes + heap.value_bytes + raft.log_bytes() + self.intake.message_bytes());
+            .set(heap.index_bytes + heap.value_bytes + demand.log_bytes + self.intake.message_bytes());
 
         // The metadata of compacted records stays allocated until a checkpoint repacks the live records of their
         // blocks.
@@ -216,7 +224,7 @@ impl<R: Runtime> Governor<R> {
         let must_wait = demand.is_spilling
             && heap.value_bytes > budget.hot + (spare / 4).clamp(budget.hot / 2, 3 * budget.hot)
             || is_packing && reclaimable_bytes > budget.hot + spare / 2;
-        let allowance = if must_wait { 0 } else { budget.writes.saturating_sub(raft.pending_bytes()) };
+        let allowance = if must_wait { 0 } else { budget.writes.saturating_sub(demand.pending_bytes) };
         // Do not count tombstones that can be compacted only after another write: NOSPACE would block that write.
         let uncompactable_bytes = if demand.is_fully_compacted { heap.tombstone_bytes } else { 0 };
         (FillLevel::from_usage(memory_needed.saturating_sub(uncompactable_bytes), budget.state), allowance)
@@ -227,10 +235,10 @@ impl<R: Runtime> Governor<R> {
         now: Moment,
         budget: DiskBudget,
         sample: &DiskSample,
-        (demand, memory_needed): (&ResourceDemand, u64),
-        applied: u64,
+        demand: &ResourceDemand,
+        memory_needed: u64,
     ) -> DiskPlan {
-        let mut usage = sample.usage(demand.checkpoint_index, applied);
+        let mut usage = sample.usage(demand.checkpoint_index, demand.applied);
         let (this, last, end) = self.peak_capacities;
         self.peak_capacities = match now < end {
             true => (this.max(usage.capacity), last, end),
@@ -323,7 +331,6 @@ impl<R: Runtime> Governor<R> {
     fn raise_nospace_if_full(
         &mut self,
         now: Moment,
-        replica: &Replica,
         demand: &ResourceDemand,
         memory: FillLevel,
         pressure: &mut Pressure,
@@ -345,7 +352,7 @@ impl<R: Runtime> Governor<R> {
             return;
         }
         let is_local = memory != FillLevel::Full && disk.is_some_and(|disk| disk.is_shared);
-        if is_local && (!replica.raft().is_leader() || self.try_transfer_leadership(now, replica, pressure)) {
+        if is_local && (!demand.is_leader || self.try_transfer_leadership(now, demand, pressure)) {
             return;
         }
         (pressure.raises_alarm, self.next_alarm_at) = (true, now + self.config.heartbeat_interval);
@@ -366,9 +373,14 @@ impl<R: Runtime> Governor<R> {
 
     /// Transfers leadership to another voter, unless that was tried recently. Returns whether a transfer is in
     /// progress.
-    fn try_transfer_leadership(&mut self, now: Moment, replica: &Replica, pressure: &mut Pressure) -> bool {
+    fn try_transfer_leadership(
+        &mut self,
+        now: Moment,
+        demand: &ResourceDemand,
+        pressure: &mut Pressure,
+    ) -> bool {
         let timeout = self.config.election_timeout;
-        if replica.raft().transfer_target(|_| true).is_none() {
+        if !demand.has_successor {
             return false;
         }
         if let Some(last) = self
