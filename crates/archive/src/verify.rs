@@ -89,11 +89,9 @@ impl Verifying<'_> {
         }
         let mut theirs = manifest.load(store, chain, walk.scratch).await?;
         // Members with different election timeouts grant different shortest leases.
-        if manifest.lease_ttl_min != walk.lease_ttl_min || walk.manifest.lease_ttl_min != walk.lease_ttl_min {
-            let ttl_min = walk.lease_ttl_min.max(manifest.lease_ttl_min);
-            ours.leases.raise_ttls(ttl_min);
-            theirs.view.leases.raise_ttls(ttl_min);
-        }
+        let ttl_min = walk.lease_ttl_min.max(manifest.lease_ttl_min);
+        ours.leases.raise_ttls(ttl_min);
+        theirs.view.leases.raise_ttls(ttl_min);
         if digest_of(ours.clone(), &position) == digest_of(theirs.view.clone(), &theirs.log_position) {
             return Ok(());
         }
