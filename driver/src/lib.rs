@@ -24,7 +24,9 @@ pub mod sync;
 pub mod transport;
 pub mod watch;
 
-pub use budget::{StreamAccount, UnreadBudget};
+pub use budget::{
+    Budgets, Charge, DiskSample, StreamAccount, UnreadBudget, Waiter, semaphore::ByteSemaphore,
+};
 pub use front::watch_parts::{LargeResponseEncoder, ResponsePart as WatchPart};
 pub use front::{
     election::LeaderStream,
@@ -36,8 +38,9 @@ pub use front::{
 pub use member::polled::PolledNode;
 pub use member::shutdown::{Connections, shut_down};
 pub use member::start::{start, start_polled, start_polled_with, start_with};
+pub use member::{governor::Governor, throttle::InputThrottle};
 pub use node::admission::MemoryReservation;
-pub use node::archiver::{ArchiveMeters, ArchiveStatus};
+pub use node::archiver::{ArchiveFeed, ArchiveMeters, ArchiveStatus, FeedWriter, UploadBacklog};
 pub use node::credentials::{AuthSettings, Caller, TokenProvider, TokenSigner};
 pub use node::{Node, QueueLengths};
 pub use peer::incarnations::{OLD_DATA_ELSEWHERE, PEER_LOST_DATA};

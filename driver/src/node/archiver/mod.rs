@@ -6,7 +6,7 @@
 mod feed;
 mod uploader;
 
-pub(crate) use feed::{ArchiveFeed, FeedWriter};
+pub use feed::{ArchiveFeed, FeedWriter, UploadBacklog};
 
 use crate::{ArchiveSettings, ArchiveTarget, Node, Runtime, observe::meters::Count, sync::latch::Latch};
 use detcd_core::Span;

@@ -46,6 +46,25 @@ impl Stage {
         });
     }
 
+    /// Starts machine 0 without a member, and returns its runtime, for a component that is driven directly.
+    pub async fn bare_runtime(&self) -> Sim {
+        let booted = crate::world::shared::Shared::new(None);
+        self.handle.enter(|world| {
+            let booted = booted.clone();
+            world.set_boot(std::sync::Arc::new(move |sim| {
+                *booted.lock() = Some(sim);
+                Box::pin(async { Ok(()) })
+            }));
+            world.start(0);
+        });
+        loop {
+            self.sleep_ms(1).await;
+            if let Some(sim) = booted.with(Option::take) {
+                return sim;
+            }
+        }
+    }
+
     pub fn node(&self, slot: Slot) -> Option<Node<Sim>> {
         self.nodes.get(&self.handle, slot).map(|(node, _)| node)
     }
