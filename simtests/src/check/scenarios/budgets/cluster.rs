@@ -18,11 +18,22 @@ impl std::ops::Deref for Cluster {
     }
 }
 
-struct WithinLimits(Nodes, Draw);
+struct WithinLimits {
+    nodes: Nodes,
+    draw: Draw,
+    /// For each member, whether it booted on a full disk and has not purged it yet. Unlike a real file system, the
+    /// simulated disk brings removed files back after a power loss even if their space was reused.
+    is_overdrawn: Vec<bool>,
+}
 
 impl Observer for WithinLimits {
     fn happened(&mut self, what: &WorldEvent<'_>, world: &mut World) {
+        let is_full = |world: &World, member| world.disk(member).free_bytes() < Some(4096);
         let member = match *what {
+            WorldEvent::Booting { member } => {
+                self.is_overdrawn[member] = is_full(world, member);
+                return;
+            }
             WorldEvent::Halted { member, why } if why == RESTART_FOR_SNAPSHOT => {
                 world.count("budgets: a restart for a snapshot");
                 return world.after(1_000_000, move |world| world.start(member));
@@ -33,18 +44,20 @@ impl Observer for WithinLimits {
             WorldEvent::Appending { member, .. } | WorldEvent::Synced { member, .. } => member,
             _ => return,
         };
+        let is_excused = self.is_overdrawn[member];
+        self.is_overdrawn[member] = is_excused && is_full(world, member);
         let space = &mut world.disk_mut(member).space;
-        if let Some(name) = space.overflowed.take().filter(|_| space.foreign == 0) {
+        if let Some(name) = space.overflowed.take().filter(|_| space.foreign == 0 && !is_excused) {
             world.report_violation(
                 CHECKER,
                 format!("member {member} has filled its disk, and cannot write {name}"),
             );
         }
         let counted = self
-            .0
+            .nodes
             .running(world, member)
             .map_or(0, |node| node.meters().memory_accounted.get() + node.unread_budget().used_bytes());
-        if self.1.memory.is_some_and(|limit| counted > limit) {
+        if self.draw.memory.is_some_and(|limit| counted > limit) {
             world.report_violation(CHECKER, format!("member {member} takes {counted} bytes of memory"));
         }
     }
@@ -53,7 +66,11 @@ impl Observer for WithinLimits {
 impl Cluster {
     pub fn start(stage: &Stage, draw: Draw) -> Cluster {
         stage.handle.enter(|world| {
-            world.add_observer(WithinLimits(stage.nodes.clone(), draw));
+            world.add_observer(WithinLimits {
+                nodes: stage.nodes.clone(),
+                draw,
+                is_overdrawn: vec![false; draw.members],
+            });
             (0..draw.members).for_each(|slot| world.disk_mut(slot).space.size = Some(draw.disk));
         });
         stage.start(move |slot| draw.config(slot));

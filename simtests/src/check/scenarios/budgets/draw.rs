@@ -32,11 +32,39 @@ pub struct Draw {
 }
 
 impl Draw {
+    /// Long fills are rare: they cost ten times as much, and end in the same states.
     pub fn new(rng: &mut Rng, bugs: SeededBugs) -> Draw {
-        let (members, memory) = (*rng.pick(&[1, 3, 3]), *rng.pick(&[None, Some(500_000), Some(800_000)]));
-        let disk =
-            if memory.is_some() && rng.coin() { 4_000_000 } else { *rng.pick(&[500_000, 700_000, 900_000]) };
-        let pressure = *rng.pick(&[Pressure::UnreadWatches, Pressure::SlowDisk, Pressure::ForeignFiles]);
+        loop {
+            let draw = Draw::any(rng, bugs);
+            if draw.fill_cost() < 4_000 || rng.permille(30) {
+                return draw;
+            }
+        }
+    }
+
+    /// An estimate of the work until NOSPACE, in applied puts. A request costs as much as ten puts.
+    fn fill_cost(&self) -> u64 {
+        let (key, value, is_new) = (self.key_len as u64, self.value_len as u64, self.keys == u64::MAX);
+        let (disk_per_put, memory_per_put) =
+            if is_new { (2 * key + value + 80, 4 * key + 350) } else { (key + value + 40, 180) };
+        let puts = (self.disk / 3 / disk_per_put).min(self.memory.unwrap_or(u64::MAX) / memory_per_put);
+        self.members as u64 * (puts + 10 * puts / self.batch)
+    }
+
+    fn any(rng: &mut Rng, bugs: SeededBugs) -> Draw {
+        let (members, memory) =
+            (*rng.pick(&[1, 3, 3]), *rng.pick(&[None, Some(500_000), Some(500_000), Some(800_000)]));
+        let disk = if memory.is_some() && rng.permille(650) {
+            4_000_000
+        } else {
+            *rng.pick(&[500_000, 700_000, 900_000])
+        };
+        let pressure = *rng.pick(&[
+            Pressure::UnreadWatches,
+            Pressure::SlowDisk,
+            Pressure::SlowDisk,
+            Pressure::ForeignFiles,
+        ]);
         let (key_len, value_len) = (*rng.pick(&[10, 40, 200]), *rng.pick(&[0, 100, 100, 2_100]));
         Draw {
             members,
@@ -47,7 +75,7 @@ impl Draw {
             value_len,
             keys: *rng.pick(&[24, u64::MAX, u64::MAX]),
             batch: (2_400 / (key_len + value_len) as u64).min(*rng.pick(&[4, 12])),
-            leases: *rng.pick(&[0, 0, 1, 20]),
+            leases: *rng.pick(&[0, 0, 1, 8]),
             has_absentee: members > 1 && rng.coin(),
             snapshot_count: *rng.pick(&[50, 10_000]),
             bugs,

@@ -1,29 +1,20 @@
 //! One member whose budgets for unread responses and for writes run out.
-use super::plans;
+use super::{Lines, plans, watcher};
 use crate::{
-    check::scenarios::{Context, Stage},
+    check::scenarios::{Context, Stage, same},
     world::shared::Shared,
 };
 use detcd_core::{ClientError, Config, DiskBudget, MemoryBudget, Span};
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb::PutRequest;
-use detcd_runtime_sim::{Rng, Sim, observer};
+use detcd_runtime_sim::{Rng, Sim};
 use std::cmp::Reverse;
 
 const UNREAD_BYTES: u64 = 40_000;
 const WRITE_BYTES: usize = 2_000;
+const MEMORY_BYTES: u64 = 1 << 30;
 const DISK_BYTES: u64 = 1 << 30;
 const STALL_MS: u64 = 500;
-
-/// Counts the warnings of a disk that is too small for the quota.
-#[derive(Clone, Default)]
-struct Warnings(Shared<u64>);
-
-observer! {
-    impl Observer for Warnings (&mut self, _) {
-        Noted { line, .. } if line.contains("the quota does not fit") => { *self.0.lock() += 1; }
-    }
-}
 
 pub fn play(context: &mut Context) -> Result<(), String> {
     (0..200).try_for_each(|_| plans::check(&mut context.rng))?;
@@ -35,25 +26,27 @@ pub fn play(context: &mut Context) -> Result<(), String> {
         memory: Some(MemoryBudget {
             unread: UNREAD_BYTES,
             writes: WRITE_BYTES as u64,
-            ..MemoryBudget::from_limit(1 << 30)
+            hot: 8 * WRITE_BYTES as u64,
+            ..MemoryBudget::from_limit(MEMORY_BYTES)
         }),
         disk: Some(DiskBudget::default()),
         bugs: context.bugs,
         ..Stage::config(0, 1)
     };
     context.in_world(1, false, async move |stage, rng| {
-        let warnings = Warnings::default();
-        stage.handle.enter(|world| {
-            world.add_observer(warnings.clone());
-            world.disk_mut(0).space.size = Some(DISK_BYTES);
-        });
+        let lines = Lines::of(stage, 0);
+        stage.handle.enter(|world| world.disk_mut(0).space.size = Some(DISK_BYTES));
         stage.start(move |_| config.clone());
         stage.insist("the first put", 0, |node| put(node, 100)).await?;
         let node = stage.node(0).ok_or("the member is down")?;
         stall_streams(stage, &node, rng).await?;
+        approach_limit(stage, &node, &lines, rng).await?;
         hold_writes(stage, &node, rng).await?;
-        match warnings.0.with(|count| *count) {
-            count if count == u64::from(has_warning) => Ok(()),
+        let logged = lines.take_numbers("Warn cancelled streams");
+        ensure!(!logged.contains(&0), "a warning reports that no stream was cancelled");
+        same("the logged cancellations", logged.iter().sum(), node.meters().streams_cancelled.get() as i64)?;
+        match lines.take("Warn the quota does not fit").len() {
+            count if count == usize::from(has_warning) => Ok(()),
             count => Err(format!("{count} warnings that a quota of {quota} does not fit {DISK_BYTES} bytes")),
         }
     })
@@ -100,6 +93,34 @@ async fn stall_streams(stage: &Stage, node: &Node<Sim>, rng: &mut Rng) -> Result
             budget.used_bytes()
         ));
     }
+    Ok(())
+}
+
+/// From 85 % of the limit until below 75 %, values leave the heap early and every stalled stream is cancelled.
+async fn approach_limit(stage: &Stage, node: &Node<Sim>, lines: &Lines, rng: &mut Rng) -> Result<(), String> {
+    let (meters, mut was_tight) = (node.meters(), false);
+    for _ in 0..4 {
+        let (percent, cancelled) = (rng.between(70, 92), meters.streams_cancelled.get());
+        stage.handle.enter(|world| world.overrides.memory_used = Some(MEMORY_BYTES / 100 * percent));
+        let _unread = watcher::open(node, 0, false).await;
+        stage.sleep_ms(100).await;
+        let spilled = meters.spilled_bytes.get();
+        stage.insist("a put", 0, |node| put(node, b'k')).await?;
+        stage.sleep_ms(STALL_MS + 200).await;
+        let is_tight = percent >= 85 || was_tight && percent >= 75;
+        same(
+            format_args!("a warning, a spill and a cancellation at {percent} % of the limit"),
+            [
+                !lines.take("Warn memory is close").is_empty(),
+                meters.spilled_bytes.get() > spilled,
+                meters.streams_cancelled.get() > cancelled,
+            ],
+            [is_tight && !was_tight, is_tight, is_tight],
+        )?;
+        was_tight = is_tight;
+    }
+    stage.handle.enter(|world| world.overrides.memory_used = None);
+    stage.sleep_ms(100).await;
     Ok(())
 }
 

@@ -5,13 +5,18 @@
 mod cluster;
 mod draw;
 mod edges;
+mod governor;
+mod lines;
+mod nospace;
 mod plans;
+mod queues;
 mod story;
 mod watcher;
 
 use super::{Context, Scenario};
 use cluster::Cluster;
 use draw::Draw;
+use lines::Lines;
 
 const CHECKER: &str = "budgets";
 
@@ -30,6 +35,20 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: &["budget-edges: a stream is cancelled", "budget-edges: a held write is refused"],
         play: edges::play,
     },
+    Scenario {
+        name: "governor",
+        rule: "alarms, transfers, checkpoints and waits come when a budget requires them, and only then",
+        share: 25,
+        expected: &[],
+        play: governor::play,
+    },
+    Scenario {
+        name: "nospace",
+        rule: "warnings precede NOSPACE, it lasts while its member is full, and a full disk still fits a checkpoint",
+        share: 64,
+        expected: &[],
+        play: nospace::play,
+    },
 ];
 
 fn play(context: &mut Context) -> Result<(), String> {
@@ -39,4 +58,10 @@ fn play(context: &mut Context) -> Result<(), String> {
             story::play(&Cluster::start(stage, draw), rng).await
         })
         .map_err(|why| format!("{why} ({draw})"))
+}
+
+/// Each rule has a name, a premise and a conclusion.
+fn obeys(rules: &[(&str, bool, bool)]) -> Result<(), String> {
+    let broken = rules.iter().find(|(_, premise, conclusion)| *premise && !conclusion);
+    broken.map_or(Ok(()), |(rule, ..)| Err(format!("the rule \"{rule}\" is broken")))
 }

@@ -33,8 +33,17 @@ pub fn check(rng: &mut Rng) -> Result<(), String> {
     let (used, is_stale) = (newest_checkpoint + wal, newest_checkpoint > 2 * data + budget.floor);
     let wal_is_garbage = wal_closed > wal_capacity / 2 + wal_free.map_or(2 * data + (1 << 20), |_| 0);
     let is_idle = used + older_checkpoints + data < budget.floor / 4 && plan.growth_allowance > budget.floor;
-    // Each rule has a premise and a conclusion.
+    let with_partial_file = |is_checkpointing| {
+        let usage = DiskUsage { partial_checkpoint: data / 2, ..usage };
+        budget.plan(&usage, &DiskDemand { is_checkpointing, ..demand }, false).growth_allowance
+    };
     let rules = [
+        (
+            "a running checkpoint is not reserved twice",
+            !is_blocked && wal_free.is_none(),
+            [false, true].map(with_partial_file) == [plan.growth_allowance, plan.growth_allowance + data / 2],
+        ),
+        ("a checkpoint frees something", plan.wants_checkpoint, wal_closed > 0 || newest_checkpoint > data),
         (
             "growth leaves room for a checkpoint",
             !is_blocked,
@@ -77,8 +86,5 @@ pub fn check(rng: &mut Rng) -> Result<(), String> {
             plan.fill == FillLevel::Full,
         ),
     ];
-    let broken = rules.iter().find(|(_, premise, conclusion)| *premise && !conclusion);
-    broken.map_or(Ok(()), |(rule, ..)| {
-        Err(format!("{plan:?} breaks the rule \"{rule}\": {usage:?}, {demand:?}"))
-    })
+    super::obeys(&rules).map_err(|why| format!("{why}: {plan:?}, {usage:?}, {demand:?}"))
 }

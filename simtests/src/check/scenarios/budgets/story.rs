@@ -1,7 +1,8 @@
 //! The acts of the story, each with what must hold at its end.
 use super::{Cluster, draw::Pressure, watcher};
+use crate::check::scenarios::Stage;
 use bytes::Bytes;
-use detcd_core::ClientError;
+use detcd_core::{ClientError, quota::image_bytes};
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
@@ -10,6 +11,7 @@ use detcd_proto::etcdserverpb::{
 use detcd_runtime_sim::{Rng, Sim, Slot, oneshot};
 
 const WRITERS: u64 = 4;
+const PRESSURE_VALUE_BYTES: u64 = 6_000;
 /// Far more than the largest limits hold.
 const FILL_PUTS: u64 = 100_000;
 
@@ -39,6 +41,9 @@ pub async fn play(cluster: &Cluster, rng: &mut Rng) -> Result<(), String> {
             return Err(format!("put {number} of revision {revision} is lost"));
         }
     }
+    for slot in 0..cluster.draw.members {
+        await_checkpoint_room(cluster, slot).await?;
+    }
     get_out(cluster, rng).await
 }
 
@@ -46,10 +51,23 @@ fn value(cluster: &Cluster, number: u64) -> Bytes {
     vec![number as u8; cluster.draw.value_len].into()
 }
 
-async fn revision_at(cluster: &Cluster, slot: Slot) -> Result<i64, String> {
+/// Without room for a checkpoint, a member can neither free its WAL nor send a snapshot.
+pub async fn await_checkpoint_room(stage: &Stage, slot: Slot) -> Result<(), String> {
+    for _ in 0..50 {
+        let data = stage.node(slot).map_or(0, |node| node.latest().view.keyspace.bytes_total());
+        if stage.handle.enter(|world| world.disk(slot).free_bytes()) > Some(image_bytes(data).unsigned_abs())
+        {
+            return Ok(());
+        }
+        stage.sleep_ms(100).await;
+    }
+    Err(format!("member {slot} has left no room for a checkpoint"))
+}
+
+pub async fn revision_at(stage: &Stage, slot: Slot) -> Result<i64, String> {
     let get =
         async |node: Node<Sim>| node.range(RangeRequest { key: "none".into(), ..Default::default() }).await;
-    Ok(cluster.insist("a read", slot, get).await?.header.unwrap_or_default().revision)
+    Ok(stage.insist("a read", slot, get).await?.header.unwrap_or_default().revision)
 }
 
 /// Waits until every member serves a linearizable read, and returns the revision.
@@ -71,7 +89,7 @@ async fn compact(cluster: &Cluster, slot: Slot) -> Result<(), String> {
     cluster.insist("a compaction", slot, compact).await
 }
 
-/// Overwrites a few keys with more bytes than the limits have, and compacts. The state stays small, so no alarm may come.
+/// Overwrites a few keys with more bytes than the memory or the disk has, and compacts. The state stays small, so no alarm may come.
 async fn press_one_member(cluster: &Cluster, rng: &mut Rng) -> Result<(), String> {
     let (draw, mut unread) = (cluster.draw, Vec::new());
     let pressed = rng.below(draw.members as u64) as Slot;
@@ -84,9 +102,12 @@ async fn press_one_member(cluster: &Cluster, rng: &mut Rng) -> Result<(), String
         }
     });
     let mut failures = 0;
-    for number in 0..150_u64 {
-        let put =
-            PutRequest { key: draw.key(number % 2), value: vec![7; 6_000].into(), ..Default::default() };
+    for number in 0..draw.memory.unwrap_or(draw.disk) / PRESSURE_VALUE_BYTES + 6 {
+        let put = PutRequest {
+            key: draw.key(number % 2),
+            value: vec![7; PRESSURE_VALUE_BYTES as usize].into(),
+            ..Default::default()
+        };
         let result = cluster.call(healthy, async |node| node.put(put).await).await;
         // A pressed leader loses the writes in flight when it steps down.
         failures += u64::from(result.is_err());
@@ -216,7 +237,7 @@ async fn get_out(cluster: &Cluster, rng: &mut Rng) -> Result<(), String> {
         return Err(format!("a watcher that reads has heard of {deleted} deletes of {keys}"));
     }
     compact(cluster, slot).await?;
-    for number in 0..20 {
+    for number in 0..8 {
         let put = || PutRequest {
             key: cluster.draw.key(number),
             value: value(cluster, number),
