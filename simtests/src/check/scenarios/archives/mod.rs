@@ -1,5 +1,6 @@
 //! Scenarios of the archive, and of the state machine that it replays.
 
+mod feed;
 mod life;
 mod reads;
 pub(super) mod state;
@@ -41,5 +42,12 @@ pub const SCENARIOS: &[Scenario] = &[
         share: 16,
         expected: &life::COUNTERS,
         play: life::play,
+    },
+    Scenario {
+        name: "archive-feed",
+        rule: "the uploader gets each applied entry with its time of arrival, and is woken exactly when it has work",
+        share: 25,
+        expected: &[],
+        play: feed::play,
     },
 ];

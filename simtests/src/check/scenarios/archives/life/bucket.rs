@@ -65,6 +65,8 @@ pub struct Request {
 pub struct Bucket {
     pub objects: Memory,
     pub fault: Shared<Option<Fault>>,
+    /// The first attempt of each upload fails.
+    pub is_flaky: Shared<bool>,
     pub latency_ms: Shared<u64>,
     pub requests: Shared<Vec<Request>>,
 }
@@ -93,7 +95,10 @@ impl Access {
             handle.sleep(bucket.latency_ms.with(|ms| *ms) * 1_000_000).await;
             let fault =
                 bucket.fault.with(|fault| fault.clone()).filter(|fault| fault.methods.contains(&method));
+            let is_retry = bucket.requests.lock().last().is_some_and(|last| last.name == name);
+            let is_dropped = *bucket.is_flaky.lock() && bytes > 0 && !is_retry;
             let result = match fault {
+                None if is_dropped => Err(StoreError::Failed("reset".into())),
                 None => act(&bucket.objects).await,
                 Some(fault) if fault.takes_effect => act(&bucket.objects).await.and(Err(fault.error)),
                 Some(fault) => Err(fault.error),

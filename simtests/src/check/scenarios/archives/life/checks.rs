@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 const APPLY_MS: u64 = 40;
 
 /// The start of a period whose requests and log lines are judged.
+#[derive(Default)]
 pub struct Mark {
     ms: u64,
     requests: usize,
@@ -23,12 +24,12 @@ pub struct Mark {
 }
 
 impl Request {
-    fn is_upload(&self) -> bool {
+    pub fn is_upload(&self) -> bool {
         self.error.is_none() && matches!(self.method, Method::PutFile | Method::PutPart | Method::PutManifest)
     }
 
     /// A missing object is a fact about the archive, and no failure of the store.
-    fn is_failure(&self) -> bool {
+    pub fn is_failure(&self) -> bool {
         self.error.as_ref().is_some_and(|error| (self.method, error) != (Method::Get, &StoreError::NotFound))
     }
 }
@@ -54,6 +55,10 @@ impl Life {
 
     pub fn count(&self, since: &Mark, counts: impl Fn(&Request) -> bool) -> u64 {
         self.bucket.requests.lock()[since.requests..].iter().filter(|request| counts(request)).count() as u64
+    }
+
+    pub fn logged(&self, since: &Mark, words: &str) -> u64 {
+        self.log.0.lock()[since.lines..].iter().filter(|line| line.contains(words)).count() as u64
     }
 
     pub fn check_lag(&self, writes: &[Write], lag_ms_max: u64) -> Result<(), String> {
@@ -104,11 +109,15 @@ impl Life {
         }
         let gaps = self.bucket.requests.with(|all| chains_in(all) - chains_in(&all[..since.requests]));
         ensure!(may_gap || gaps == 0, "a new chain begins although the old chain can be continued");
-        let lines = self.log.0.lock();
-        let logged = |from: usize, words| lines[from..].iter().filter(|line| line.contains(words)).count();
-        ensure!(logged(since.lines, "beginning") >= gaps, "a new chain is not logged");
-        ensure!(failures == 0 || logged(0, "Warn cannot") > 0, "{failures} failures are not logged");
-        ensure!(!self.has_true_clocks || logged(0, "is ahead of") == 0, "a true clock is reported as wrong");
+        ensure!(self.logged(since, "beginning") >= gaps as u64, "a new chain is not logged");
+        ensure!(
+            failures == 0 || self.logged(&Mark::default(), "Warn cannot") > 0,
+            "{failures} failures are not logged"
+        );
+        ensure!(
+            !self.has_true_clocks || self.logged(&Mark::default(), "is ahead of") == 0,
+            "a true clock is reported as wrong"
+        );
         let has_recovered =
             self.count(since, |request| request.is_failure() && request.method == Method::PutFile) > 4;
         ensure!(
@@ -116,10 +125,10 @@ impl Life {
                 || may_gap
                 || uploaders > 1
                 || self.writes.is_empty()
-                || logged(since.lines, "takes uploads again") > 0,
+                || self.logged(since, "takes uploads again") > 0,
             "the end of an outage is not logged"
         );
-        same("the logged full copies", logged(since.lines, "archived a full copy") as u64, copies)
+        same("the logged full copies", self.logged(since, "archived a full copy"), copies)
     }
 
     pub fn check_meters(&self) -> Result<(), String> {
@@ -165,7 +174,7 @@ impl Life {
         Ok(())
     }
 
-    fn chains(&self) -> Result<Vec<Chain>, String> {
+    pub fn chains(&self) -> Result<Vec<Chain>, String> {
         let mut chains = at_once(chains(&self.bucket.objects, None)).map_err(|error| error.to_string())?;
         for chain in &mut chains {
             at_once(chain.list_files(&self.bucket.objects, 0, None)).map_err(|error| error.to_string())?;

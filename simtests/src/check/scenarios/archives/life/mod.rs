@@ -1,6 +1,7 @@
 //! A cluster that archives for several retention periods, through a sequence of lasting troubles under load.
 mod bucket;
 mod checks;
+mod endings;
 mod troubles;
 
 pub use bucket::COUNTERS;
@@ -34,6 +35,7 @@ struct Life {
     settings: ArchiveSettings,
     /// This member uploads besides the leader, from its next start on.
     second_uploader: Shared<Option<Slot>>,
+    forces_new_cluster: Shared<bool>,
     log: Log,
     /// The acknowledged writes since the last trouble that excuses a gap or a late timestamp.
     writes: Vec<Write>,
@@ -68,7 +70,8 @@ pub fn play(context: &mut Context) -> Result<(), String> {
             life.suffer(rng).await?;
         }
         life.refuse_deletes(rng).await;
-        life.check_end().await
+        life.check_end().await?;
+        if members == 1 { life.end(rng).await } else { Ok(()) }
     })
 }
 
@@ -92,6 +95,7 @@ impl Life {
             bucket: Bucket::default(),
             settings,
             second_uploader: Shared::default(),
+            forces_new_cluster: Shared::default(),
             log: Log::default(),
             writes: Vec::new(),
             origin_ms: stage.handle.enter(|world| wall_nanos(world, 0) - world.now()) / 1_000_000,
@@ -106,7 +110,9 @@ impl Life {
                 settings: ArchiveSettings { always: *second.lock() == Some(member), ..settings },
             }));
         });
+        let forces_new_cluster = life.forces_new_cluster.clone();
         stage.start(move |slot| Config {
+            force_new_cluster: *forces_new_cluster.lock(),
             heartbeat_interval: Span::millis(200),
             bugs,
             ..Stage::config(slot, members)

@@ -11,7 +11,7 @@ use detcd_proto::etcdserverpb::{AlarmRequest, AlarmType, DeleteRangeRequest, ala
 use detcd_runtime_sim::{Rng, Slot};
 
 /// The interval, and slack for the requests before an upload.
-const HEALTHY_LAG_MS: u64 = 2 * INTERVAL_MS;
+pub const HEALTHY_LAG_MS: u64 = 2 * INTERVAL_MS;
 /// Entries also wait for the retries of a full copy.
 const RETRYING_LAG_MS: u64 = 8 * INTERVAL_MS;
 
@@ -29,7 +29,7 @@ enum Trouble {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Handover {
+pub enum Handover {
     Crash,
     Stop,
     Transfer,
@@ -182,7 +182,7 @@ impl Life {
         self.check_restore(rng)
     }
 
-    async fn hand_over(&self, handover: Handover) -> Result<(), String> {
+    pub async fn hand_over(&self, handover: Handover) -> Result<(), String> {
         let (leader, handle) = (self.leader().await?, &self.stage.handle);
         match handover {
             Handover::Transfer if self.members > 1 => {
@@ -208,7 +208,7 @@ impl Life {
         self.restart(leader).await
     }
 
-    async fn restart(&self, slot: Slot) -> Result<(), String> {
+    pub async fn restart(&self, slot: Slot) -> Result<(), String> {
         self.stage.handle.enter(|world| {
             world.crash(slot);
             world.start(slot);
@@ -220,7 +220,7 @@ impl Life {
         self.stage.insist("a start", slot, start).await
     }
 
-    async fn set_corrupt_alarm(&self, action: AlarmAction) -> Result<(), String> {
+    pub async fn set_corrupt_alarm(&self, action: AlarmAction) -> Result<(), String> {
         let request = AlarmRequest { action: action.into(), member_id: 0, alarm: AlarmType::Corrupt.into() };
         self.stage.insist("an alarm", 0, move |node| async move { node.alarm(request).await }).await.map(drop)
     }

@@ -99,6 +99,13 @@ fn spoil_copy(store: &mut FaultyStore, history: &mut History, copy: Point, rng: 
 fn spoil(store: &mut FaultyStore, name: &str, rng: &mut Rng) {
     if rng.coin() {
         store.vanished.push(name.to_owned());
+    } else if name.ends_with(".gz") && rng.coin() {
+        // Only gzip's checksum or length shows this damage.
+        edit(&store.memory, name, |bytes| {
+            let mut damaged = bytes.to_vec();
+            damaged[bytes.len() - 1 - rng.index(8)] ^= 1;
+            damaged.into()
+        });
     } else {
         edit(&store.memory, name, |bytes| Bytes::copy_from_slice(&bytes[..rng.index(bytes.len() - 1)]));
     }

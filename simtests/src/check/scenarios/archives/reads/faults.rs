@@ -1,7 +1,10 @@
 //! Fails single calls of the object store and of the scratch file. A reader must report the failure as transient, and
 //! never mistake it for damage.
 use super::{Archive, history::CLUSTER, scans};
-use crate::{check::archive::at_once, world::shared::Shared};
+use crate::{
+    check::{archive::at_once, scenarios::same},
+    world::shared::Shared,
+};
 use bytes::Bytes;
 use detcd_archive::{
     Answer, Error, Listing, Memory, Object, Scratch, Store, StoreError, changes,
@@ -176,4 +179,19 @@ pub fn check_memory_limit(archive: &Archive, rng: &mut Rng) -> Result<(), String
         "this advice does not help: {why}"
     );
     Ok(())
+}
+
+/// Readers fetch no chain that ends before their period, and spill no values that fit the heap.
+pub fn check_work(archive: &Archive) -> Result<(), String> {
+    let store = &archive.copy().store;
+    let calls = |method| store.calls.lock().counts.get(method).copied().unwrap_or(0);
+    let future = changes::Request { cluster: None, prefix: Vec::new(), times: 1 << 40..=u64::MAX };
+    same(
+        "changes and downloads after the end",
+        (scans::found(store, &future, 1), calls("get")),
+        (Ok(Vec::new()), 0),
+    )?;
+    let mut roomy = FaultyScratch { memory: MemoryBudget::from_limit(1 << 30), ..store.scratch() };
+    let error = at_once(restore(store, longest_restore(archive), &mut roomy)).err();
+    same("the error and the scratch files of a small restore", (error, calls("seal")), (None, 1))
 }

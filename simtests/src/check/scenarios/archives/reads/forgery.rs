@@ -7,7 +7,7 @@ use super::{
 };
 use crate::check::{archive::at_once, scenarios::archives::same};
 use detcd_archive::{
-    Error, Memory,
+    EntryFile, Error, FileName, Memory,
     restore::{Notice, Request, restore},
 };
 use detcd_core::{MemberId, SeededBugs, View, store::Store};
@@ -24,6 +24,15 @@ pub fn check(history: &History, memory: Memory, rng: &mut Rng) -> Result<(), Str
     let copy = history.copies.keys().copied().max().unwrap_or_default();
     let mut view = history.step(copy.index).view.clone();
     let mut restored = Ok(Vec::new());
+    let replace = |name: FileName, file: EntryFile| {
+        memory.objects().remove(&chain.file(name));
+        memory.objects().insert(chain.file(file.name()), file.encode(chain));
+    };
+    let later_files = history
+        .files
+        .keys()
+        .filter(|later| **later > name)
+        .map(|name| (*name, history.file(name.first, name.last.index)));
     let problem = match rng.below(12) {
         0 => {
             (file.before, restored) = (history.step(name.first).link, Err(Some(name.first - 1)));
@@ -36,6 +45,8 @@ pub fn check(history: &History, memory: Memory, rng: &mut Rng) -> Result<(), Str
         }
         2 => {
             file.revision += 1;
+            later_files
+                .for_each(|(name, file)| replace(name, EntryFile { revision: file.revision + 1, ..file }));
             Some("had revision")
         }
         3 => {
@@ -50,8 +61,17 @@ pub fn check(history: &History, memory: Memory, rng: &mut Rng) -> Result<(), Str
             None
         }
         5 | 6 => {
-            view.leases.raise_ttls(LEASE_TTL_MIN + 1);
-            memory.objects().extend(history.full_copy(copy, view, LEASE_TTL_MIN + 1));
+            // Any objects may come from a member with a longer election timeout.
+            let lease_ttl_min = LEASE_TTL_MIN + 1;
+            for copy in history.copies.keys().filter(|_| rng.permille(400)) {
+                let mut view = history.step(copy.index).view.clone();
+                view.leases.raise_ttls(lease_ttl_min);
+                memory.objects().extend(history.full_copy(*copy, view, lease_ttl_min));
+            }
+            file.lease_ttl_min += rng.below(2) as i64;
+            later_files.for_each(|(name, later)| {
+                replace(name, EntryFile { lease_ttl_min: file.lease_ttl_min, ..later })
+            });
             None
         }
         _ => {
@@ -60,8 +80,7 @@ pub fn check(history: &History, memory: Memory, rng: &mut Rng) -> Result<(), Str
             Some(problem)
         }
     };
-    memory.objects().remove(&chain.file(name));
-    memory.objects().insert(chain.file(file.name()), file.encode(chain));
+    replace(name, file);
 
     let store = FaultyStore::from(memory);
     let problems = verified(&store, history).map_err(|error| error.to_string())?.problems;

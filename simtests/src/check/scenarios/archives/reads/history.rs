@@ -24,12 +24,14 @@ use std::{
 
 pub const CLUSTER: ClusterId = ClusterId(0xc1);
 pub const LEASE_TTL_MIN: i64 = 2;
-const ENTRIES: u64 = 18;
+const ENTRIES: u64 = 20;
 
 #[derive(Clone)]
 pub struct History {
     pub name: ChainName,
     steps: Arc<Vec<Step>>,
+    /// One entry per file and one page per part: more objects than a reader prefetches.
+    has_tiny_objects: bool,
     /// The listed full copies and entry files, and whether each is intact.
     pub copies: BTreeMap<Point, bool>,
     pub files: BTreeMap<FileName, bool>,
@@ -79,7 +81,13 @@ impl History {
             });
         }
         let copies = copies.into_iter().map(|index| (steps[index as usize - 1].point, true)).collect();
-        History { name, steps: Arc::new(steps), copies, files: BTreeMap::new() }
+        History {
+            name,
+            steps: Arc::new(steps),
+            has_tiny_objects: rng.permille(60),
+            copies,
+            files: BTreeMap::new(),
+        }
     }
 
     pub fn steps(&self) -> &[Step] {
@@ -106,7 +114,8 @@ impl History {
     pub fn upload_files(&mut self, store: &Memory, rng: &mut Rng) {
         let mut first = self.start().index + 1;
         while first <= ENTRIES {
-            let file = self.file(first, (first + rng.below(6)).min(ENTRIES));
+            let file =
+                self.file(first, (first + rng.below(if self.has_tiny_objects { 1 } else { 6 })).min(ENTRIES));
             first = file.name().last.index + 1;
             self.files.insert(file.name(), true);
             store.objects().insert(self.name.file(file.name()), file.encode(self.name));
@@ -115,7 +124,8 @@ impl History {
 
     pub fn full_copy(&self, copy: Point, view: View, lease_ttl_min: i64) -> Packing {
         let (state, link) = ((view, &History::position(copy.index)), self.step(copy.index).link);
-        Packing::new(self.name, state, copy.time, link, (MemberId(1), lease_ttl_min), 16 << 10)
+        let part_bytes = if self.has_tiny_objects { 4 << 10 } else { 16 << 10 };
+        Packing::new(self.name, state, copy.time, link, (MemberId(1), lease_ttl_min), part_bytes)
     }
 
     pub fn file(&self, first: u64, last: u64) -> EntryFile {

@@ -35,6 +35,8 @@ pub fn play(context: &mut Context) -> Result<(), String> {
     }
     let whole = Archive { store, histories };
     restores::check_foreign_cluster(&whole)?;
+    scans::check_rival_chains(&whole.histories[0], rng)?;
+    faults::check_work(&whole)?;
     faults::check_memory_limit(&whole, rng)?;
 
     let littered = whole.copy();

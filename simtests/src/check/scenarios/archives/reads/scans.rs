@@ -9,7 +9,7 @@ use crate::check::{
     scenarios::{Context, archives::same},
 };
 use detcd_archive::{
-    Chain, ChainId, ChainName, Error, FileName, Memory, Point, Stretch, chains,
+    Chain, ChainId, ChainName, Error, FileName, Memory, Point, Stretch, chains, chains_of_one_cluster,
     changes::{Found, Request, changes},
     retention::{Policy, expired},
     takeover::{Tail, survey},
@@ -171,6 +171,36 @@ fn check_survey(archive: &Archive) -> Result<(), String> {
         same("the time of the next entry", Some(survey.floor(Some(tail))), floor)?;
     }
     Ok(())
+}
+
+/// Chains of rival uploaders overlap in time, and one lacks its first manifest. A takeover examines the three with the
+/// newest full copies, and prefers the chain that was written last.
+pub fn check_rival_chains(history: &History, rng: &mut Rng) -> Result<(), String> {
+    ensure!(
+        !history.step(1).link.is_known(),
+        "a founding entry, which rival histories share, proves a history"
+    );
+    let (store, count, mut rivals) = (Memory::default(), rng.between(2, 5), Vec::new());
+    store.objects().insert(history.name.part(history.start(), 0), "".into());
+    for time in 0..count {
+        let chain = ChainName { cluster: CLUSTER, id: ChainId { time: rng.below(9), salt: time as u32 } };
+        let (copy, end) = (Point { time, ..history.start() }, rng.below(9) * count + time);
+        let mut file = history.file(copy.index + 1, copy.index + 1);
+        file.entries[0].time = end;
+        store
+            .objects()
+            .extend([(chain.manifest(copy), "".into()), (chain.file(file.name()), file.encode(chain))]);
+        rivals.insert(0, (end, chain));
+    }
+    same(
+        "the restorable chains",
+        at_once(chains_of_one_cluster(&store, None)).map(|all| all.len()),
+        Ok(rivals.len()),
+    )?;
+    rivals.truncate(3);
+    rivals.sort_unstable();
+    let tails = at_once(survey(&store, CLUSTER)).map_err(|error| error.to_string())?.tails;
+    same("the tails", tails.iter().rev().map(|tail| (tail.last.time, tail.chain)).collect(), rivals)
 }
 
 /// Everything before the newest copy that is old enough expires, in the order manifests, entries, parts.

@@ -1,0 +1,121 @@
+//! Troubles of a lone member that leave its archive unfit for the common checks, and so come last.
+use super::{
+    COPY_INTERVAL_MS, INTERVAL_MS, LATENCY_MS, Life, PATIENCE_MS,
+    bucket::{Fault, Method, Request},
+    troubles::{HEALTHY_LAG_MS, Handover},
+};
+use crate::check::scenarios::same;
+use detcd_archive::StoreError;
+use detcd_proto::etcdserverpb::alarm_request::AlarmAction;
+use detcd_runtime_sim::Rng;
+
+impl Life {
+    pub async fn end(&mut self, rng: &mut Rng) -> Result<(), String> {
+        self.write(0).await?;
+        self.settle(PATIENCE_MS).await?;
+        match rng.below(4) {
+            0 => self.fail_each_upload_once().await,
+            1 => self.turn_clock_back().await,
+            _ => self.force_new_cluster(rng).await,
+        }
+    }
+
+    /// A single failure is logged, and costs neither a full copy nor the flush at a stop.
+    async fn fail_each_upload_once(&mut self) -> Result<(), String> {
+        let mark = self.mark();
+        *self.bucket.is_flaky.lock() = true;
+        self.wait_until("a full copy with retries", 4 * COPY_INTERVAL_MS, || {
+            self.logged(&mark, "archived a full copy") > 0
+        })
+        .await?;
+        self.write(0).await?;
+        self.hand_over(Handover::Stop).await?;
+        same(
+            "the logged failures",
+            self.logged(&mark, "Warn cannot upload"),
+            self.count(&mark, Request::is_failure),
+        )
+    }
+
+    /// The archive's times never decrease, and the next uploader warns of its clock.
+    async fn turn_clock_back(&mut self) -> Result<(), String> {
+        let mut latest = 0;
+        for hours in [10, -10] {
+            self.stage
+                .handle
+                .enter(|world| world.set_clock(0, |clock, _| clock.step_wall(hours * 3_600_000_000_000)));
+            self.write(0).await?;
+            self.settle(PATIENCE_MS).await?;
+            let last = self
+                .chains()?
+                .into_iter()
+                .flat_map(|chain| chain.files)
+                .map(|file| file.last)
+                .max()
+                .unwrap_or_default();
+            ensure!(last.time >= latest, "{last:?} follows an entry of time {latest}");
+            latest = last.time;
+        }
+        let mark = self.mark();
+        self.restart(0).await?;
+        self.settle(PATIENCE_MS).await?;
+        ensure!(
+            self.logged(&mark, "Warn the archive is ahead") > 0,
+            "a clock that is behind is not reported"
+        );
+        Ok(())
+    }
+
+    fn refuse_parts(&self) {
+        *self.bucket.fault.lock() =
+            Some(Fault { methods: &[Method::PutPart], error: StoreError::NotFound, takes_effect: false });
+    }
+
+    /// The store fails after the first part of a full copy that a stop wants to complete.
+    async fn stop_without_parts(&self) -> Result<(), String> {
+        let mark = self.mark();
+        self.stage.handle.enter(|world| world.stop(0));
+        self.wait_until("the first part", PATIENCE_MS, || self.count(&mark, Request::is_upload) > 0).await?;
+        self.refuse_parts();
+        self.wait_until("a stop", PATIENCE_MS, || self.stage.handle.enter(|world| !world.is_up(0))).await?;
+        same(
+            "the uploads of a full copy that lacks its second part",
+            self.count(&mark, Request::is_upload),
+            1,
+        )
+    }
+
+    /// Exactly one new chain begins, and not from a state that may be corrupt.
+    async fn force_new_cluster(&mut self, rng: &mut Rng) -> Result<(), String> {
+        self.set_corrupt_alarm(AlarmAction::Activate).await?;
+        *self.forces_new_cluster.lock() = true;
+        self.restart(0).await?;
+        let mark = self.mark();
+        self.stage.sleep_ms(3 * INTERVAL_MS).await;
+        let surveys =
+            self.count(&mark, |request| request.method == Method::List && request.name.starts_with("full"));
+        ensure!(surveys < 8, "{surveys} surveys of the archive in three intervals");
+        same("the uploads of a corrupt state", self.count(&mark, Request::is_upload), 0)?;
+        let is_stopped = rng.coin();
+        *self.bucket.latency_ms.lock() = if is_stopped { INTERVAL_MS } else { LATENCY_MS };
+        self.set_corrupt_alarm(AlarmAction::Deactivate).await?;
+        self.wait_until("a new chain", PATIENCE_MS, || self.logged(&mark, "Warn cannot continue") > 0)
+            .await?;
+        if is_stopped {
+            return if rng.coin() {
+                self.hand_over(Handover::Stop).await
+            } else {
+                self.stop_without_parts().await
+            };
+        }
+        self.settle(PATIENCE_MS).await?;
+        // An abandoned full copy makes the idle uploader reconnect.
+        self.refuse_parts();
+        self.wait_until("continuing the new chain", 2 * COPY_INTERVAL_MS, || {
+            self.logged(&mark, "continuing") > 0
+        })
+        .await?;
+        self.write(0).await?;
+        self.settle(HEALTHY_LAG_MS).await
+    }
+}
