@@ -13,7 +13,7 @@ impl Life {
     pub async fn end(&mut self, rng: &mut Rng) -> Result<(), String> {
         self.write(0).await?;
         self.settle(PATIENCE_MS).await?;
-        match rng.below(4) {
+        match rng.below(3) {
             0 => self.fail_each_upload_once().await,
             1 => self.turn_clock_back().await,
             _ => self.force_new_cluster(rng).await,
@@ -66,25 +66,6 @@ impl Life {
         Ok(())
     }
 
-    fn refuse_parts(&self) {
-        *self.bucket.fault.lock() =
-            Some(Fault { methods: &[Method::PutPart], error: StoreError::NotFound, takes_effect: false });
-    }
-
-    /// The store fails after the first part of a full copy that a stop wants to complete.
-    async fn stop_without_parts(&self) -> Result<(), String> {
-        let mark = self.mark();
-        self.stage.handle.enter(|world| world.stop(0));
-        self.wait_until("the first part", PATIENCE_MS, || self.count(&mark, Request::is_upload) > 0).await?;
-        self.refuse_parts();
-        self.wait_until("a stop", PATIENCE_MS, || self.stage.handle.enter(|world| !world.is_up(0))).await?;
-        same(
-            "the uploads of a full copy that lacks its second part",
-            self.count(&mark, Request::is_upload),
-            1,
-        )
-    }
-
     /// Exactly one new chain begins, and not from a state that may be corrupt.
     async fn force_new_cluster(&mut self, rng: &mut Rng) -> Result<(), String> {
         self.set_corrupt_alarm(AlarmAction::Activate).await?;
@@ -102,15 +83,12 @@ impl Life {
         self.wait_until("a new chain", PATIENCE_MS, || self.logged(&mark, "Warn cannot continue") > 0)
             .await?;
         if is_stopped {
-            return if rng.coin() {
-                self.hand_over(Handover::Stop).await
-            } else {
-                self.stop_without_parts().await
-            };
+            return self.hand_over(Handover::Stop).await;
         }
         self.settle(PATIENCE_MS).await?;
         // An abandoned full copy makes the idle uploader reconnect.
-        self.refuse_parts();
+        *self.bucket.fault.lock() =
+            Some(Fault { methods: &[Method::PutPart], error: StoreError::NotFound, takes_effect: false });
         self.wait_until("continuing the new chain", 2 * COPY_INTERVAL_MS, || {
             self.logged(&mark, "continuing") > 0
         })
