@@ -154,6 +154,8 @@ pub struct Raft {
     notes: Vec<Note>,
     /// The traced steps since the last `take_steps`. None: tracing is off.
     traced_steps: Option<Vec<trace::Step>>,
+    /// False only in the replay of an older recording, which must repeat its transfer targets and lease renewals.
+    pub(crate) decides_as_layout_7: bool,
 }
 
 impl Raft {
@@ -197,6 +199,7 @@ impl Raft {
             read_states: Vec::new(),
             notes: Vec::new(),
             traced_steps: None,
+            decides_as_layout_7: true,
             log,
         };
         raft.detect_lost_tail(hard_state.commit);

@@ -80,7 +80,8 @@ impl Raft {
         let voters = leader.progress.iter().filter(|(member, _)| is_allowed(*member));
         // `max_by_key` returns the last maximum, so iterate in reverse to prefer the lowest ID.
         let rank = |(_, peer): &(MemberId, &Progress)| {
-            let is_current = peer.is_recently_active() && peer.matched >= self.commit;
+            let is_current =
+                self.decides_as_layout_7 && peer.is_recently_active() && peer.matched >= self.commit;
             (is_current, peer.active, peer.was_active, peer.matched)
         };
         voters.rev().max_by_key(rank).map(|(member, _)| member)

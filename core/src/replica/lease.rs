@@ -169,7 +169,8 @@ impl Replica {
         // A renewal does not prolong the wait for a checkpoint in flight. Overlapping renewals of one lease would
         // otherwise wait for each other's entries, and propose new entries, until the lease expires.
         if let Some(deadlines) = &mut self.lease_deadlines
-            && !matches!(waiter, Waiter::LeaseRenewal { lease, .. } if deadlines.is_checkpointing(lease))
+            && !(self.raft.decides_as_layout_7
+                && matches!(waiter, Waiter::LeaseRenewal { lease, .. } if deadlines.is_checkpointing(lease)))
         {
             deadlines.checkpointing(id, &leases);
         }

@@ -23,11 +23,11 @@ use alloc::vec::Vec;
 use core::{fmt, ops::RangeInclusive};
 use redact::RedactionSchema;
 
-/// The version of the serialization layout. Every release that changes a saved type increments it.
+/// The version of the serialization layout. Every release that changes a saved type or a decision increments it.
 ///
 /// Recordings of every released layout must replay. A new field therefore names the layout that introduced it, and
 /// takes its default in older layouts. That default must preserve the behaviour of the release that made the recording.
-pub const LAYOUT_VERSION: u32 = 6;
+pub const LAYOUT_VERSION: u32 = 7;
 
 /// A type that is saved as a part of the core's state.
 pub trait Saved: Sized {

@@ -159,11 +159,12 @@ fn recordings_with_background_work_are_read() {
     }
 }
 
-/// A real server of layout 6 wrote it, under a memory limit: twelve values and several checkpoints.
+/// Real servers wrote them, under a memory limit: twelve values and several checkpoints.
 #[test]
 fn a_recording_with_budgets_is_read() {
-    let replayer = replayed(include_bytes!("layout-6.recording"));
-    assert_eq!(replayer.replica().last_update().view.keyspace.len(), 12);
+    for file in [&include_bytes!("layout-6.recording")[..], include_bytes!("layout-7.recording")] {
+        assert_eq!(replayed(file).replica().last_update().view.keyspace.len(), 12);
+    }
 }
 
 fn replayed(file: &[u8]) -> Replayer {
