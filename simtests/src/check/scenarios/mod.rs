@@ -117,3 +117,12 @@ fn same<T: PartialEq + Debug>(subject: impl Display, found: T, expected: T) -> R
     ensure!(found == expected, "{subject}: found {:.600}, expected {:.600}", show(&found), show(&expected));
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn names_are_distinct() {
+        let names = std::collections::BTreeSet::from_iter(super::all().map(|scenario| scenario.name));
+        assert_eq!(names.len(), super::all().count());
+    }
+}

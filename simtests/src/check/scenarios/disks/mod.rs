@@ -35,14 +35,14 @@ pub const SCENARIOS: &[Scenario] = &[
         play: damage::play,
     },
     Scenario {
-        name: "recovery",
+        name: "boot-files",
         rule: "a member starts from its newest usable state, and discards no file that may hold unique data",
         share: 40,
-        expected: &["recovery: refused", "recovery: only the leader has the state"],
+        expected: &["boot-files: refused", "boot-files: only the leader has the state"],
         play: recovery::play,
     },
     Scenario {
-        name: "wal-replay",
+        name: "boot-replay",
         rule: "a replay rebuilds the state within the memory budget, and keeps the entries that peers can use",
         share: 20,
         expected: &[],

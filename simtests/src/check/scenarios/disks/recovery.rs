@@ -172,7 +172,7 @@ impl Case {
             let is_explained = start.is_some() || self.are_images_unreadable || why.contains(".wal");
             ensure!(self.must_refuse(history, start) && is_explained, "{why}");
             ensure!(bench.directory().files == *before, "a member that refuses to start changes its files");
-            bench.stage.count("recovery: refused");
+            bench.stage.count("boot-files: refused");
             return Ok(());
         }
         ensure!(!self.must_refuse(history, start), "the member starts");
@@ -197,7 +197,7 @@ impl Case {
         let abstains = bench.logged(&format!("the log ends before the commit index commit={acked} ")) > 0;
         same("the member knows that it has lost entries", abstains, end < acked)?;
         if start.is_none() {
-            bench.stage.count("recovery: only the leader has the state");
+            bench.stage.count("boot-files: only the leader has the state");
             ensure!(
                 bench.logged("from the leader instead") == 1 && bench.logged(".wal") > 0,
                 "a lost state is not explained"

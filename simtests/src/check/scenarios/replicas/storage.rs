@@ -199,7 +199,7 @@ impl Storage {
     }
 }
 
-/// A turn applies a bounded number of bytes, and entries that nobody needs leave the memory.
+/// A turn applies a bounded number of bytes, and entries that no peer needs leave the memory.
 fn check_log(turn: &Turn<'_>, Machine { replica, state, .. }: &Machine) -> Checked {
     let (Some(update), config, raft) = (turn.out.published, replica.config(), &state.raft) else {
         return Ok(());
