@@ -54,7 +54,7 @@ fn an_aborted_snapshot_stream_releases_its_sender() {
         until_logged(cluster, "receiving database snapshot").await;
         cluster.sleep(Span::millis(300)).await;
         // A delayed query for the snapshot in flight aborts its stream. Queries for other snapshots do nothing.
-        for (term, index) in (1..5).flat_map(|term| (1..300).map(move |index| (term, index))) {
+        for (term, index) in (1..5).flat_map(|term| (1..1000).map(move |index| (term, index))) {
             node.serve_peer_call(PeerCall::Draft { term, index }).await.ok();
         }
         until_logged(cluster, "the snapshot is sent anew").await;
