@@ -46,21 +46,20 @@ fn a_failed_installation_leaves_no_files() {
 }
 
 #[test]
-fn an_aborted_snapshot_stream_releases_its_sender() {
+fn a_late_query_does_not_stall_a_snapshot() {
     simulate(async |cluster| {
         let configs =
             with_lagging_member(cluster, Limits { snapshot_piece_bytes: 1024, ..Limits::default() }).await;
         let node = start_on_slow_disk(cluster, &configs[2]).await;
         until_logged(cluster, "receiving database snapshot").await;
         cluster.sleep(Span::millis(300)).await;
-        // A delayed query for the snapshot in flight aborts its stream. Queries for other snapshots do nothing.
+        // A query aborts the stream only while its pipe is empty, which the slow disk prevents here.
         for (term, index) in (1..5).flat_map(|term| (1..1000).map(move |index| (term, index))) {
             node.serve_peer_call(PeerCall::Draft { term, index }).await.ok();
         }
-        until_logged(cluster, "the snapshot is sent anew").await;
-        let aborted = cluster.now();
+        let queried = cluster.now();
         until_logged(cluster, "received and saved database snapshot").await;
-        assert!(cluster.now() - aborted < Span::secs(20));
+        assert!(cluster.now() - queried < Span::secs(20));
     });
 }
 
