@@ -1,6 +1,6 @@
 //! A member that lags far behind gets a snapshot over a bad link.
 use crate::{
-    cluster::{Cluster, TestNode, simulate},
+    cluster::{Cluster, simulate},
     corruption::three,
 };
 use detcd_core::{Config, Limits, Span, checkpoint::snap::SNAP_DIR};
@@ -20,11 +20,6 @@ async fn with_lagging_member(cluster: &Cluster, limits: Limits) -> Vec<Config> {
     configs
 }
 
-async fn start_on_slow_disk(cluster: &Cluster, config: &Config) -> TestNode {
-    cluster.change_disk(config.me.id, |knobs| knobs.append = Latency::new(50_000, 0, 0, 0));
-    cluster.start(config).await.unwrap()
-}
-
 async fn until_logged(cluster: &Cluster, text: &str) {
     cluster.until(async || cluster.lines().iter().any(|line| line.contains(text))).await;
 }
@@ -36,7 +31,8 @@ fn a_failed_installation_leaves_no_files() {
         let images = || {
             Vec::from_iter(cluster.files(config.me.id).into_keys().filter(|name| name.ends_with(".snap.db")))
         };
-        start_on_slow_disk(cluster, config).await;
+        cluster.change_disk(config.me.id, |knobs| knobs.append = Latency::new(50_000, 0, 0, 0));
+        cluster.start(config).await.unwrap();
         until_logged(cluster, "received and saved database snapshot").await;
         let before = images();
         cluster.change_disk(config.me.id, |knobs| knobs.full_folder = Some(SNAP_DIR.into()));
@@ -46,20 +42,22 @@ fn a_failed_installation_leaves_no_files() {
 }
 
 #[test]
-fn a_late_query_does_not_stall_a_snapshot() {
+fn an_aborted_snapshot_stream_releases_its_sender() {
     simulate(async |cluster| {
         let configs =
             with_lagging_member(cluster, Limits { snapshot_piece_bytes: 1024, ..Limits::default() }).await;
-        let node = start_on_slow_disk(cluster, &configs[2]).await;
+        // A stream notices an abort while its pipe is empty, so the link must be slower than the disk.
+        cluster.change_links(|link| link.slowness_ns = Span::millis(30).as_nanos());
+        let node = cluster.start(&configs[2]).await.unwrap();
         until_logged(cluster, "receiving database snapshot").await;
-        cluster.sleep(Span::millis(300)).await;
-        // A query aborts the stream only while its pipe is empty, which the slow disk prevents here.
+        // A delayed query for the snapshot in flight aborts its stream. Queries for other snapshots do nothing.
         for (term, index) in (1..5).flat_map(|term| (1..1000).map(move |index| (term, index))) {
             node.serve_peer_call(PeerCall::Draft { term, index }).await.ok();
         }
-        let queried = cluster.now();
+        until_logged(cluster, "the snapshot is sent anew").await;
+        let aborted = cluster.now();
         until_logged(cluster, "received and saved database snapshot").await;
-        assert!(cluster.now() - queried < Span::secs(20));
+        assert!(cluster.now() - aborted < Span::secs(20));
     });
 }
 
@@ -67,7 +65,7 @@ fn a_late_query_does_not_stall_a_snapshot() {
 fn a_snapshot_continues_where_the_broken_stream_ended() {
     simulate(async |cluster| {
         let configs = with_lagging_member(cluster, Limits::default()).await;
-        cluster.break_streams(PASSES);
+        cluster.change_links(|link| link.stream_bytes_max = PASSES);
         let node = cluster.start(&configs[2]).await.unwrap();
         let skipped = || -> Vec<u64> {
             let said =
@@ -77,7 +75,7 @@ fn a_snapshot_continues_where_the_broken_stream_ended() {
         cluster.until(async || skipped().len() >= 4).await;
         let told = skipped();
         assert_eq!(told[..4], [0, PASSES, 2 * PASSES, 3 * PASSES], "{}", cluster.lines().join("\n"));
-        cluster.break_streams(u64::MAX);
+        cluster.change_links(|link| link.stream_bytes_max = u64::MAX);
         node.ready().await;
         assert!(*skipped().last().unwrap() >= 3 * PASSES);
         assert_eq!(cluster.get(&node, "later199").await, Ok(Some("x".repeat(200))));

@@ -5,8 +5,11 @@ use detcd_core::{ClientError, ClusterId, Config, Member, MemberId, Moment, Span}
 use detcd_driver::{Node, start};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_sim::{
-    Keep, Latency, Observer, Sender, Setup, Sim, Slot, World, WorldEvent, WorldHandle, clock::Clock,
-    disk::Knobs, links::Weather, oneshot, perform,
+    Keep, Latency, Observer, Sender, Setup, Sim, Slot, World, WorldEvent, WorldHandle,
+    clock::Clock,
+    disk::Knobs,
+    links::{Link, Weather},
+    oneshot, perform,
 };
 use std::{
     collections::BTreeMap,
@@ -241,11 +244,10 @@ impl Cluster {
         self.on(id, World::reconnect);
     }
 
-    /// Breaks streams between members after this many bytes.
-    pub fn break_streams(&self, after: u64) {
+    pub fn change_links(&self, change: impl Fn(&mut Link)) {
         self.handle.enter(|world| {
             for (from, to) in (0..MACHINES).flat_map(|from| (0..MACHINES).map(move |to| (from, to))) {
-                world.links.of_mut(from, to).stream_bytes_max = after;
+                change(world.links.of_mut(from, to));
             }
         });
     }
