@@ -302,6 +302,8 @@ async fn load_checkpoint<R: Runtime>(
         };
         let is_needed = |last_applied: &CheckpointPosition| {
             !backend.is_shutdown_copy
+                // A forced cluster writes other entries at these indexes, which the next start must not skip.
+                && !(config.force_new_cluster && last_applied.index > recoverable_index)
                 && wal.committed_checkpoints().any(|start| start == *last_applied)
                 && wal.check_continues_from(*last_applied).is_ok()
                 && !has_image(last_applied.index)

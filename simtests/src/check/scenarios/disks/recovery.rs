@@ -248,6 +248,7 @@ impl Case {
         }
         let is_fallback = |index| {
             self.wal.marks.contains(&index)
+                && (!self.forces_new_cluster || index <= self.wal.last || Some(index) <= start)
                 && !images.contains(&index)
                 && images.iter().filter(|image| **image > index).count() < 2
         };
