@@ -1,7 +1,8 @@
 //! A member stops in the middle of calls with several steps, or learns of its removal from some or all peers.
 use super::{
-    requests::{grant, message},
+    requests::message,
     rig::{Check, Node, Rig, ensure, ensure_eq},
+    setup::grant_leases,
 };
 use crate::check::scenarios::Scenario;
 use detcd_core::{ClientError, Config, Span, query};
@@ -32,8 +33,7 @@ async fn stop<const MEMBERS: usize>(rig: &Rig, rng: &mut Rng) -> Check {
     let campaign = |lease, value: &'static str| {
         node.campaign(CampaignRequest { name: "e".into(), lease, value: value.into() })
     };
-    node.lease_grant(grant(1)).await?;
-    node.lease_grant(grant(2)).await?;
+    grant_leases(node, 2).await?;
     campaign(1, "old").await?;
     let (delay, drains) = (Span::micros(1 << rng.below(17)), rng.permille(300));
     let stop = async {

@@ -1,9 +1,10 @@
 //! Members are restored from different snapshots, and the corruption checks must name the right members.
 use super::{
-    requests::{compact, put, view_after},
+    requests::{compact, put},
     rig::{Check, Rig, Shared, ensure, ensure_eq, leads, occupy_pool},
+    setup::{snapshot_of, view_after},
 };
-use crate::{check::scenarios::Scenario, world::origin};
+use crate::check::scenarios::Scenario;
 use detcd_core::{
     ClientError, Config, MemberId, Span,
     corruption::{CorruptionVerdict, PeerState, find_corrupt, lacks_restored_data},
@@ -219,7 +220,7 @@ impl Data {
         if self == Data::ExtraCompaction {
             view.keyspace = view.keyspace.with_bumped_revision(1).expect("the revision is small");
         }
-        origin::image(view, &Default::default())
+        snapshot_of(view)
     }
 }
 

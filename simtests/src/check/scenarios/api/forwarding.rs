@@ -2,8 +2,9 @@
 use super::{
     calls::{self, Role},
     metrics::observations,
-    requests::{grant, message},
+    requests::message,
     rig::{Check, Node, Rig, Shared, ensure, ensure_eq, varied},
+    setup::{grant_leases, renewed_ttl},
 };
 use crate::check::scenarios::Scenario;
 use detcd_core::{ClientError, Config, MemberId};
@@ -22,7 +23,7 @@ pub const SCENARIO: Scenario = Scenario {
 };
 
 const LEARNER: Slot = 2;
-const LEASES: u64 = 3;
+const LEASES: i64 = 3;
 
 async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let mut config = Config {
@@ -42,9 +43,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     follower
         .transfer_leadership(varied("transfer_leadership.to", rng.coin().then_some(leader.config().me.id)))
         .await?;
-    for id in 1..=LEASES {
-        follower.lease_grant(grant(id as i64)).await?;
-    }
+    grant_leases(follower, LEASES).await?;
     *losses.lock() = rng.below(4);
     check_renewals(follower, rng).await?;
     *losses.lock() = rng.below(3);
@@ -128,7 +127,7 @@ fn degrade_leader(rig: &Rig, is_etcd: bool) -> Arc<Shared<u64>> {
 
 /// Responses have the order of the requests, and the stream ends after the last response.
 async fn check_renewals(node: &Node, rng: &mut Rng) -> Check {
-    let ids = Vec::from_iter((0..rng.between(2, 20)).map(|_| rng.between(1, LEASES + 1) as i64));
+    let ids = Vec::from_iter((0..rng.between(2, 20)).map(|_| rng.between(1, LEASES as u64 + 1) as i64));
     let (mut requests, mut replies) = node.keep_alive_stream();
     let send = async {
         for &id in &ids {
@@ -143,7 +142,7 @@ async fn check_renewals(node: &Node, rng: &mut Rng) -> Check {
     let receive = async {
         for &id in &ids {
             let response = replies.next().await.transpose()?.map(|response| (response.id, response.ttl));
-            ensure_eq("a renewal", response, Some((id, if id as u64 > LEASES { 0 } else { grant(id).ttl })))?;
+            ensure_eq("a renewal", response, Some((id, renewed_ttl(id, LEASES))))?;
         }
         ensure_eq("the end of a keep-alive stream", replies.next().await, None)
     };

@@ -2,6 +2,7 @@
 use super::{
     requests::{grant, key, message, put, txn},
     rig::{Check, Node, Rig, ensure, ensure_eq},
+    setup::{enable_auth, grant_leases, renewed_ttl},
     tokens::log_in,
 };
 use crate::check::scenarios::Scenario;
@@ -34,9 +35,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let mut config = rig.config(3);
     (config.limits.read_inline_records, config.limits.lease_renewals_in_flight) = (2 + rng.index(4), 8);
     let nodes: [Node; 3] = rig.boot_all(&config).await?;
-    for id in 1..=LEASES {
-        nodes[0].lease_grant(pb::LeaseGrantRequest { id, ttl: ttl(id) }).await?;
-    }
+    grant_leases(&nodes[0], LEASES).await?;
     if rng.permille(400) {
         return check_expired(rig, &nodes, rng).await;
     }
@@ -44,9 +43,8 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     check_lagging(rig, &nodes, rng).await
 }
 
-/// Leases expire in the reverse order of their IDs.
 fn ttl(id: i64) -> i64 {
-    if id <= LEASES { 10_000 - 100 * id } else { 0 }
+    renewed_ttl(id, LEASES)
 }
 
 fn named(node: &Node, name: &str) -> Node {
@@ -54,17 +52,13 @@ fn named(node: &Node, name: &str) -> Node {
 }
 
 /// The user may read and write the keys below these numbers.
-async fn enable_auth(node: &Node, readable: u64, writable: u64) -> Check {
+async fn restrict_user(node: &Node, readable: u64, writable: u64) -> Check {
     node.role_add(pb::AuthRoleAddRequest { name: USER.into() }).await?;
     for (kind, from, end) in [(Type::Read, "a", readable), (Type::Write, "b", writable)] {
         let perm = Some(Permission { perm_type: kind.into(), key: from.into(), range_end: key(end) });
         node.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: USER.into(), perm }).await?;
     }
-    for name in ["root", USER] {
-        node.user_add(message!(pb::AuthUserAddRequest { name: name.into(), password: "old".into() })).await?;
-        node.user_grant_role(pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() }).await?;
-    }
-    Ok(node.auth_enable(Default::default()).await.map(drop)?)
+    enable_auth(node, &[USER]).await
 }
 
 /// The response of a permitted call. A refusal must cost no proposal, peer call or password hash, so it is immediate.
@@ -89,7 +83,7 @@ async fn check_permissions(rig: &Rig, nodes: &[Node], rng: &mut Rng) -> Check {
     let puts = (0..).zip(&owners).map(|(number, &lease)| pb::PutRequest { lease, ..put(number, 0) });
     nodes[0].txn(txn(puts.map(Request::RequestPut))).await?;
     let (readable, writable) = (rng.between(4, KEYS), rng.between(4, KEYS));
-    enable_auth(&nodes[0], readable, writable).await?;
+    restrict_user(&nodes[0], readable, writable).await?;
     rig.settle().await;
     for _ in 0..12 {
         let (at, name) = (rng.index(2), *rng.pick(&[None, Some(USER), Some(USER), Some("root")]));

@@ -16,6 +16,7 @@ mod refusals;
 mod renewals;
 mod requests;
 mod rig;
+mod setup;
 mod tokens;
 mod versions;
 mod watch_streams;

@@ -1,9 +1,10 @@
 //! Where reads run: on the serving thread, as a brief job or as a long job. The script occupies the slots of long jobs.
 use super::{
-    requests::{get, get_all, key, put, view_after},
+    requests::{get, get_all, key, put},
     rig::{Check, Node, Rig, ensure, ensure_eq, occupy_pool},
+    setup::{snapshot_of, view_after},
 };
-use crate::{check::scenarios::Scenario, world::origin};
+use crate::check::scenarios::Scenario;
 use detcd_core::{Config, MemoryBudget, Span};
 use detcd_proto::etcdserverpb::{self as pb, range_request::SortTarget};
 use detcd_runtime_sim::Rng;
@@ -35,7 +36,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     (limits.pool_jobs, limits.read_inline_records) = (1, 8 + rng.index(4));
     (limits.reads_after_cache_miss, limits.range_slice_bytes) = (1 + rng.index(3), 500 + rng.index(500));
     let view = view_after(&config, (0..COLD_KEYS).map(|number| put(number, VALUE_BYTES)));
-    rig.restore(0, &config, &origin::image(view, &Default::default()))?;
+    rig.restore(0, &config, &snapshot_of(view))?;
     let (node, limits) = (rig.boot(0, &config).await?, config.limits);
     try_join_all((COLD_KEYS..2 * COLD_KEYS).map(|number| node.put(put(number, 0)))).await?;
     // The number of further reads that must check the page cache, which has no value in the simulator.

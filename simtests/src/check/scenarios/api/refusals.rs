@@ -2,6 +2,7 @@
 use super::{
     requests::{delete, get, get_all, grant, key, message, put, txn},
     rig::{Check, Node, Rig, Shared, ensure, ensure_eq, varied},
+    setup::grant_leases,
 };
 use crate::check::scenarios::Scenario;
 use detcd_core::{ClientError, Config, MemoryBudget, Span};
@@ -45,9 +46,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     (limits.pool_jobs, limits.pool_jobs_waiting, limits.read_inline_records) =
         (rng.between(1, 3) as usize, 64, 4);
     let node = rig.boot(0, &config).await?;
-    for id in LEASE..LEASE + 5 {
-        node.lease_grant(grant(id)).await?;
-    }
+    grant_leases(&node, 5).await?;
     for number in 0..KEYS {
         node.put(pb::PutRequest { lease: LEASE, ..put(number, VALUE_BYTES) }).await?;
     }

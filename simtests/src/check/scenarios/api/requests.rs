@@ -1,6 +1,5 @@
 //! Short constructors of requests.
 use bytes::Bytes;
-use detcd_core::{Config, View, state::State};
 use detcd_proto::{
     Message as _,
     etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion},
@@ -44,9 +43,9 @@ pub fn compact(revision: i64) -> pb::CompactionRequest {
     pb::CompactionRequest { revision, physical: true }
 }
 
-/// The lease outlasts any script.
+/// The lease outlasts any script. Leases expire in the reverse order of their IDs.
 pub fn grant(id: i64) -> pb::LeaseGrantRequest {
-    pb::LeaseGrantRequest { id, ttl: 100_000 + id }
+    pb::LeaseGrantRequest { id, ttl: 100_000 - 100 * id }
 }
 
 pub fn watch(request: RequestUnion) -> pb::WatchRequest {
@@ -55,13 +54,4 @@ pub fn watch(request: RequestUnion) -> pb::WatchRequest {
 
 pub fn entry(index: u64, request: &pb::InternalRaftRequest) -> Entry {
     message!(Entry { index, term: 1, data: Some(request.encode_to_vec().into()) })
-}
-
-/// The state of a new cluster after these puts.
-pub fn view_after(config: &Config, puts: impl Iterator<Item = pb::PutRequest>) -> View {
-    let mut state = State::new(config);
-    for (index, put) in (1..).zip(puts) {
-        state.apply(&entry(index, &message!(pb::InternalRaftRequest { put: Some(put) })), &mut Vec::new());
-    }
-    state.view()
 }

@@ -2,8 +2,9 @@
 use super::{
     metrics::observations,
     rig::{Check, Node, Rig, Shared, ensure, ensure_eq, leads, varied},
+    setup::snapshot_of,
 };
-use crate::{check::scenarios::Scenario, world::origin};
+use crate::check::scenarios::Scenario;
 use detcd_core::{ClientError, Config, Span, View, state::State, version::SERVER_VERSION};
 use detcd_driver::{CallFailed, PeerCall, PeerResponse, Versions};
 use detcd_proto::etcdserverpb::{self as pb, downgrade_request::DowngradeAction};
@@ -52,7 +53,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
         downgrade: model.target.map(|target| text(target).into()),
         ..State::new(&config).view()
     };
-    let snapshot = origin::image(view, &Default::default());
+    let snapshot = snapshot_of(view);
     (0..2).try_for_each(|slot| rig.restore(slot, &config, &snapshot))?;
 
     // The peer starts first, so that it responds to the member's compatibility check.

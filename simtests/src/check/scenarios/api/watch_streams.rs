@@ -3,6 +3,7 @@ use super::{
     mirror::{KEYS, Mirror},
     requests::{grant, key, message, watch},
     rig::{Check, Node, Rig, ensure, ensure_eq, varied},
+    setup::enable_auth,
 };
 use crate::check::{reference::Model, scenarios::Scenario};
 use bytes::{Buf as _, Bytes};
@@ -10,7 +11,6 @@ use detcd_core::{ClientError, Config, MemoryBudget, Moment, SeededBugs, Span, wa
 use detcd_driver::{WatchPart, WatchReplies, WatchRequests};
 use detcd_proto::{
     Message as _,
-    authpb::UserAddOptions,
     etcdserverpb::{self as pb, WatchCreateRequest, WatchResponse, watch_request::RequestUnion},
     mvccpb::{Event, KeyValue},
 };
@@ -107,10 +107,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
 
 /// As in etcd, a negative start revision is rejected before the caller's permissions are checked.
 async fn check_denied_watcher(node: &Node, rng: &mut Rng) -> Check {
-    let options = Some(UserAddOptions { no_password: true });
-    node.user_add(message!(pb::AuthUserAddRequest { name: "root".into(), options })).await?;
-    node.user_grant_role(pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() }).await?;
-    node.auth_enable(Default::default()).await?;
+    enable_auth(node, &[]).await?;
     let ((requests, mut replies), create) = (node.watch(false)?, draw_watcher(0, rng));
     let error = if create.start_revision < 0 { ClientError::Compacted } else { ClientError::UserEmpty };
     requests.send(watch(RequestUnion::CreateRequest(create))).await?;
