@@ -15,7 +15,7 @@ pub struct Overrides {
     pub auth: AuthSettings,
     /// Serves peer calls, so that a member can pose as a slow peer or another release. For members that start from now on.
     pub intercept_call: Option<Intercept>,
-    /// A member's clock steps by this much when a script's call reads it, so that the call seems slow.
+    /// A member's clock steps by this much when a script's call or a worker reads it, so that the work seems slow.
     pub clock_read: Option<Span>,
     /// The sum of the visits that requests report for traces.
     pub records_visited: usize,

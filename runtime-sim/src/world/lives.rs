@@ -228,7 +228,9 @@ impl World {
             return false;
         }
         self.budget -= 1;
-        life.show(self.clock_of(life.member).read(self.now()));
+        if task.thread != super::Thread::Worker || self.overrides.clock_read.is_none() {
+            life.show(self.clock_of(life.member).read(self.now()));
+        }
         life.clock_reads.store(0, Ordering::Relaxed);
         life.has_mail.store(self.members[life.member].endpoint.packets.has_news(), Ordering::Relaxed);
         true
