@@ -89,6 +89,10 @@ impl Hub {
         self.job.is_some() || !self.pending_inputs.is_empty()
     }
 
+    pub fn has_lagging_watchers(&self, stream: StreamId) -> bool {
+        self.streams.get(&stream).is_some_and(|stream| !stream.lagging_watchers.is_empty())
+    }
+
     pub fn watcher_counts(&self) -> WatcherCounts {
         WatcherCounts {
             streams: self.streams.len(),

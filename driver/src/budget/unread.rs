@@ -139,6 +139,10 @@ impl StreamAccount {
         mem::replace(&mut lock(&self.state).prepaid_charge, prepaid_charge)
     }
 
+    pub(crate) fn has_prepaid_charge(&self) -> bool {
+        lock(&self.state).prepaid_charge.is_some()
+    }
+
     fn stalled_bytes(&self, now: Moment) -> u64 {
         let mut state = lock(&self.state);
         let bytes = state.queued_bytes + state.transport_charge.as_ref().map_or(0, Charge::bytes);
@@ -147,7 +151,7 @@ impl StreamAccount {
         if since.is_none_or(|since| now - since < self.unread.stall_timeout) {
             return 0;
         }
-        // Release the prepaid charge: the watcher that requested it may be gone.
+        // Release the prepaid charge: the stream's lagging watchers may find no event for a long time.
         let unused = state.prepaid_charge.take();
         drop(state);
         drop(unused);

@@ -21,7 +21,7 @@ use detcd_core::{
 };
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     iter, mem,
     sync::{
         Arc, Weak,
@@ -313,6 +313,8 @@ pub struct HubLoop<R: Runtime> {
     outboxes: Outboxes<R>,
     batch: Vec<HubMessage>,
     closed: Vec<StreamId>,
+    /// Streams that may hold a prepaid charge. They are few, because small replies are never prepaid.
+    prepaid: BTreeSet<StreamId>,
     meters: Arc<Meters>,
     /// The stream and watcher counts that were last reported to the metrics.
     watcher_counts: WatcherCounts,
@@ -349,6 +351,7 @@ impl<R: Runtime> HubLoop<R> {
             large_update: None,
             batch: Vec::new(),
             closed: Vec::new(),
+            prepaid: BTreeSet::new(),
             meters,
             watcher_counts: WatcherCounts::default(),
             wake: None,
@@ -386,6 +389,9 @@ impl<R: Runtime> HubLoop<R> {
                     self.outboxes.open.extend(hub_stream.upgrade().map(|hub_stream| (*stream, hub_stream)));
                 }
                 HubMessage::Hub(HubInput::Close { stream }) => self.closed.push(*stream),
+                HubMessage::Hub(HubInput::Writable { stream }) => {
+                    self.prepaid.insert(*stream);
+                }
                 HubMessage::Hub(_) | HubMessage::SkipToNewest | HubMessage::ReportSizes => {}
             }
         }
@@ -405,6 +411,7 @@ impl<R: Runtime> HubLoop<R> {
             return;
         }
         self.outboxes.last_charged = None;
+        self.release_unused_charges();
         self.wake_readers();
         for stream in self.closed.drain(..) {
             self.outboxes.open.remove(&stream);
@@ -412,6 +419,19 @@ impl<R: Runtime> HubLoop<R> {
         self.size_probe.measure_if_requested(|| {
             let sizes = self.hub.collection_sizes().chain([("outboxes", self.outboxes.open.len())]);
             sizes.map(|(name, len)| (format!("watch.{name}"), len)).collect()
+        });
+    }
+
+    /// The watcher that waited for a charge may have been cancelled or compacted since. Its stream can stay idle
+    /// indefinitely, while other responses wait for the memory.
+    fn release_unused_charges(&mut self) {
+        self.prepaid.retain(|stream| {
+            let account = self.outboxes.open.get(stream).and_then(|hub_stream| hub_stream.account.as_ref());
+            let Some(account) = account else { return false };
+            if !self.hub.has_lagging_watchers(*stream) {
+                account.replace_prepaid_charge(None);
+            }
+            account.has_prepaid_charge()
         });
     }
 

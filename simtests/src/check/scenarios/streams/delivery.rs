@@ -20,7 +20,9 @@ use detcd_driver::{
         outbox::{OutboxItem, Reply},
     },
 };
-use detcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, watch_request::RequestUnion};
+use detcd_proto::etcdserverpb::{
+    WatchCancelRequest, WatchCreateRequest, WatchRequest, watch_request::RequestUnion,
+};
 use detcd_runtime_sim::Rng;
 use std::{
     sync::{Arc, Weak},
@@ -35,6 +37,7 @@ pub const SCENARIO: Scenario = Scenario {
     play,
 };
 
+const WATCH_ID: i64 = 1;
 const HUB: &str = "hub";
 const ANY_TASK: &str = "";
 
@@ -64,7 +67,8 @@ struct Rig<'a> {
 
 fn play(context: &mut Context) -> Checked {
     let (config, rng) = (draw_config(context), &mut context.rng);
-    let (mut history, watcher) = (History::new(config.bugs, rng), draw_watcher(rng));
+    let mut history = History::new(config.bugs, rng);
+    let watcher = WatchCreateRequest { watch_id: WATCH_ID, ..draw_watcher(rng) };
     let (unread_max, replies_max) =
         (*rng.pick(&[None, Some(200), Some(1000), Some(20_000), Some(20_000)]), *rng.pick(&[2, 128]));
     let memory = unread_max.map(|unread| MemoryBudget { unread, ..MemoryBudget::from_limit(1 << 30) });
@@ -94,7 +98,7 @@ fn play(context: &mut Context) -> Checked {
         while rig.clients.len() < streams {
             rig.open()?;
         }
-        match rig.rng.below(12) {
+        match rig.rng.below(14) {
             0..5 => rig.write()?,
             5..8 => {
                 rig.rng.subset(streams, 2).into_iter().try_for_each(|client| rig.read(client).map(drop))?
@@ -106,6 +110,7 @@ fn play(context: &mut Context) -> Checked {
                     .iter()
                     .for_each(|account| account.set_transport_bytes(unread_max.unwrap_or(0)));
             }
+            10 | 11 => rig.replace_starved_watchers()?,
             _ => {
                 other_responses.clear();
                 rig.drain()?;
@@ -128,8 +133,12 @@ impl Rig<'_> {
         self.history.due(&self.watcher, client.next_revision).next().is_some()
     }
 
+    fn is_starved(&self, client: &Client) -> bool {
+        client.stream.outbox.len() == 0 && self.lacks_events(client)
+    }
+
     fn has_starved_client(&self) -> bool {
-        self.clients.iter().any(|client| client.stream.outbox.len() == 0 && self.lacks_events(client))
+        self.clients.iter().any(|client| self.is_starved(client))
     }
 
     /// Runs the tasks with this prefix until all are parked, and returns their work.
@@ -162,8 +171,7 @@ impl Rig<'_> {
 
     fn open(&mut self) -> Checked {
         let stream = self.hubs.open(false).map_err(|error| error.to_string())?;
-        let request_union = Some(RequestUnion::CreateRequest(self.watcher.clone()));
-        stream.request(WatchRequest { request_union }).map_err(|error| error.to_string())?;
+        send(&stream, RequestUnion::CreateRequest(self.watcher.clone()))?;
         let next_revision = self.history.revision + 1;
         self.clients.push(Client { stream, reader: Arc::default(), next_revision, holds_events: false });
         self.hubs.request_sizes();
@@ -174,6 +182,23 @@ impl Rig<'_> {
             Some(self.clients.len()),
         )?;
         same("a watcher is created", self.read(self.clients.len() - 1)?, true)
+    }
+
+    /// Some clients give up on the events that wait for memory, and watch from the newest revision on the same stream.
+    fn replace_starved_watchers(&mut self) -> Checked {
+        for at in 0..self.clients.len() {
+            if !self.is_starved(&self.clients[at]) || self.rng.coin() {
+                continue;
+            }
+            self.clients[at].next_revision = self.history.revision + 1;
+            let cancel = RequestUnion::CancelRequest(WatchCancelRequest { watch_id: WATCH_ID });
+            for request in [cancel, RequestUnion::CreateRequest(self.watcher.clone())] {
+                send(&self.clients[at].stream, request)?;
+                self.run(ANY_TASK)?;
+                same("a request has a response", self.read(at)?, true)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns an upper bound of the encoded size of the update's events.
@@ -294,8 +319,8 @@ impl Rig<'_> {
             writers.push(Task::new(stream.outbox.wait_for_room()));
         }
         check_waiters("a request has room", &mut writers, false)?;
-        let cancelled = [Moment(0), Moment(0) + Span::secs(60)].map(|now| self.unread.sweep(now, true));
-        same("cancelled streams before and after the timeout", cancelled, [0, stalled.len() as u64])?;
+        let sweep = || [Moment(0), Moment(0) + Span::secs(60)].map(|now| self.unread.sweep(now, true));
+        same("cancelled streams before and after the timeout", sweep(), [0, stalled.len() as u64])?;
         check_waiters("a request of a cancelled stream returns", &mut writers, true)?;
         for Client { stream, reader, .. } in &stalled {
             let item = reader.poll(|cx| stream.outbox.poll_next(cx))?;
@@ -303,8 +328,16 @@ impl Rig<'_> {
                 matches!(item, Some(OutboxItem::End(ClientError::Unread))),
                 "a cancelled stream stays open"
             );
+            // A sweep counts only the streams that have a callback.
+            stream.account.iter().for_each(|account| account.on_cancel(|| {}));
             stream.close();
         }
+        same("cancelled streams that still count as unread", sweep(), [0, 0])?;
+        // The next sweeps start at time 0 again, so no stall timer may keep running.
+        self.clients
+            .iter()
+            .flat_map(|client| &client.stream.account)
+            .for_each(|account| account.note_progress());
         Ok(())
     }
 
@@ -323,6 +356,10 @@ impl Rig<'_> {
         self.run(ANY_TASK)?;
         same("tasks after the stop", self.rt.task_count(), 0)
     }
+}
+
+fn send(stream: &HubStream, request: RequestUnion) -> Checked {
+    stream.request(WatchRequest { request_union: Some(request) }).map_err(|error| error.to_string())
 }
 
 fn encode_in_parts(rt: &Executor, draft: UnencodedEvents, limits: &Limits) -> Checked<Bytes> {
