@@ -13,7 +13,7 @@ use detcd_core::{
 use detcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
 use std::{
     collections::BTreeMap,
-    sync::Arc,
+    sync::{Arc, Weak},
     task::{Context, Poll, Waker},
 };
 
@@ -52,7 +52,7 @@ pub struct Clients {
     pub verdict: Checked,
     /// Every encoding so far. Holding the buffers keeps their addresses unique.
     decoded: Vec<(Bytes, Arc<[Outline]>)>,
-    deferred: Vec<Bytes>,
+    deferred: Vec<(Bytes, Weak<Encoded>)>,
 }
 
 #[derive(Debug)]
@@ -68,6 +68,15 @@ impl Clients {
     pub fn new(history: History, limits: Limits) -> Clients {
         let (streams, output, decoded, deferred) = Default::default();
         Clients { history, limits, streams, output, verdict: Ok(()), decoded, deferred }
+    }
+
+    pub fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
+    /// The number of deferred encodings that the hub keeps after their delivery. `decoded` has the other reference.
+    pub fn pinned_encodings(&self) -> usize {
+        self.deferred.iter().filter(|(_, encoding)| encoding.strong_count() > 1).count()
     }
 
     fn judge(&mut self, check: impl FnOnce(&mut Clients) -> Checked) {
@@ -100,7 +109,7 @@ impl Clients {
             + bytes.len() / limits.watch_unit_bytes
             + cold_values * (budget / limits.watch_cold_values);
         self.output.encoded_events += events.len();
-        let is_inline = self.deferred.iter().all(|other| other.as_ptr() != bytes.as_ptr());
+        let is_inline = self.deferred.iter().all(|(other, _)| other.as_ptr() != bytes.as_ptr());
         same(format_args!("inline encoding at a cost of {cost} of {budget}"), is_inline, cost <= budget)?;
         self.output.turn.0 += if is_inline { cost } else { 0 };
 
@@ -194,8 +203,9 @@ impl ResponseSink for Clients {
             let work_min = if bytes.is_none() && watch_slice_bytes >= 1 << 20 { budget } else { 1 };
             self.judge(|_| same("the work of a slice", work, work.clamp(work_min, budget)));
             if let Some(bytes) = bytes {
-                self.deferred.push(bytes.clone());
-                return Arc::new(Encoded(bytes));
+                let encoding = Arc::new(Encoded(bytes.clone()));
+                self.deferred.push((bytes, Arc::downgrade(&encoding)));
+                return encoding;
             }
         }
     }

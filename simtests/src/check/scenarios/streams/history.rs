@@ -48,24 +48,35 @@ impl History {
 
     /// Writes at most one revision, with up to two runs of ascending keys.
     pub fn write(&mut self, rng: &mut Rng) {
-        let (len, revision) = (*rng.pick(&[1, 1, 1, 1, 2, 3, 4, 8, KEYS]), self.revision + 1);
+        let len = *rng.pick(&[1, 1, 1, 1, 2, 3, 4, 8, KEYS]);
         let first = 1 + rng.below(u64::from(KEYS - len) + 1) as u8;
         let middle = first + rng.below(len.into()) as u8;
-        let mut txn = self.state.store.begin();
-        for run in [middle..first + len, first..middle] {
-            let is_delete = rng.permille(300);
-            for key in run {
-                let prev = if is_delete {
-                    txn.delete(&[key]);
-                    self.live.remove(&key)
-                } else {
-                    txn.put(&[key], &vec![key; 1 + rng.index(self.value_len_max)], 0);
-                    self.live.insert(key, revision)
-                };
-                if !is_delete || prev.is_some() {
-                    self.events.push(Outline { revision, key, is_delete, prev });
-                    self.revision = revision;
-                }
+        let deletes = [rng.permille(300), rng.permille(300)];
+        self.change(
+            (middle..first + len).chain(first..middle),
+            |key| deletes[usize::from(key < middle)],
+            rng,
+        );
+    }
+
+    pub fn put(&mut self, keys: impl IntoIterator<Item = u8>, rng: &mut Rng) {
+        self.change(keys, |_| false, rng);
+    }
+
+    fn change(&mut self, keys: impl IntoIterator<Item = u8>, deletes: impl Fn(u8) -> bool, rng: &mut Rng) {
+        let (mut txn, revision) = (self.state.store.begin(), self.revision + 1);
+        for key in keys {
+            let is_delete = deletes(key);
+            let prev = if is_delete {
+                txn.delete(&[key]);
+                self.live.remove(&key)
+            } else {
+                txn.put(&[key], &vec![key; 1 + rng.index(self.value_len_max)], 0);
+                self.live.insert(key, revision)
+            };
+            if !is_delete || prev.is_some() {
+                self.events.push(Outline { revision, key, is_delete, prev });
+                self.revision = revision;
             }
         }
         self.unpublished.extend(txn.finish());

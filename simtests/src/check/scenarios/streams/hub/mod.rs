@@ -1,4 +1,6 @@
 //! The core's watch hub with crowds of watchers, full streams, compactions and small budgets.
+mod extremes;
+
 use super::{
     Checked,
     clients::{Clients, Output, Stream, Watcher},
@@ -66,17 +68,17 @@ pub fn turn_work_max(budget: usize) -> usize {
 
 fn play(context: &mut Context) -> Checked {
     let (config, rng) = (draw_config(context), &mut context.rng);
+    if rng.permille(300) {
+        return extremes::play(config, rng);
+    }
     let mut history = History::new(config.bugs, rng);
     (0..rng.below(30)).for_each(|_| history.write(rng));
-    let hub = Hub::new(history.update().into(), config, detcd_core::Rng::from_seed(rng.u64()), Moment(0));
-    let mut rig =
-        Rig { hub, clients: Clients::new(history, config.limits), now: Moment(0), is_idle: true, last_id: 0 };
+    let mut rig = Rig::new(history, config, rng);
     let (streams, crowd_max) = (1 + rng.index(3), *rng.pick(&[1, 1, 3, 12]));
     for step in 0..50 {
         rig.clients.output = Output::default();
         if rig.clients.streams.len() < streams {
-            rig.clients.streams.insert(StreamId(step), Stream::default());
-            rig.feed(vec![HubInput::Open { stream: StreamId(step), require_leader: false }])?;
+            rig.open(StreamId(step))?;
             continue;
         }
         let stream = *rng.pick(&Vec::from_iter(rig.clients.streams.keys().copied()));
@@ -114,6 +116,16 @@ fn request(stream: StreamId, request: RequestUnion) -> HubInput {
 }
 
 impl Rig {
+    fn new(mut history: History, config: HubConfig, rng: &mut Rng) -> Rig {
+        let hub = Hub::new(history.update().into(), config, detcd_core::Rng::from_seed(rng.u64()), Moment(0));
+        Rig { hub, clients: Clients::new(history, config.limits), now: Moment(0), is_idle: true, last_id: 0 }
+    }
+
+    fn open(&mut self, stream: StreamId) -> Checked {
+        self.clients.streams.insert(stream, Stream::default());
+        self.feed(vec![HubInput::Open { stream, require_leader: false }]).map(drop)
+    }
+
     fn cached_batches(&self) -> usize {
         self.hub.collection_sizes().find(|(name, _)| *name == "slices").map_or(0, |(_, len)| len)
     }
@@ -138,6 +150,7 @@ impl Rig {
         for (subject, amount, max) in [
             ("work", work, turn_work_max(budget)),
             ("encoding cost", if has_refusals { 0 } else { encoded }, 2 * budgets * budget),
+            ("pinned encodings", self.clients.pinned_encodings(), 2 * budget + 2),
             ("served watchers", served, 3 * budget),
             ("added or removed watchers", after.watchers.abs_diff(before.watchers), budget),
             ("newly lagging watchers", after.slow_watchers.saturating_sub(before.slow_watchers), budget),
@@ -192,29 +205,33 @@ impl Rig {
         Ok(())
     }
 
-    /// Creates equal watchers on every stream.
-    fn create(&mut self, crowd: usize, rng: &mut Rng) -> Checked {
-        let (was_synced, revision, mut inputs) =
-            (self.is_synced(), self.clients.history.revision, Vec::new());
-        let start_revision = if rng.permille(300) {
-            revision * rng.below(3) as i64
-        } else {
-            rng.between(1, revision as u64 + 2) as i64
-        };
-        let next_revision = if start_revision == 0 { revision + 1 } else { start_revision };
-        let template = draw_watcher(rng);
-        for _ in 0..crowd {
+    /// Creates these watchers on every stream.
+    fn watch(&mut self, templates: impl IntoIterator<Item = WatchCreateRequest>) -> Checked {
+        let (revision, mut inputs) = (self.clients.history.revision, Vec::new());
+        for template in templates {
+            let next_revision =
+                if template.start_revision == 0 { revision + 1 } else { template.start_revision };
             self.last_id += 1;
             for (id, stream) in &mut self.clients.streams {
-                let create =
-                    WatchCreateRequest { watch_id: self.last_id, start_revision, ..template.clone() };
+                let create = WatchCreateRequest { watch_id: self.last_id, ..template.clone() };
                 inputs.push(request(*id, RequestUnion::CreateRequest(create.clone())));
                 let watcher =
                     Watcher { request: create, next_revision, is_compacted: false, has_recent_events: false };
                 stream.watchers.insert(self.last_id, watcher);
             }
         }
-        self.feed(inputs)?;
+        self.feed(inputs).map(drop)
+    }
+
+    /// Creates a crowd of equal watchers.
+    fn create(&mut self, crowd: usize, rng: &mut Rng) -> Checked {
+        let (was_synced, revision) = (self.is_synced(), self.clients.history.revision);
+        let start_revision = if rng.permille(300) {
+            revision * rng.below(3) as i64
+        } else {
+            rng.between(1, revision as u64 + 2) as i64
+        };
+        self.watch(vec![WatchCreateRequest { start_revision, ..draw_watcher(rng) }; crowd])?;
         if was_synced && rng.coin() {
             self.settle()?;
             self.check_sharing()?;
