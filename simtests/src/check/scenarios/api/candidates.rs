@@ -15,7 +15,10 @@ use detcd_proto::{
     v3lockpb::LockRequest,
 };
 use detcd_runtime_sim::Rng;
-use futures_util::{FutureExt as _, future::LocalBoxFuture};
+use futures_util::{
+    FutureExt as _,
+    future::{LocalBoxFuture, join, join_all},
+};
 use std::sync::Arc;
 
 pub const SCENARIO: Scenario = Scenario {
@@ -40,7 +43,8 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let node = rig.boot(0, &Config { watch_replies_max: 1, ..rig.config(1) }).await?;
     check_queue(rig, &node, rng).await?;
     check_lock_without_lease(rig, &node).await?;
-    check_slow_observer(rig, &node, rng).await
+    check_slow_observer(rig, &node, rng).await?;
+    check_overloaded_hub(rig, rng).await
 }
 
 async fn check_queue(rig: &Rig, node: &Node, rng: &mut Rng) -> Check {
@@ -161,6 +165,23 @@ async fn check_slow_observer(rig: &Rig, node: &Node, rng: &mut Rng) -> Check {
     node.close_watch_streams();
     let ends = [waiting.await, observer.next().await, observer.next().await];
     ensure_eq("observers at shutdown", ends, [const { Err(ClientError::Stopped) }; 3])
+}
+
+/// A burst of observers overflows the hub's inbox. Each observer must fail or see the leader.
+async fn check_overloaded_hub(rig: &Rig, rng: &mut Rng) -> Check {
+    let (mut config, name) = (rig.config(1), Bytes::from("crowded"));
+    (config.limits.watch_hubs, config.limits.watch_inbox) = (1, 4 + rng.index(6));
+    let node = rig.boot(0, &config).await?;
+    let observe = |_| async { node.observe(LeaderRequest { name: name.clone() })?.next().await };
+    let campaign = node.campaign(message!(CampaignRequest { name: name.clone(), value: "first".into() }));
+    let (observed, elected) = join(rig.within(2_000, join_all((0..8).map(observe))), campaign).await;
+    elected?;
+    observed.ok_or("an observer misses a leader")?.into_iter().try_for_each(|response| match response {
+        Ok(response) => ensure_eq("an observed value", value_of(response), "first".into()),
+        Err(error) => {
+            ensure_eq("an overload", error, ClientError::Resent(ClientError::TooManyRequests.into()))
+        }
+    })
 }
 
 fn value_of(response: LeaderResponse) -> Bytes {

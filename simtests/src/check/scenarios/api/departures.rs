@@ -1,6 +1,6 @@
 //! A member stops in the middle of calls with several steps, or learns of its removal from some or all peers.
 use super::{
-    requests::message,
+    requests::{message, put},
     rig::{Check, Node, Rig, ensure, ensure_eq},
     setup::grant_leases,
 };
@@ -12,16 +12,17 @@ use detcd_proto::{
     v3electionpb::CampaignRequest,
 };
 use detcd_runtime_sim::{Rng, SimNet};
-use futures_util::future::join4;
+use futures_util::future::{join, join4};
 
 pub const SCENARIO: Scenario = Scenario {
     name: "departures",
     rule: "a call that meets a stop reports its true outcome, and a removed member stays as long as peers may need it",
     share: 15,
     expected: &[],
-    play: |context| match context.rng.below(5) {
+    play: |context| match context.rng.below(6) {
         0 | 1 => Rig::play(context, 1, stop::<1>),
         2 => Rig::play(context, 2, stop::<2>),
+        3 => Rig::play(context, 1, stop_during_write),
         _ => Rig::play(context, 3, remove),
     },
 };
@@ -74,6 +75,25 @@ async fn stop<const MEMBERS: usize>(rig: &Rig, rng: &mut Rng) -> Check {
         _ => "skipped leadership transfer; local server is not leader",
     };
     rig.ensure_logged(rig.slot(node), line)
+}
+
+/// A stop outlasts a slow WAL write, even if its caller has left. Renewals are refused meanwhile, and must not spin.
+async fn stop_during_write(rig: &Rig, rng: &mut Rng) -> Check {
+    let node = rig.boot(0, &rig.config(1)).await?;
+    grant_leases(&node, 1).await?;
+    rig.settle().await;
+    let stall_until = |ns| rig.enter(|world| world.disk_mut(0).knobs.stuck_until_ns = ns);
+    stall_until(rig.handle.now() + Span::millis(rng.between(300, 900)).0);
+    let mut write = Box::pin(node.put(put(0, 1)));
+    ensure("a put waits for the disk", rig.within(10, &mut write).await.is_none())?;
+    // Later operations are fast, so that the shutdown copy does not hide an early return.
+    stall_until(0);
+    let (patience_ms, request) = (rng.between(1, 600), pb::LeaseKeepAliveRequest { id: 1 });
+    let clients = join(rig.within(patience_ms, write), node.lease_keep_alive(request));
+    let ((), (written, renewed)) = join(node.stop(), clients).await;
+    ensure_eq("the WAL write in flight after a stop", node.wal_write_elapsed(), Span::ZERO)?;
+    ensure_eq("a renewal during a stop", renewed.err(), Some(ClientError::Stopped))?;
+    Ok(written.transpose().map(drop)?)
 }
 
 async fn remove(rig: &Rig, rng: &mut Rng) -> Check {

@@ -9,7 +9,7 @@ use detcd_core::{
     ClientError, Config, MemberId, Span,
     corruption::{CorruptionVerdict, PeerState, find_corrupt, lacks_restored_data},
 };
-use detcd_driver::{CallFailed, PeerCall};
+use detcd_driver::{CallFailed, PeerCall, sync::latch::Latch};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_sim::{Rng, Slot, founder};
 use futures_util::FutureExt as _;
@@ -50,6 +50,9 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     (0..40).try_for_each(|_| check_verdict(rng).and_then(|()| check_restored_verdict(rng)))?;
     if rng.permille(120) {
         return check_busy_pool(rig, rng).await;
+    }
+    if rng.permille(120) {
+        return check_lag(rig, rng).await;
     }
     let is_lagging = Arc::<Shared<bool>>::default();
     rig.intercept(is_lagging.clone(), |is_lagging, _, call, served| async move {
@@ -173,6 +176,38 @@ async fn check_start(
         return rig.ensure_logged(me, "Halt");
     }
     rig.within(1_000, rig.ready(me)).await.ok_or("a member does not serve after its initial check")?.map(drop)
+}
+
+/// During the checks, one member misses a write and perhaps a compaction, briefly or for good. Lag is never corruption.
+async fn check_lag(rig: &Rig, rng: &mut Rng) -> Check {
+    let has_lagged = Latch::default();
+    rig.intercept(has_lagged.clone(), |has_lagged, _, call, served| async move {
+        if matches!(call, PeerCall::HashKv { .. }) {
+            has_lagged.wait().await;
+        }
+        served.await
+    });
+    let config = Config { corrupt_check_interval: Some(INTERVAL), ..rig.config(MEMBERS) };
+    let [leader, _, lagging] = rig.boot_all(&config).await?;
+    let (from, to) = (rig.slot(&leader), rig.slot(&lagging));
+    leader.put(put(0, 1)).await?;
+    rig.enter(|world| world.crash(to));
+    rig.start(&Config { initial_corrupt_check: true, ..config });
+    rig.until("the check starts", || rig.logged(to, "starting initial corruption check") > 0).await?;
+    rig.enter(|world| world.clog(from, to));
+    let revision = leader.put(put(0, 2)).await?.header.unwrap_or_default().revision;
+    if rng.permille(700) {
+        leader.compact(compact(revision)).await?;
+    }
+    rig.settle().await;
+    has_lagged.open();
+    if rng.coin() {
+        rig.sleep_ms(rng.below(2_000)).await;
+        rig.enter(|world| world.unclog(from, to));
+    }
+    let is_blamed = || (0..MEMBERS).any(|slot| rig.logged(slot, "data inconsistency") > 0);
+    rig.until("the check ends", || is_blamed() || rig.logged(to, "initial corruption checking") > 0).await?;
+    ensure("a lagging member is not blamed", !is_blamed())
 }
 
 /// Members serve although their checks wait for the worker pool, and warn if the pool refuses them.

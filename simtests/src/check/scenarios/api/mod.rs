@@ -8,6 +8,7 @@ mod departures;
 mod divergence;
 mod forwarding;
 mod health;
+mod jobs;
 mod leases;
 mod metrics;
 mod mirror;
@@ -30,6 +31,7 @@ pub const SCENARIOS: &[Scenario] = &[
     divergence::SCENARIO,
     forwarding::SCENARIO,
     health::SCENARIO,
+    jobs::SCENARIO,
     leases::SCENARIO,
     metrics::SCENARIO,
     placement::SCENARIO,
