@@ -25,8 +25,8 @@ struct Uploader<'a, R: Runtime> {
     rng: Rng,
     /// The number of failed requests since the last successful upload.
     consecutive_failures: u32,
-    /// Whether this member has started a new chain since startup.
-    has_started_chain: bool,
+    /// Whether this member has completed a full copy since startup. Until then, no survey finds its new chain.
+    has_completed_copy: bool,
     /// No full copy is added to a chain before this moment.
     copy_not_before: Moment,
 }
@@ -62,7 +62,7 @@ pub async fn run<R: Runtime>(node: &Node<R>, archiver: &Archiver, seed: u64) {
         settings,
         rng,
         consecutive_failures: 0,
-        has_started_chain: false,
+        has_completed_copy: false,
         copy_not_before: Moment(0),
     };
     while !archiver.closing.is_open() {
@@ -138,7 +138,7 @@ impl<R: Runtime> Uploader<'_, R> {
         // history.
         let state = self.linearizable_state().await?;
         // After `--force-new-cluster`, the dropped members may still be writing to the old chain.
-        let may_continue = !config.force_new_cluster || self.has_started_chain;
+        let may_continue = !config.force_new_cluster || self.has_completed_copy;
         let is_ours = |tail: &&takeover::Tail| {
             let is_trusted = config.bugs.has(SeededBug::ArchiveTrustsIndex);
             may_continue
@@ -200,7 +200,6 @@ impl<R: Runtime> Uploader<'_, R> {
         self.begin_copy(&mut session, state, time);
         // Retention discovers a chain by the parts of its full copies, so upload a part before the first entry file.
         self.upload_part(&mut session).await?;
-        self.has_started_chain = true;
         self.archiver.feed.mark_uploaded(index, false);
         Ok(session)
     }
@@ -337,6 +336,7 @@ impl<R: Runtime> Uploader<'_, R> {
         meters.last_copy_ms.set(copy.time);
         meters.gaps.add(u64::from(std::mem::take(&mut session.follows_gap)));
         (session.has_copy, session.bytes_since_copy) = (true, 0);
+        self.has_completed_copy = true;
         self.archiver.feed.mark_uploaded(session.uploaded_index, true);
         if let Some(keep) = self.settings.keep.filter(|_| !self.should_stop()) {
             let (keep, copy_interval) = (keep.as_millis(), self.copy_interval().as_millis());
