@@ -12,6 +12,8 @@ pub struct Space {
     pub size: Option<u64>,
     /// The files of other programs.
     pub foreign: u64,
+    /// Whether the disk poses as a tmpfs.
+    pub is_in_memory: bool,
     /// The first file that an append did not fit into.
     pub overflowed: Option<String>,
     /// The files that the running process has opened, with their directories.
@@ -60,6 +62,7 @@ impl DiskContents {
         Some(DirUsage {
             total: self.space.size?,
             free: self.free_bytes()?,
+            is_in_memory: self.space.is_in_memory,
             files: self.list(folder).into_iter().zip(lens).collect(),
             unlinked_bytes: self.unlinked().filter(|(of, _)| *of == folder).map(|(_, bytes)| bytes).sum(),
             ..DirUsage::default()
