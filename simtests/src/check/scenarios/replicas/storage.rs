@@ -98,6 +98,10 @@ impl Oracle for Storage {
 
     fn check(&mut self, turn: &Turn<'_>, machine: &Machine) -> Checked {
         let (demand, update) = (machine.replica.resource_demand(), &machine.state.update);
+        ensure!(
+            !demand.disk.may_checkpoint || demand.applied > demand.checkpoint_index,
+            "writes may wait for a checkpoint that has no new entry"
+        );
         self.is_restoring |= turn.out.notes.iter().any(|note| matches!(note, Note::SnapshotRestored { .. }));
         if turn.out.published.is_some_and(|update| update.is_from_snapshot) {
             (self.ledger, self.is_restoring, self.may_drop_older) = (Ledger::default(), false, true);
