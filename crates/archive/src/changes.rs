@@ -87,7 +87,6 @@ async fn follow(
 ) -> Result<ControlFlow<()>, Error> {
     let mut changes = Vec::new();
     while walk.peek().await?.is_some_and(|(time, _)| time <= *request.times.end()) {
-        changes.clear();
         let entry = walk.apply(&mut changes)?;
         changes.retain(|change| change.record.key().starts_with(&request.prefix));
         if changes.is_empty() || !request.times.contains(&entry.time) {

@@ -179,7 +179,6 @@ async fn replay(
             break;
         }
         walk.apply(&mut changes)?;
-        changes.clear();
         if let Some(before) = before.filter(|(.., point)| point.revision != walk.replay.revision()) {
             return Ok(before);
         }

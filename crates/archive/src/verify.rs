@@ -65,7 +65,6 @@ impl Verifying<'_> {
                 return Ok(());
             }
             walk.apply(&mut changes)?;
-            changes.clear();
             self.found.entries += 1;
             // Revisions that differ once differ in every later file.
             if let Some(text) = walk.wrong_revision().filter(|_| !has_wrong_revision) {

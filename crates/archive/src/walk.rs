@@ -90,8 +90,9 @@ impl<'a> Walk<'a> {
         Ok(self.entries.front().map(|timed| (timed.time, timed.is_late)))
     }
 
-    /// Applies the entry that [`Walk::peek`] has found.
+    /// Applies the entry that [`Walk::peek`] has found, and replaces `changes` with its changes.
     pub fn apply(&mut self, changes: &mut Vec<Change>) -> Result<Timed, Error> {
+        changes.clear();
         let timed = self.entries.pop_front().expect("an entry was found");
         let emptied = self.without_grant(&timed.entry);
         self.replay
@@ -103,6 +104,7 @@ impl<'a> Walk<'a> {
             self.trail.clear();
         }
         self.trail.push(timed.entry.clone());
+        assert!(!self.trail.get(1).is_some_and(Link::begins_at), "the trail does not grow with the chain");
         Ok(timed)
     }
 
