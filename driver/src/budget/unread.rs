@@ -67,6 +67,10 @@ impl UnreadBudget {
         self.semaphore.used_bytes()
     }
 
+    pub fn account_count(&self) -> usize {
+        lock(&self.accounts).len()
+    }
+
     /// Whether a response is small enough to skip the budget: it takes about as much memory as its stream does anyway.
     pub(crate) fn is_small(&self, bytes: u64) -> bool {
         self.bytes_max.is_none_or(|bytes_max| bytes <= bytes_max / 512)
@@ -131,11 +135,11 @@ impl StreamAccount {
         drop(before);
     }
 
-    pub(crate) fn set_queued_bytes(&self, bytes: u64) {
+    pub fn set_queued_bytes(&self, bytes: u64) {
         lock(&self.state).queued_bytes = bytes;
     }
 
-    pub(crate) fn replace_prepaid_charge(&self, prepaid_charge: Option<Charge>) -> Option<Charge> {
+    pub fn replace_prepaid_charge(&self, prepaid_charge: Option<Charge>) -> Option<Charge> {
         mem::replace(&mut lock(&self.state).prepaid_charge, prepaid_charge)
     }
 

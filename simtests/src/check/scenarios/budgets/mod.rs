@@ -7,10 +7,12 @@ mod draw;
 mod edges;
 mod governor;
 mod lines;
+mod monitor;
 mod nospace;
 mod plans;
 mod queues;
 mod story;
+mod unread;
 mod watcher;
 
 use super::{Context, Scenario};
@@ -41,6 +43,13 @@ pub const SCENARIOS: &[Scenario] = &[
         share: 25,
         expected: &[],
         play: governor::play,
+    },
+    Scenario {
+        name: "disk-monitor",
+        rule: "a filling disk is sampled often, a tmpfs counts as memory, and stalled streams release the files they pin",
+        share: 100,
+        expected: &[],
+        play: monitor::play,
     },
     Scenario {
         name: "nospace",

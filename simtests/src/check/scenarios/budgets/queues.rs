@@ -138,6 +138,19 @@ impl Waiter for Client {
     }
 }
 
+/// A waiter whose owner leaves during the grant, so that the semaphore drops it together with its charge.
+#[derive(Default)]
+struct Leaver {
+    owner: Shared<Option<Arc<Leaver>>>,
+    charge: Shared<Option<Charge>>,
+}
+
+impl Waiter for Leaver {
+    fn on_granted(&self, charge: Charge) {
+        (*self.charge.lock(), *self.owner.lock()) = (Some(charge), None);
+    }
+}
+
 pub fn check_semaphore(rng: &mut Rng) -> Result<(), String> {
     const BYTES_MAX: u64 = 8;
     let (semaphore, grants) = (ByteSemaphore::new(BYTES_MAX), Shared::default());
@@ -153,6 +166,11 @@ pub fn check_semaphore(rng: &mut Rng) -> Result<(), String> {
                 same("an immediate grant", charge.is_some(), used(&charges) < BYTES_MAX)?;
                 charges.extend(charge);
             }
+            5 => {
+                let leaver = Arc::new(Leaver::default());
+                *leaver.owner.lock() = Some(leaver.clone());
+                semaphore.enqueue(bytes, Arc::downgrade(&leaver) as _);
+            }
             _ => {
                 let client = Arc::new(Client { id, keeps_charge: rng.coin(), grants: grants.clone() });
                 semaphore.enqueue(bytes, Arc::downgrade(&client) as _);
@@ -167,5 +185,6 @@ pub fn check_semaphore(rng: &mut Rng) -> Result<(), String> {
         same("the charged bytes", semaphore.used_bytes(), used(&charges))?;
         ensure!(queue.is_empty() || used(&charges) >= BYTES_MAX, "a waiter is not woken");
     }
-    Ok(())
+    drop((queue, charges));
+    same("the bytes charged at the end", semaphore.used_bytes(), 0)
 }

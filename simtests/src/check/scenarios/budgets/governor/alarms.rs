@@ -53,8 +53,9 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
                 times(first.raises_alarm, pressure.raises_alarm),
                 times(first.transfers_leadership, pressure.transfers_leadership),
                 host.lines.take(warning).len(),
+                host.lines.take("Warn transferring").len(),
             ],
-            [raises, transfers, is_full && !has_warned].map(usize::from),
+            [raises, transfers, is_full && !has_warned, transfers].map(usize::from),
         )?;
         same(
             format_args!("early refusals, a lasting alarm and early spills at {needed} of {size} bytes"),

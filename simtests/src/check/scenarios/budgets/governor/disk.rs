@@ -103,10 +103,20 @@ pub fn check_sample(host: &Host, rng: &mut Rng) -> Result<(), String> {
     let (Rig { demand, pressure, .. }, floor) = (&rig, DiskBudget::default().floor);
     let (capacity, samples_often) = (rig.meters.disk_capacity.get(), rig.budgets.is_disk_tight.load(Relaxed));
     let is_roomy = !uses_memory && free > 4 * data + 2 * floor;
+    let is_urgent = rig.budgets.is_checkpoint_urgent.load(Relaxed);
     let is_stuck = free < data
         && !is_checkpointing
         && older_checkpoints + partial_checkpoint + unlinked_bytes + wal_older == 0;
     obeys(&[
+        ("a disabled quota fits any disk", true, host.lines.take("Warn the quota").is_empty()),
+        (
+            "excess files hasten a checkpoint",
+            newest_checkpoint + unlinked_bytes > 2 * data + floor,
+            is_urgent,
+        ),
+        ("other checkpoints are throttled", is_roomy && scale == MB, !is_urgent),
+        ("old checkpoints give way", older_checkpoints > free, pressure.drops_older),
+        ("a large segment is cut", wal_free.is_none() && wal_open > capacity / 32, pressure.cuts_segment),
         ("the files are reported", true, rig.meters.disk_used.get() == used),
         (
             "two checkpoints are needed",

@@ -1,8 +1,11 @@
 //! Writes wait, and checkpoints come early, only while that frees memory.
 use super::{Host, MB, Rig};
-use crate::check::scenarios::budgets::{obeys, queues::Kind};
-use detcd_core::{ClientError, MemoryBudget, Span, store::HeapUsage};
-use detcd_runtime_sim::Rng;
+use crate::check::scenarios::{
+    budgets::{obeys, queues::Kind},
+    same,
+};
+use detcd_core::{ClientError, MemoryBudget, Span, state::State, store::HeapUsage};
+use detcd_runtime_sim::{Rng, founder};
 
 pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
     let budget = MemoryBudget::from_limit(rng.between(100, 5_000) * MB);
@@ -79,4 +82,21 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
         .map_err(|why| format!("{why}: {garbage} bytes of garbage, {budget:?}, {demand:?}"))?;
     }
     Ok(())
+}
+
+/// The error for an oversized state advises the lowest limit at which the governor has room for it.
+pub fn check_advice(host: &Host, rng: &mut Rng) -> Result<(), String> {
+    let (members, mut view) = (1 + rng.index(3), State::new(&host.config).view());
+    view.members = Vec::from_iter((0..members).map(founder)).into();
+    let heap = HeapUsage { index_bytes: rng.between(50 * MB, 5_000 * MB), ..HeapUsage::default() };
+    let advice = MemoryBudget::from_limit(MB).over_limit_message(heap, &view);
+    let advised_mib: u64 =
+        advice.split(' ').find_map(|word| word.parse().ok()).ok_or("no limit is advised")?;
+    let lacks_room = [advised_mib - 2, advised_mib + 1].map(|mib| {
+        let mut rig = Rig::new(host, Some(MemoryBudget::from_limit(mib << 20)), false);
+        (rig.demand.heap, rig.demand.has_peers) = (heap, members > 1);
+        rig.turn(Span::ZERO, None, None);
+        rig.pressure.lacks_room
+    });
+    same(format_args!("a shortage just below and above {advised_mib} MiB"), lacks_room, [true, false])
 }

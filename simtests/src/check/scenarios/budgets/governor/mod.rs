@@ -3,7 +3,7 @@ mod alarms;
 mod disk;
 mod memory;
 
-use super::{Lines, queues};
+use super::{Lines, queues, unread};
 use crate::check::scenarios::{Context, Stage};
 use detcd_core::{
     ClientError, Config, DiskBudget, Effects, Input, MemoryBudget, Moment, Pacer, Pressure, Span,
@@ -18,11 +18,13 @@ const MB: u64 = 1_000_000;
 pub fn play(context: &mut Context) -> Result<(), String> {
     queues::check_throttle(&mut context.rng)?;
     queues::check_semaphore(&mut context.rng)?;
+    unread::check(&mut context.rng)?;
     context.in_world(1, false, async |stage, rng| {
         let host =
             Host { lines: Lines::of(stage, 0), sim: stage.bare_runtime().await, config: Stage::config(0, 1) };
         memory::check(&host, rng)?;
         for _ in 0..3 {
+            memory::check_advice(&host, rng)?;
             alarms::check(&host, rng)?;
             disk::check_pinned_files(&host, rng)?;
         }
