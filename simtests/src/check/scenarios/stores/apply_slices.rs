@@ -5,7 +5,7 @@ use super::{
     state::{entries, metered},
 };
 use crate::check::reference::responses::all_of;
-use detcd_core::{Reply, command::check::is_read_only, query, state::ApplyBudget};
+use detcd_core::{KeyRange, Reply, command::check::is_read_only, query, state::ApplyBudget};
 use detcd_proto::etcdserverpb::{
     self as pb, InternalRaftRequest,
     compare::{CompareResult, CompareTarget, TargetUnion},
@@ -61,6 +61,36 @@ pub fn check(data: &Data, rng: &mut Rng) -> Result<(), String> {
         check_entry(data, &request, operations, matches!(kind, 1 | 2), rng)
             .map_err(|error| format!("{error}: {:.600}", format!("{request:?}")))?;
     }
+    check_many_deletes(data, rng)
+}
+
+/// Many deletes in one transaction cause no quadratic work in a turn.
+fn check_many_deletes(Data { fixture, .. }: &Data, rng: &mut Rng) -> Result<(), String> {
+    let (count, slice) = (30 + rng.index(30), 20 + rng.index(40));
+    // A put that keeps its lease is checked against every earlier delete.
+    let put = |number| pb::PutRequest { key: fixture.key(number), ignore_lease: true, ..Default::default() };
+    let deletes = (0..count).map(|number| fixture.delete(2 * KEYS + number, 1));
+    let requests = Vec::from_iter(deletes.chain((0..count).map(put).map(Request::RequestPut)));
+    let entry =
+        entries::of_request(1, &InternalRaftRequest { txn: Some(all_of(&requests)), ..Default::default() });
+    let (mut state, mut changes, mut turns) = (fixture.pair.state.clone(), Vec::new(), 1);
+    while state.apply_with_budget(&entry, &mut changes, &mut ApplyBudget::new(slice), &|_| true).is_none() {
+        turns += 1;
+    }
+    let comparisons = count * changes.len();
+    ensure!(
+        comparisons <= turns * (slice + count),
+        "{comparisons} comparisons take {turns} turns of {slice}"
+    );
+
+    let (mut changes, mut reallocations) = (Vec::new(), 0);
+    for number in 0..count {
+        let (capacity, mut write) = (changes.capacity(), state.store.resume(changes));
+        write.delete_range(&KeyRange::new(fixture.key(number), fixture.key(number + 1)));
+        changes = write.finish();
+        reallocations += u32::from(changes.capacity() != capacity);
+    }
+    ensure!(reallocations <= count.ilog2() + 2, "{count} deletes move their changes {reallocations} times");
     Ok(())
 }
 
