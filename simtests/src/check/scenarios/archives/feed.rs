@@ -3,7 +3,7 @@ use super::{same, state::entries};
 use crate::check::scenarios::{Context, Stage};
 use detcd_archive::Timed;
 use detcd_core::{Effect, Effects, Input, Moment, Replica, Span, StateUpdate};
-use detcd_driver::{ArchiveSettings, FeedWriter, Runtime as _, UploadBacklog};
+use detcd_driver::{ArchiveFeed, ArchiveSettings, FeedWriter, Runtime as _, UploadBacklog};
 use detcd_proto::{
     etcdserverpb::{InternalRaftRequest, PutRequest},
     raftpb::{Entry, Message, MessageType},
@@ -23,6 +23,8 @@ struct Follower {
     entry_term: u64,
     /// The arrival times of appends that were cut. Their remaining entries may get a later time.
     cut_appends: Vec<u64>,
+    /// The index and revision of each update that the feed got.
+    updates: Vec<(u64, i64)>,
 }
 
 pub fn play(context: &mut Context) -> Result<(), String> {
@@ -90,6 +92,7 @@ pub fn play(context: &mut Context) -> Result<(), String> {
                 feed.mark_uploaded(uploaded, true);
             }
         }
+        follower.check_backlog_files(&feed, settings)?;
         // A snapshot skips entries, and the same update may have the entries that follow it.
         let mut jump = StateUpdate::clone(&follower.replica.last_update());
         jump.log_position.index += rng.between(2, 4);
@@ -128,9 +131,28 @@ impl Follower {
             leader_term: 100,
             entry_term: 100,
             cut_appends: Vec::new(),
+            updates: Vec::new(),
         };
         follower.run(Vec::new());
         follower
+    }
+
+    /// A file of a backlog ends with the first update after four times the usual size, and has that update's revision.
+    fn check_backlog_files(&self, feed: &ArchiveFeed, settings: ArchiveSettings) -> Result<(), String> {
+        // An entry takes between 240 and 250 bytes of the ring.
+        let (entries_min, entries_max) = (4 * settings.file_bytes / 250, 4 * settings.file_bytes / 240 + 2);
+        for &(after, _) in &self.updates {
+            let Some((file, revision)) = feed.next_file_entries(after) else { continue };
+            let last = after + file.len() as u64;
+            ensure!(
+                self.updates.contains(&(last, revision)),
+                "no update has entry {last} and revision {revision}"
+            );
+            let is_long = self.updates.iter().any(|(index, _)| (after + entries_max..last).contains(index));
+            let is_short = last < self.commit.min(after + entries_min);
+            ensure!(!is_long && !is_short, "a file has {} entries, and {entries_min} fill it", file.len());
+        }
+        Ok(())
     }
 
     fn now_ms(&self) -> u64 {
@@ -186,6 +208,7 @@ impl Follower {
                 match (effect, &mut self.writer) {
                     (Effect::Persist { upto, .. }, _) => inputs.push(Input::Persisted { upto }),
                     (Effect::Publish(update), Some(writer)) => {
+                        self.updates.push((update.log_position.index, update.view.keyspace.revision()));
                         writer.publish(&self.sim, &update, self.sim.now())
                     }
                     _ => {}

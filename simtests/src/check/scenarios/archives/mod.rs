@@ -44,6 +44,13 @@ pub const SCENARIOS: &[Scenario] = &[
         play: life::play,
     },
     Scenario {
+        name: "archive-copies",
+        rule: "an interrupted full copy is completed or abandoned, and never leaves a damaged or a mixed chain",
+        share: 32,
+        expected: &[],
+        play: life::play_copies,
+    },
+    Scenario {
         name: "archive-feed",
         rule: "the uploader gets each applied entry with its time of arrival, and is woken exactly when it has work",
         share: 25,

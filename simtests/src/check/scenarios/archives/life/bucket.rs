@@ -3,6 +3,7 @@ use crate::world::shared::Shared;
 use bytes::Bytes;
 use detcd_archive::{Answer, Listing, Memory, Object, Store, StoreError};
 use detcd_runtime_sim::{Event, Slot, WorldHandle};
+use std::ops::Range;
 
 /// The methods of the port, with uploads divided by their object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +14,12 @@ pub enum Method {
     Get,
     List,
     Delete,
+}
+
+impl Method {
+    pub fn is_put(self) -> bool {
+        matches!(self, Method::PutFile | Method::PutPart | Method::PutManifest)
+    }
 }
 
 /// Each method of the port with each class of error, and then a successful removal.
@@ -58,6 +65,8 @@ pub struct Request {
     pub method: Method,
     pub name: String,
     pub bytes: u64,
+    /// From the call to the response, in nanoseconds.
+    pub time: Range<u64>,
     pub error: Option<StoreError>,
 }
 
@@ -92,6 +101,7 @@ impl Access {
     ) -> Answer<'a, T> {
         let &Access { ref bucket, ref handle, member } = self;
         Box::pin(async move {
+            let start = handle.now();
             handle.sleep(bucket.latency_ms.with(|ms| *ms) * 1_000_000).await;
             let fault =
                 bucket.fault.with(|fault| fault.clone()).filter(|fault| fault.methods.contains(&method));
@@ -120,8 +130,15 @@ impl Access {
                         );
                     }
                 }
-                let by = (member, world.life_of(member));
-                bucket.requests.lock().push(Request { by, method, name: name.to_owned(), bytes, error });
+                let (by, time) = ((member, world.life_of(member)), start..world.now());
+                bucket.requests.lock().push(Request {
+                    by,
+                    method,
+                    name: name.to_owned(),
+                    bytes,
+                    time,
+                    error,
+                });
             });
             result
         })

@@ -25,7 +25,15 @@ pub struct Mark {
 
 impl Request {
     pub fn is_upload(&self) -> bool {
-        self.error.is_none() && matches!(self.method, Method::PutFile | Method::PutPart | Method::PutManifest)
+        self.error.is_none() && self.method.is_put()
+    }
+
+    pub fn is_survey(&self) -> bool {
+        self.method == Method::List && self.name.starts_with("full")
+    }
+
+    pub fn chain(&self) -> Option<&str> {
+        self.name.split('/').nth(2)
     }
 
     /// A missing object is a fact about the archive, and no failure of the store.
@@ -41,7 +49,7 @@ fn time_in(name: &str) -> Option<u64> {
 fn chains_in(requests: &[Request]) -> usize {
     let copies =
         requests.iter().filter(|request| request.is_upload() && request.method == Method::PutManifest);
-    BTreeSet::from_iter(copies.map(|request| request.name.split('/').nth(2))).len()
+    BTreeSet::from_iter(copies.map(Request::chain)).len()
 }
 
 impl Life {
@@ -151,7 +159,7 @@ impl Life {
             let mut chains = BTreeSet::new();
             let copies =
                 all.iter().filter(|request| request.method == Method::PutManifest && request.is_upload());
-            let firsts = copies.filter(|request| chains.insert(request.name.split('/').nth(2)));
+            let firsts = copies.filter(|request| chains.insert(request.chain()));
             let gaps = firsts.skip(1).filter(|request| request.by == by).count() as u64;
             // The uploader may find, and continue, a chain whose manifest it believed lost.
             let is_certain =
@@ -218,12 +226,35 @@ impl Life {
         same(format_args!("the revision just after {write:?}"), state.point.revision, write.revision)
     }
 
-    /// The archive verifies, and once the cluster is idle, all that the troubles left behind expires.
-    pub async fn check_end(&self) -> Result<(), String> {
+    /// The archive verifies, and its uploaders kept the order on which readers and retention rely.
+    pub fn check_integrity(&self) -> Result<(), String> {
+        let all = self.bucket.requests.lock();
+        for (at, request) in all.iter().enumerate() {
+            let (Request { name, by, method, .. }, earlier) = (request, &all[..at]);
+            let is_first_part = |it: &Request| {
+                it.method == Method::PutPart && it.is_upload() && it.chain() == request.chain()
+            };
+            ensure!(
+                *method != Method::PutFile || earlier.iter().any(is_first_part),
+                "retention cannot find {name}"
+            );
+            let failed =
+                earlier.iter().rfind(|it| it.by == *by).filter(|it| it.method.is_put() && it.is_failure());
+            ensure!(
+                failed.is_none_or(|failed| failed.name == *name || request.is_survey()),
+                "an uploader skips a failed upload, and goes on with {name}"
+            );
+        }
         for chain in self.chains()? {
             let verified = at_once(verify(&self.bucket.objects, &chain, &mut Vec::new()));
             same("the archive's problems", verified.map(|verified| verified.problems), Ok(Vec::new()))?;
         }
+        Ok(())
+    }
+
+    /// Once the cluster is idle, all that the troubles left behind expires.
+    pub async fn check_end(&self) -> Result<(), String> {
+        self.check_integrity()?;
         if !self.has_true_clocks {
             return Ok(());
         }

@@ -2,20 +2,23 @@
 use super::{
     COPY_INTERVAL_MS, INTERVAL_MS, LATENCY_MS, Life, PATIENCE_MS,
     bucket::{Fault, Method, Request},
+    checks::Mark,
     troubles::{HEALTHY_LAG_MS, Handover},
 };
 use crate::check::scenarios::same;
 use detcd_archive::StoreError;
-use detcd_proto::etcdserverpb::alarm_request::AlarmAction;
-use detcd_runtime_sim::Rng;
+use detcd_proto::etcdserverpb::{MemberAddRequest, PutRequest, alarm_request::AlarmAction};
+use detcd_runtime_sim::{Rng, peer_url};
 
 impl Life {
     pub async fn end(&mut self, rng: &mut Rng) -> Result<(), String> {
         self.write(0).await?;
         self.settle(PATIENCE_MS).await?;
-        match rng.below(3) {
+        match rng.below(6) {
             0 => self.fail_each_upload_once().await,
             1 => self.turn_clock_back().await,
+            2 => self.lower_learner_limit(rng).await,
+            3 => self.stop_slowly().await,
             _ => self.force_new_cluster(rng).await,
         }
     }
@@ -66,16 +69,50 @@ impl Life {
         Ok(())
     }
 
+    /// An entry that is uploaded after a restart is replayed under the flags with which it was applied.
+    async fn lower_learner_limit(&mut self, rng: &mut Rng) -> Result<(), String> {
+        *self.bucket.fault.lock() =
+            Some(Fault { methods: &[Method::PutFile], error: StoreError::NotFound, takes_effect: false });
+        let learner = || MemberAddRequest { peer_urls: vec![peer_url(1)], is_learner: true };
+        self.stage.insist("a new learner", 0, |node| async move { node.member_add(learner()).await }).await?;
+        *self.max_learners.lock() = 0;
+        self.hand_over(Handover::Stop).await?;
+        *self.bucket.fault.lock() = None;
+        self.settle(PATIENCE_MS).await?;
+        self.check_restore(rng)?;
+        self.check_integrity()
+    }
+
+    /// A member that drains its requests refuses the uploader's reads immediately. That must not flood the store.
+    async fn stop_slowly(&self) -> Result<(), String> {
+        *self.bucket.latency_ms.lock() = INTERVAL_MS;
+        self.restart(0).await?;
+        let (node, mark) = (self.stage.node(0).ok_or("the member is down")?, self.mark());
+        self.stage
+            .handle
+            .enter(|world| world.disk_mut(0).knobs.stuck_until_ns = world.now() + PATIENCE_MS * 1_000_000);
+        self.stage.handle.spawn(async move {
+            let put = node.put(PutRequest { key: "key".into(), ..Default::default() });
+            drop(futures_util::future::join(put, node.stop()).await);
+        });
+        *self.bucket.latency_ms.lock() = LATENCY_MS;
+        self.check_idle_surveys(&mark).await
+    }
+
+    async fn check_idle_surveys(&self, since: &Mark) -> Result<(), String> {
+        self.stage.sleep_ms(3 * INTERVAL_MS).await;
+        let surveys = self.count(since, Request::is_survey);
+        ensure!(surveys < 8, "{surveys} surveys of the archive in three intervals");
+        Ok(())
+    }
+
     /// Exactly one new chain begins, and not from a state that may be corrupt.
     async fn force_new_cluster(&mut self, rng: &mut Rng) -> Result<(), String> {
         self.set_corrupt_alarm(AlarmAction::Activate).await?;
         *self.forces_new_cluster.lock() = true;
         self.restart(0).await?;
         let mark = self.mark();
-        self.stage.sleep_ms(3 * INTERVAL_MS).await;
-        let surveys =
-            self.count(&mark, |request| request.method == Method::List && request.name.starts_with("full"));
-        ensure!(surveys < 8, "{surveys} surveys of the archive in three intervals");
+        self.check_idle_surveys(&mark).await?;
         same("the uploads of a corrupt state", self.count(&mark, Request::is_upload), 0)?;
         let is_stopped = rng.coin();
         *self.bucket.latency_ms.lock() = if is_stopped { INTERVAL_MS } else { LATENCY_MS };

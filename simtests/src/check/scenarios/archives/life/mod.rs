@@ -1,10 +1,12 @@
 //! A cluster that archives for several retention periods, through a sequence of lasting troubles under load.
 mod bucket;
 mod checks;
+mod copies;
 mod endings;
 mod troubles;
 
 pub use bucket::COUNTERS;
+pub use copies::play as play_copies;
 
 use crate::{
     check::scenarios::{Context, Stage},
@@ -36,6 +38,7 @@ struct Life {
     /// This member uploads besides the leader, from its next start on.
     second_uploader: Shared<Option<Slot>>,
     forces_new_cluster: Shared<bool>,
+    max_learners: Shared<usize>,
     log: Log,
     /// The acknowledged writes since the last trouble that excuses a gap or a late timestamp.
     writes: Vec<Write>,
@@ -64,7 +67,7 @@ observer! {
 pub fn play(context: &mut Context) -> Result<(), String> {
     let (members, bugs) = (*context.rng.pick(&[1, 1, 2, 2, 3]), context.bugs);
     context.in_world(members, false, async move |stage, rng| {
-        let mut life = Life::start(stage, members, bugs, rng);
+        let mut life = Life::start(stage, members, bugs, 16 << 10, rng);
         life.begin(rng).await?;
         for _ in 0..3 {
             life.suffer(rng).await?;
@@ -76,14 +79,14 @@ pub fn play(context: &mut Context) -> Result<(), String> {
 }
 
 impl Life {
-    fn start(stage: &Stage, members: usize, bugs: SeededBugs, rng: &mut Rng) -> Life {
+    fn start(stage: &Stage, members: usize, bugs: SeededBugs, part_bytes: usize, rng: &mut Rng) -> Life {
         let settings = ArchiveSettings {
             interval: Span::millis(INTERVAL_MS),
             keep: Some(Span::millis(KEEP_MS)),
             // Half the retention period caps the longer interval.
             copy_interval: Span::millis(*rng.pick(&[COPY_INTERVAL_MS, 1_000_000])),
             buffer_bytes: *rng.pick(&[SMALL_BUFFER_BYTES, 1 << 20, 1 << 20]),
-            part_bytes: 16 << 10,
+            part_bytes,
             file_bytes: BURST_BYTES,
             copy_bytes: BURST_BYTES,
             slice_entries: *rng.pick(&[1, 256]),
@@ -96,6 +99,7 @@ impl Life {
             settings,
             second_uploader: Shared::default(),
             forces_new_cluster: Shared::default(),
+            max_learners: Shared::new(1),
             log: Log::default(),
             writes: Vec::new(),
             origin_ms: stage.handle.enter(|world| wall_nanos(world, 0) - world.now()) / 1_000_000,
@@ -110,9 +114,10 @@ impl Life {
                 settings: ArchiveSettings { always: *second.lock() == Some(member), ..settings },
             }));
         });
-        let forces_new_cluster = life.forces_new_cluster.clone();
+        let (forces_new_cluster, max_learners) = (life.forces_new_cluster.clone(), life.max_learners.clone());
         stage.start(move |slot| Config {
             force_new_cluster: *forces_new_cluster.lock(),
+            max_learners: *max_learners.lock(),
             heartbeat_interval: Span::millis(200),
             bugs,
             ..Stage::config(slot, members)

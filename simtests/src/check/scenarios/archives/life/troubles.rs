@@ -197,7 +197,7 @@ impl Life {
                 let patience_ms = self.settings.stop_timeout.as_millis() - INTERVAL_MS;
                 self.wait_until("a stop", patience_ms, || handle.enter(|world| !world.is_up(leader))).await?;
                 let is_refused =
-                    self.bucket.fault.lock().as_ref().is_some_and(|fault| fault.methods == [PutFile]);
+                    self.bucket.fault.lock().as_ref().is_some_and(|fault| fault.methods[0].is_put());
                 ensure!(
                     is_refused || self.restorable()? >= applied,
                     "a stop leaves entry {applied} unarchived"

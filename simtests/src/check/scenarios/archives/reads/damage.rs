@@ -84,15 +84,21 @@ fn spoil_copy(store: &mut FaultyStore, history: &mut History, copy: Point, rng: 
                 }
                 _ => {}
             }
-            let digest = Sha256::digest(&database);
-            let hex = String::from_iter(digest.iter().map(|byte| format!("{byte:02x}")));
-            edit(memory, &part, |_| compress(Read::chain(&database[..], &digest[..])));
-            for field in [("parts", json!(1)), ("bytes", json!(database.len())), ("sha256", json!(hex))] {
-                set_field(memory, &manifest, field);
-            }
+            replace_database(memory, history, copy, &database);
         }
     }
     manifest
+}
+
+/// Gives a full copy other contents, with valid checksums.
+pub fn replace_database(memory: &Memory, history: &History, copy: Point, database: &[u8]) {
+    let (manifest, part) = (history.name.manifest(copy), history.name.part(copy, 0));
+    let digest = Sha256::digest(database);
+    let hex = String::from_iter(digest.iter().map(|byte| format!("{byte:02x}")));
+    edit(memory, &part, |_| compress(Read::chain(database, &digest[..])));
+    for field in [("parts", json!(1)), ("bytes", json!(database.len())), ("sha256", json!(hex))] {
+        set_field(memory, &manifest, field);
+    }
 }
 
 /// Damage that any object can have.

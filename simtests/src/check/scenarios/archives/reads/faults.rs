@@ -1,18 +1,23 @@
 //! Fails single calls of the object store and of the scratch file. A reader must report the failure as transient, and
 //! never mistake it for damage.
-use super::{Archive, history::CLUSTER, scans};
+use super::{
+    Archive,
+    history::{CLUSTER, History, LEASE_TTL_MIN},
+    scans,
+};
 use crate::{
     check::{archive::at_once, scenarios::same},
     world::shared::Shared,
 };
 use bytes::Bytes;
 use detcd_archive::{
-    Answer, Error, Listing, Memory, Object, Scratch, Store, StoreError, changes,
+    Answer, Error, Listing, Memory, Object, Point, Scratch, Store, StoreError, changes,
     restore::{Request, restore},
     retention::{Policy, expired},
     takeover::survey,
 };
 use detcd_core::{MemoryBudget, SeededBugs};
+use detcd_proto::Message as _;
 use detcd_runtime_sim::Rng;
 use std::{
     collections::BTreeMap,
@@ -80,6 +85,7 @@ impl Store for FaultyStore {
 
 pub struct FaultyScratch {
     written: Vec<u8>,
+    sealed_bytes: usize,
     memory: MemoryBudget,
     calls: Shared<Calls>,
 }
@@ -88,7 +94,7 @@ impl FaultyStore {
     /// A scratch file that a replay spills to after a few values.
     pub fn scratch(&self) -> FaultyScratch {
         let memory = MemoryBudget { hot: 400, ..MemoryBudget::from_limit(1 << 30) };
-        FaultyScratch { written: Vec::new(), memory, calls: self.calls.clone() }
+        FaultyScratch { written: Vec::new(), sealed_bytes: 0, memory, calls: self.calls.clone() }
     }
 }
 
@@ -108,6 +114,7 @@ impl Write for FaultyScratch {
 
 impl Scratch for FaultyScratch {
     fn seal(&mut self) -> io::Result<Bytes> {
+        self.sealed_bytes += self.written.len();
         if self.calls.lock().fails("seal") { Err(io::Error::other(INJECTED)) } else { self.written.seal() }
     }
 
@@ -193,5 +200,30 @@ pub fn check_work(archive: &Archive) -> Result<(), String> {
     )?;
     let mut roomy = FaultyScratch { memory: MemoryBudget::from_limit(1 << 30), ..store.scratch() };
     let error = at_once(restore(store, longest_restore(archive), &mut roomy)).err();
-    same("the error and the scratch files of a small restore", (error, calls("seal")), (None, 1))
+    same("the error and the scratch files of a small restore", (error, calls("seal")), (None, 1))?;
+    let (history, mut tight) = (&archive.histories[0], store.scratch());
+    at_once(restore(store, longest_restore(archive), &mut tight)).map_err(|error| error.to_string())?;
+    let changes = history.steps().iter().flat_map(|step| &step.changes);
+    let written: usize = changes.map(|change| change.record.to_kv().encoded_len()).sum();
+    let spilled = tight.sealed_bytes - roomy.sealed_bytes;
+    ensure!(spilled <= written, "a restore spills {spilled} bytes for records of {written} bytes");
+    Ok(())
+}
+
+/// Verify recognizes an equal full copy by its digest and does not load it, also if the digest takes several steps.
+pub fn check_verify_work(history: &History, rng: &mut Rng) -> Result<(), String> {
+    let (store, start) = (FaultyStore::default(), history.start());
+    let mut view = history.step(start.index).view.clone();
+    let mut keys = detcd_core::store::Store::from_keyspace(view.keyspace, SeededBugs::NONE);
+    keys.begin().put(b"large", &vec![0; if rng.permille(40) { 1 << 20 } else { 1 }], 0);
+    view.keyspace = keys.keyspace().clone();
+    for time in [1, 2] {
+        store.memory.objects().extend(history.full_copy(
+            Point { time, ..start },
+            view.clone(),
+            LEASE_TTL_MIN,
+        ));
+    }
+    let compared = scans::verified(&store, history).map(|verified| verified.copies_compared);
+    same("the compared and the loaded copies", (compared, store.calls.lock().counts["seal"]), (Ok(1), 1))
 }

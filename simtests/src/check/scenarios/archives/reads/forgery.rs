@@ -1,16 +1,19 @@
 //! Well-formed objects of another history, of a member whose state has diverged, or of another version.
 use super::{
-    damage::set_field,
+    damage::{replace_database, set_field},
     faults::FaultyStore,
     history::{History, LEASE_TTL_MIN},
     scans::verified,
 };
-use crate::check::{archive::at_once, scenarios::archives::same};
+use crate::check::{
+    archive::at_once,
+    scenarios::archives::{same, state::image},
+};
 use detcd_archive::{
     EntryFile, Error, FileName, Memory,
     restore::{Notice, Request, restore},
 };
-use detcd_core::{MemberId, SeededBugs, View, store::Store};
+use detcd_core::{MemberId, SeededBugs, View, checkpoint::Loader, store::Store};
 use detcd_proto::{etcdserverpb::AlarmMember, raftpb::EntryType};
 use detcd_runtime_sim::Rng;
 use std::sync::Arc;
@@ -33,7 +36,7 @@ pub fn check(history: &History, memory: Memory, rng: &mut Rng) -> Result<(), Str
         .keys()
         .filter(|later| **later > name)
         .map(|name| (*name, history.file(name.first, name.last.index)));
-    let problem = match rng.below(12) {
+    let problem = match rng.below(13) {
         0 => {
             (file.before, restored) = (history.step(name.first).link, Err(Some(name.first - 1)));
             Some("are of different histories")
@@ -73,6 +76,13 @@ pub fn check(history: &History, memory: Memory, rng: &mut Rng) -> Result<(), Str
                 replace(name, EntryFile { lease_ttl_min: file.lease_ttl_min, ..later })
             });
             None
+        }
+        7 => {
+            let mut database = image(view, &History::position(copy.index));
+            database[*rng.pick(&[0, 8192])..].fill(7);
+            replace_database(&memory, history, copy, &database);
+            let damage = Loader::new(database.len() as u64, SeededBugs::NONE).feed_all(&database).err();
+            damage.map(|damage| damage.reason)
         }
         _ => {
             let problem = diverge(&mut view, rng);

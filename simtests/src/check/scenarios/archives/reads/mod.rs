@@ -37,6 +37,7 @@ pub fn play(context: &mut Context) -> Result<(), String> {
     restores::check_foreign_cluster(&whole)?;
     scans::check_rival_chains(&whole.histories[0], rng)?;
     faults::check_work(&whole)?;
+    faults::check_verify_work(&whole.histories[0], rng)?;
     faults::check_memory_limit(&whole, rng)?;
 
     let littered = whole.copy();

@@ -49,7 +49,11 @@ pub fn check(archive: &Archive, context: &mut Context) -> Result<(), String> {
 
 fn draw(archive: &Archive, rng: &mut Rng) -> Request {
     let history = rng.pick(&archive.histories);
-    let point = if rng.permille(200) { history.end() } else { rng.pick(history.steps()).point };
+    let point = match rng.below(10) {
+        0 | 1 => history.end(),
+        2 | 3 => rng.pick(&archive.histories).start(),
+        _ => rng.pick(history.steps()).point,
+    };
     let beyond = rng.below(2);
     let target = match rng.below(7) {
         0 => Target::Newest,
