@@ -14,7 +14,7 @@ use detcd_core::Limits;
 use detcd_runtime_sim::Rng;
 
 /// Entry files fall due between the parts of a full copy.
-const SLOW_LATENCY_MS: u64 = 40;
+const SLOW_LATENCY_MS: u64 = INTERVAL_MS + 20;
 
 pub fn play(context: &mut Context) -> Result<(), String> {
     let (members, bugs) = (*context.rng.pick(&[1, 1, 1, 1, 1, 2]), context.bugs);
@@ -54,7 +54,9 @@ impl Life {
             self.wait_until("a transfer", PATIENCE_MS, || !self.status(leader).is_uploader).await?;
             let deposed = self.mark();
             self.stage.sleep_ms(5 * SLOW_LATENCY_MS).await;
-            let parts = self.count(&deposed, |request| request.by.0 == leader && request.method == PutPart);
+            let parts = self.count(&deposed, |request| {
+                request.by.0 == leader && matches!(request.method, PutPart | PutManifest)
+            });
             ensure!(parts <= 1, "a former leader uploads {parts} parts of a rival chain");
             return Ok(());
         }
@@ -68,7 +70,7 @@ impl Life {
         if rng.permille(300) {
             return self.hand_over(Handover::Stop).await;
         }
-        self.stage.sleep_ms(12 * INTERVAL_MS).await;
+        self.stage.sleep_ms(14 * SLOW_LATENCY_MS).await;
         ensure!(
             self.chains()?.iter().all(|chain| chain.stretches().len() <= 1),
             "a full copy overtakes its entries"
