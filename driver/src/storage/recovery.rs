@@ -25,6 +25,7 @@ use detcd_core::{
     replica::{RecoveredData, RestoredState},
     wal::{self, CheckpointPosition, Reader, ReplayedWal, SegmentName, contiguous_segments},
 };
+use detcd_proto::raftpb::HardState;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -58,32 +59,23 @@ pub async fn recover<R: Runtime>(
     // needed only if that checkpoint is corrupt.
     let names = disk.list(files::SNAP_DIR).await.map_err(io_fault("listing", files::SNAP_DIR))?;
     let mut assumed_index = names.iter().filter_map(|name| snap::parse_image_name(name)).max();
-    let (wal, checkpoint, mut open, end) = loop {
+    let (wal, checkpoint, mut wal_files) = loop {
         let from = assumed_index.map_or(0, |index| index.saturating_sub(config.snapshot_catchup_entries));
         let (mut wal, open, end) =
             read_wal(disk, kept, Reader::new(config.bugs).keep_entries_from(from)).await?;
+        let mut wal_files = WalFiles { segments: kept, from, open, end, has_backup: broken.contains(&last) };
         if let CheckpointLookup::Start(checkpoint) =
-            load_checkpoint(rt, &mut wal, assumed_index.take().filter(|_| from > 0), config).await?
+            load_checkpoint(rt, &mut wal, &mut wal_files, assumed_index.take().filter(|_| from > 0), config)
+                .await?
         {
-            break (wal, checkpoint.map(|checkpoint| *checkpoint), open, end);
+            break (wal, checkpoint.map(|checkpoint| *checkpoint), wal_files);
         }
     };
 
-    let (tail, name) = (wal.tail, segment_path(last));
-    if tail.trailing_bytes > 0 && !config.bugs.has(SeededBug::WalTailNotZeroed) {
-        // Truncate the tail: a record appended after a torn record could not be read back.
-        if tail.is_torn {
-            let line =
-                Line::new("repairing").with("path", name.as_str()).with("good-bytes", tail.valid_bytes);
-            rt.log(Level::Warn, line);
-            back_up_torn_segment(rt, &name, &end, broken.contains(&last)).await;
-        }
-        open.file.truncate(tail.valid_bytes).await.map_err(io_fault("cutting", &name))?;
-        open.length = tail.valid_bytes;
-        if tail.is_torn {
-            rt.log(Level::Info, Line::new("repaired").with("path", name.as_str()));
-        }
+    if !config.bugs.has(SeededBug::WalTailNotZeroed) {
+        wal_files.truncate_tail(rt, wal.tail).await?;
     }
+    let (mut open, name) = (wal_files.open, segment_path(last));
     // If only the process crashed, the WAL may have records that are in the page cache but were never fsynced. Make
     // them durable before relying on them.
     open.file.sync().await.map_err(io_fault("syncing", &name))?;
@@ -98,6 +90,62 @@ pub async fn recover<R: Runtime>(
         remove(rt, &files::broken_path(&segment_path(segment))).await?;
     }
     Ok(Some((RecoveredData { checkpoint, wal }, open)))
+}
+
+/// The files of a replayed WAL.
+struct WalFiles<'a, F> {
+    segments: &'a [SegmentName],
+    /// The replay skipped the entries before this index.
+    from: u64,
+    /// The last segment, its bytes, and whether an earlier repair left a backup of it.
+    open: OpenSegment<F>,
+    end: Bytes,
+    has_backup: bool,
+}
+
+impl<F: File> WalFiles<'_, F> {
+    /// A record appended after a torn record could not be read back.
+    async fn truncate_tail<R: Runtime>(&mut self, rt: &R, tail: wal::WalTail) -> Result<(), Fault> {
+        if tail.trailing_bytes == 0 {
+            return Ok(());
+        }
+        let name = segment_path(tail.segment);
+        if tail.is_torn {
+            let line =
+                Line::new("repairing").with("path", name.as_str()).with("good-bytes", tail.valid_bytes);
+            rt.log(Level::Warn, line);
+            back_up_torn_segment(rt, &name, &self.end, self.has_backup).await;
+        }
+        self.open.file.truncate(tail.valid_bytes).await.map_err(io_fault("cutting", &name))?;
+        self.open.length = tail.valid_bytes;
+        if tail.is_torn {
+            rt.log(Level::Info, Line::new("repaired").with("path", name.as_str()));
+        }
+        Ok(())
+    }
+
+    /// Appends a hard state with a commit index beyond the log, by which every start detects the lost tail.
+    async fn record_lost_tail<R: Runtime<Disk: Disk<File = F>>>(
+        &mut self,
+        rt: &R,
+        wal: &mut ReplayedWal,
+        commit: u64,
+        config: &Config,
+    ) -> Result<(), Fault> {
+        self.truncate_tail(rt, wal.tail).await?;
+        let mut writer = wal::Writer::resume(wal, config.segment_bytes);
+        writer.save(&[], Some(&HardState { commit, ..wal.hard_state }));
+        let (segment, bytes) = writer.take_write().expect("a hard state was saved");
+        let (name, file) = (segment_path(segment), &mut self.open.file);
+        // Replay takes a hole before a later write for corruption, so the earlier writes must be durable first.
+        file.sync().await.map_err(io_fault("syncing", &name))?;
+        file.append(bytes).await.map_err(io_fault("recording lost entries in", &name))?;
+        file.sync().await.map_err(io_fault("syncing", &name))?;
+        // The replay drops uncommitted entries, which the lost writes may have overwritten.
+        let reader = Reader::new(config.bugs).keep_entries_from(self.from);
+        (*wal, self.open, self.end) = read_wal(rt.disk(), self.segments, reader).await?;
+        Ok(())
+    }
 }
 
 /// Replays the WAL. Also returns its last segment and that segment's bytes. Entry payloads point into the mmapped
@@ -167,6 +215,7 @@ async fn back_up_torn_segment<R: Runtime>(rt: &R, name: &str, segment: &Bytes, h
 async fn load_checkpoint<R: Runtime>(
     rt: &R,
     wal: &mut ReplayedWal,
+    wal_files: &mut WalFiles<'_, <R::Disk as Disk>::File>,
     assumed_index: Option<u64>,
     config: &Config,
 ) -> Result<CheckpointLookup, Fault> {
@@ -293,7 +342,10 @@ async fn load_checkpoint<R: Runtime>(
         if config.force_new_cluster || members_in_wal(wal) == [config.me.id] {
             return Err(recovery_errors::lost_tail_error(wal, last_applied.index));
         }
-        wal.lost_upto_index = wal.lost_upto_index.max(last_applied.index);
+        // The copy is moved aside below, so the WAL must take over as the evidence.
+        if last_applied.index > wal.hard_state.commit {
+            wal_files.record_lost_tail(rt, wal, last_applied.index, config).await?;
+        }
     }
     let disposition = backend.map(|backend| {
         let has_image = |index| {

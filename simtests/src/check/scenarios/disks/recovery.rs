@@ -194,7 +194,9 @@ impl Case {
             return if self.are_images_unreadable { Ok(()) } else { restart(bench).await };
         }
         let acked = if let ShutdownCopy(index) = self.backend { index } else { self.wal.commit() };
-        let abstains = bench.logged(&format!("the log ends before the commit index commit={acked} ")) > 0;
+        let knows_loss =
+            || bench.logged(&format!("the log ends before the commit index commit={acked} ")) > 0;
+        let abstains = knows_loss();
         same("the member knows that it has lost entries", abstains, end < acked)?;
         if start.is_none() {
             bench.stage.count("boot-files: only the leader has the state");
@@ -205,13 +207,16 @@ impl Case {
             return same("the applied index", update.raft_status.applied, 0);
         }
         history.check(end, &update.view, &update.log_position)?;
-        if rng.below(8) == 0 && !self.are_images_unreadable {
+        if (rng.below(8) == 0 || abstains) && !self.are_images_unreadable {
             if history.voters(end).len() == 1 && !abstains && revision > 2 {
                 bench
                     .until("an automatic compaction", async || bench.node().latest().tally.compactions > 0)
                     .await?;
             }
             restart(bench).await?;
+            // The first start may have turned `db` into a checkpoint with the lost entries.
+            let is_short = abstains && bench.node().latest().raft_status.applied < acked;
+            same("a second start knows of lost entries", knows_loss(), is_short)?;
         }
         Ok(())
     }
