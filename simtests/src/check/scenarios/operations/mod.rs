@@ -2,6 +2,7 @@
 
 mod clients;
 mod cluster;
+mod event_loop;
 mod fault;
 mod lasting_faults;
 mod links;
@@ -15,6 +16,7 @@ use super::{Scenario, same};
 pub const SCENARIOS: &[Scenario] = &[
     lasting_faults::SCENARIO,
     planned_stop::SCENARIO,
+    event_loop::SCENARIO,
     peer_requests::SCENARIO,
     links::SCENARIO,
     quorums::SCENARIO,

@@ -4,8 +4,11 @@ mod housekeeping;
 mod lease_timers;
 mod machine;
 mod membership;
+mod overload;
 mod pacing;
 mod requests;
+mod restarts;
+mod solo;
 mod storage;
 mod workload;
 
@@ -18,6 +21,20 @@ pub const SCENARIOS: &[Scenario] = &[
         share: 10,
         expected: &[],
         play: workload::play,
+    },
+    Scenario {
+        name: "replica-restarts",
+        rule: "across restarts and snapshots, a follower has every entry that it acknowledged, or does not vote",
+        share: 25,
+        expected: &[],
+        play: restarts::play,
+    },
+    Scenario {
+        name: "replica-overload",
+        rule: "a backlog of writes starves no renewal, large request or relocation, and the member begins to serve",
+        share: 25,
+        expected: &[],
+        play: overload::play,
     },
     Scenario {
         name: "lease-timers",

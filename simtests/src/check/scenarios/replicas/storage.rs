@@ -9,7 +9,7 @@ use detcd_proto::raftpb::{Entry, MessageType};
 use std::{collections::BTreeSet, mem, sync::Arc};
 
 /// The replica counts a segment's header one write before it emits the header.
-const SEGMENT_HEADER_BYTES_MAX: u64 = 400;
+pub const SEGMENT_HEADER_BYTES_MAX: u64 = 400;
 
 /// The accounts of one state. A snapshot from the leader replaces them.
 #[derive(Default)]
