@@ -186,6 +186,7 @@ mod tests {
             entries: entries.map(|index| Entry { term: 1, index, ..Entry::default() }).collect(),
             gap: None,
             lost_upto_index: 0,
+            purgeable_marks: Default::default(),
             snapshots: marks.iter().map(mark).collect(),
             restored_snapshot: None,
             learner_limits: Vec::new(),

@@ -93,6 +93,8 @@ impl Reader {
     ) -> Result<(), Damage> {
         let (mut end_offset, mut write_start_min, mut is_torn) = (0, 0, false);
         (self.records_in_segment, self.is_first_segment) = (0, name.seq == 0);
+        let earlier_marks = self.wal.snapshots.iter().map(|mark| mark.index);
+        self.wal.purgeable_marks.extend(earlier_marks.filter(|index| *index >= name.first_index));
         loop {
             let reason = match decode(end_offset) {
                 Frame::Record { record, next, stamp } => match self.verify_and_apply_record(record) {
@@ -300,6 +302,7 @@ impl Reader {
                 self.wal.entries.truncate(mark.index.saturating_sub(first.index) as usize);
             }
         }
+        self.wal.purgeable_marks.remove(&mark.index);
         self.wal.snapshots.push(mark);
     }
 

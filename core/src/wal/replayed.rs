@@ -5,7 +5,7 @@ use super::{
     damage::{Damage, DamageReason},
     frame::WriteStamp,
 };
-use alloc::vec::Vec;
+use alloc::{collections::BTreeSet, vec::Vec};
 use detcd_proto::{etcdserverpb::Metadata, raftpb, walpb};
 
 /// The term of the entries that bootstrap a cluster. The first leader is elected in a later term, so this term has no
@@ -27,6 +27,9 @@ pub struct ReplayedWal {
     pub lost_upto_index: u64,
     /// The checkpoint marks (etcd's snapshot records) in write order. A new WAL starts with a mark at index 0.
     pub snapshots: Vec<walpb::Snapshot>,
+    /// The indexes of the marks that a purge up to their own index would remove. Segment names fall below older marks
+    /// while a member that lost its state refills its log.
+    pub purgeable_marks: BTreeSet<u64>,
     /// The position of the snapshot, if the cluster was created by `snapshot restore`. The entries up to it only add
     /// the members; the data is in the snapshot.
     pub restored_snapshot: Option<CheckpointPosition>,
