@@ -50,7 +50,7 @@ struct BootState {
     /// Index and term of the entry before `entries`.
     base: (u64, u64),
     entries: Vec<raftpb::Entry>,
-    /// Whether the WAL must be created, or bootstrap entries written, before this member participates in Raft.
+    /// Whether the WAL must be created, or bootstrap entries or a mark written, before this member participates in Raft.
     is_bootstrapping: bool,
     /// The number of trailing `entries` that are not durable yet.
     unwritten_count: usize,
@@ -82,8 +82,14 @@ impl BootState {
         let metadata = &wal.metadata;
         assert_eq!(metadata.node_id, config.me.id.0, "the log is this member's");
         assert_eq!(metadata.cluster_id, config.cluster_id.0, "the log is this cluster's");
-        let writer = wal::Writer::resume(&wal, config.segment_bytes);
+        let mut writer = wal::Writer::resume(&wal, config.segment_bytes);
         let newest = checkpoint.as_ref().map(|restored| (restored.log_position.index, restored.bytes));
+        // The WAL is unusable without the mark of the checkpoint that it continues, so repeat a mark that is at risk.
+        let at_risk = newest.map(|(index, _)| index).filter(|index| wal.purgeable_marks.contains(index));
+        let repeated_mark = wal.snapshots.iter().rfind(|mark| Some(mark.index) == at_risk);
+        if let Some(mark) = repeated_mark {
+            writer.mark_checkpoint(mark);
+        }
         let restored_snapshot_index = restored_snapshot_index(config, &wal, checkpoint.as_ref());
         let (mut state, log_position, storage) = match checkpoint {
             Some(RestoredState { view, log_position, .. }) => {
@@ -112,7 +118,7 @@ impl BootState {
             hard_state: wal.hard_state,
             base,
             entries,
-            is_bootstrapping: false,
+            is_bootstrapping: repeated_mark.is_some(),
             unwritten_count: 0,
             lost_tail_index: wal.lost_upto_index,
         };
@@ -127,7 +133,7 @@ impl BootState {
                 state,
                 entries,
             );
-            boot_state.is_bootstrapping = boot_state.unwritten_count > 0;
+            boot_state.is_bootstrapping |= boot_state.unwritten_count > 0;
         }
         boot_state
     }

@@ -163,7 +163,9 @@ impl Script {
         let bytes =
             self.entries(checkpoint, last).flat_map(|entry| &entry.data).map(|data| data.len() as u64);
         self.life = Life { started_at: self.solo.now, wal_bytes: [bytes.sum(), 0], ..Life::default() };
-        self.turn(None, rng)
+        self.turn(None, rng)?;
+        // A replica that writes at boot takes no part until the write is durable.
+        self.fsync(rng)
     }
 
     fn turn(&mut self, input: Option<Input>, rng: &mut Rng) -> Checked {
