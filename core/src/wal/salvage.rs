@@ -153,11 +153,20 @@ impl<'a> ScannedWal<'a> {
                     classify_unverified(run, &kept_entries, self.base.start.index, commit)
                 }
             };
-            if kind == UnusedReason::Unverified {
-                damages.extend(run.damages.iter().cloned());
+            let start @ SegmentPosition { segment, offset } = run.first().position;
+            // Usually the preceding run reports the damage around an ignored run. At the start of a segment there is none.
+            match (kind, offset) {
+                (UnusedReason::Unverified, _) | (UnusedReason::Stale, 0) => {
+                    damages.extend(run.damages.iter().cloned())
+                }
+                (UnusedReason::Foreign, 0)
+                    if self.damages.iter().all(|it| it.segment != self.segments[segment].0) =>
+                {
+                    damages.push(self.damage_at(start, DamageReason::MetadataConflict));
+                }
+                _ => {}
             }
             let indices = || run.entries().map(|entry| entry.index);
-            let SegmentPosition { segment, offset } = run.first().position;
             let indices = indices().min().zip(indices().max()).map(|(first, last)| first..=last);
             unused_runs.push(UnusedRun {
                 kind,
