@@ -4,7 +4,7 @@ use super::{
     subject::{ELECTION, HEARTBEAT, Subject, TERM, message},
 };
 use detcd_core::Span;
-use detcd_proto::raftpb::{Message, MessageType as Type};
+use detcd_proto::raftpb::{EntryType, Message, MessageType as Type};
 use detcd_runtime_sim::Rng;
 
 /// Raft paper §5.2 and §5.4.1; Ongaro's thesis §4.2.3 and §9.6.
@@ -41,6 +41,21 @@ pub fn vote(mut voter: Subject, rng: &mut Rng) -> Checked {
     voter.persist_all();
     let responses = Vec::from_iter(voter.flush().iter().map(|response| !response.reject));
     same("the granted votes", responses, Vec::from_iter((is_heard && !is_overtaken).then_some(grants)))
+}
+
+/// Nothing that was queued for a leader is sent after the member has given up on that leader.
+pub fn lose_leader(mut member: Subject) -> Checked {
+    member.persist_all();
+    same("a proposal", member.raft.propose(EntryType::EntryNormal, "entry".into()), Ok(()))?;
+    member.raft.forget_leader();
+    member.flush();
+    member.step(message(Type::MsgHeartbeat, 2, TERM));
+    ensure!(member.flush().iter().all(|it| it.r#type() != Type::MsgProp), "a proposal is forwarded late");
+    member.step(message(Type::MsgHeartbeat, 3, TERM + 1));
+    member.step(message(Type::MsgTimeoutNow, 3, TERM + 1));
+    member.persist_all();
+    ensure!(member.flush().iter().all(|it| it.term == member.raft.term()), "a message outlives its term");
+    Ok(())
 }
 
 /// A member campaigns when its timer fires, and not again before its vote is durable. Either way it has no live leader.

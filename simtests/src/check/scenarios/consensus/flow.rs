@@ -48,8 +48,17 @@ impl Peer {
         let PeerStatus { mode, matched, next, .. } = self.progress(subject);
         let (base, last) = (subject.raft.base().0, subject.raft.last_index());
         let any = rng.below(next);
-        let index =
-            last.min(*rng.pick(&[matched, next - 1, next - 1, next - 1, next, self.probe_end, base, any]));
+        let index = last.min(*rng.pick(&[
+            matched,
+            next - 1,
+            next - 1,
+            next - 1,
+            next,
+            self.probe_end,
+            base,
+            any,
+            last,
+        ]));
         let response = Message { index, ..message(Type::MsgAppResp, self.id, TERM) };
         let (mut expected, is_probing) = ((mode, matched, next), matches!(mode, Probe { .. }));
         match rng.weighted(&[3, 3, 2]) {

@@ -126,6 +126,7 @@ impl Model {
             _ => {
                 let knows_members = self.applied >= subject.raft.base().0 && self.next_change() > self.commit;
                 election::campaign(subject.clone(), knows_members, rng)?;
+                election::lose_leader(subject.clone())?;
                 election::vote(subject.clone(), rng)?;
             }
         }

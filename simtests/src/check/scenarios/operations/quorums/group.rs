@@ -9,7 +9,7 @@ use detcd_core::{
 };
 use detcd_proto::{
     Message as _,
-    raftpb::{ConfChangeV2, Entry, EntryType, HardState},
+    raftpb::{ConfChangeV2, Entry, EntryType, HardState, MessageType},
 };
 
 pub const HEARTBEAT: Span = Span::millis(1);
@@ -28,9 +28,10 @@ impl Group {
     /// The members `ahead` have one entry more.
     pub fn new(model: Model, ahead: &Ids, pre_vote: bool, bugs: SeededBugs) -> Group {
         let (index, term) = BASE;
-        // A snapshot need not list the voters in order.
+        // A snapshot need not list the voters in order, or only once.
         let mut conf_state = model.conf_state();
         conf_state.voters.reverse();
+        conf_state.voters.extend(conf_state.voters.first().copied());
         let setup = |id| RaftSetup {
             id: MemberId(id),
             conf_state: conf_state.clone(),
@@ -67,7 +68,11 @@ impl Group {
         for _ in 0..ROUNDS_MAX {
             for id in std::mem::take(&mut busy) {
                 busy.extend(take_turn(self.raft(id), now)?.then_some(id));
+                let mut asked = Ids::new();
                 for message in Vec::from_iter(self.raft(id).take_messages()) {
+                    let is_request =
+                        matches!(message.r#type(), MessageType::MsgVote | MessageType::MsgPreVote);
+                    ensure!(!is_request || asked.insert(message.to), "a voter is asked twice");
                     if connected.contains(&message.to) {
                         busy.insert(message.to);
                         self.raft(message.to).step(now, MemberId(id), message);

@@ -5,7 +5,7 @@ mod model;
 
 use super::{Checked, same};
 use crate::check::scenarios::{Context, Scenario};
-use detcd_core::{ClientError, MemberId, SeededBugs, Span, raft::RoleKind};
+use detcd_core::{ClientError, MemberId, Note, SeededBugs, Span, raft::RoleKind};
 use detcd_proto::{
     Message as _,
     raftpb::{ConfChangeV2, EntryType, Message, MessageType, SnapshotMetadata},
@@ -34,14 +34,19 @@ fn play(context: &mut Context) -> Checked {
     Ok(())
 }
 
-/// A committed change that is not allowed leaves the configuration as it is.
+/// A committed change that is not allowed is logged, and leaves the configuration as it is.
 fn apply_changes(bugs: SeededBugs, rng: &mut Rng) -> Checked {
     let mut group = Group::new(Model::default(), &Ids::new(), true, bugs);
     for _ in 0..40 {
         let (change, now) = (draw_change(rng), group.now);
-        group.model = group.model.after(&change).unwrap_or(group.model);
+        let next = group.model.after(&change);
+        let is_allowed = next.is_some();
+        group.model = next.unwrap_or(group.model);
         same("the configuration", group.raft(1).apply_conf_change(now, &change), group.model.conf_state())
             .map_err(|why| format!("{why}, after {change:?}"))?;
+        let is_logged =
+            group.raft(1).take_notes().iter().any(|note| matches!(note, Note::MessageRefused { .. }));
+        same("a change is logged as refused", is_logged, !is_allowed)?;
     }
     same("the base of the log", group.raft(1).base(), BASE)
 }
