@@ -3,6 +3,7 @@ use super::{
     damage::damage,
     history::generate,
     oracle::{Written, check_ranges},
+    start::check_truncation,
 };
 use bytes::Bytes;
 use detcd_core::{
@@ -47,6 +48,7 @@ pub fn check_generated(seed: u64, bugs: SeededBugs) -> Result<SalvageAnalysis, S
     let shown = SalvageAnalysis { kept_entries: Vec::new(), ..found.clone() };
     written
         .judge(&damaged, start, &found)
+        .and_then(|()| check_truncation(&damaged, bugs))
         .and_then(|()| check_unverified(&segments, &base, &found, bugs))
         .and_then(|()| if start.index == 0 { check_state(&segments, options, &found) } else { Ok(()) })
         .map_err(|why| format!("seed {seed}: {story}: {why}; {shown:?}"))?;

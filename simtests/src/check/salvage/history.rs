@@ -8,7 +8,7 @@ use detcd_core::{
 use detcd_proto::{
     Message as _,
     etcdserverpb::{InternalRaftRequest, Metadata, PutRequest, RequestHeader},
-    raftpb::{ConfChange, ConfState, Entry, EntryType, HardState},
+    raftpb::{ConfChange, ConfChangeSingle, ConfChangeV2, ConfState, Entry, EntryType, HardState},
     walpb,
 };
 
@@ -16,30 +16,49 @@ pub type Segments = Vec<(SegmentName, Vec<u8>)>;
 
 /// `members` begins with the owner.
 pub fn generate(rng: &mut Rng, cluster_id: u64, members: &[u64], steps: u64, segment_bytes: u64) -> Segments {
-    let mut member = Member {
-        writer: Writer::create(&Metadata { node_id: members[0], cluster_id }, segment_bytes),
-        next_ids: members.iter().map(|id| first_id(rng, *id)).collect(),
-        rng,
-        members,
-        segments: Vec::new(),
-        state: HardState { term: 1, vote: 0, commit: members.len() as u64 },
-        terms: vec![0],
-        tail: Vec::new(),
-        replaced: Vec::new(),
-    };
-    member.found();
+    let mut member = Member::new(rng, cluster_id, members, segment_bytes);
+    member.found(Founding::Plain);
     member.elect();
     for _ in 0..steps {
         match member.rng.below(40) {
             0..3 => member.elect(),
             3 => member.mark(member.state.commit),
             4 if members.len() > 1 => member.install(),
-            5 => {
-                let restarted = member.rng.below(members.len() as u64) as usize;
-                member.next_ids[restarted] = first_id(member.rng, members[restarted]);
-            }
+            5 => member.restart_proposer(),
             _ => member.append(),
         }
+    }
+    member.segments
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Founding {
+    Plain,
+    /// By `snapshot restore`.
+    Restored,
+    /// The other members are added by `ConfChangeV2`.
+    Joint,
+}
+
+/// A short WAL in which many writes change the leader.
+pub fn generate_turbulent(rng: &mut Rng, members: &[u64], founding: Founding) -> Segments {
+    let segment_bytes = if rng.below(2) == 0 { u64::MAX } else { 300 << rng.below(3) };
+    let mut member = Member::new(rng, 9, members, segment_bytes);
+    member.found(founding);
+    member.elect();
+    for _ in 0..14 {
+        match member.rng.below(16) {
+            0..6 => member.elect(),
+            6 => member.mark(member.state.commit),
+            7 if members.len() > 1 => member.install(),
+            8 => member.restart_proposer(),
+            _ => member.append(),
+        }
+    }
+    // More than a block of hard states, as from a member that campaigns in vain.
+    for _ in 0..if member.rng.below(24) == 0 { 150 } else { 0 } {
+        member.state.term += 1;
+        member.write(&[], true);
     }
     member.segments
 }
@@ -62,14 +81,42 @@ struct Member<'a> {
     replaced: Vec<Entry>,
 }
 
-impl Member<'_> {
-    fn found(&mut self) {
+impl<'a> Member<'a> {
+    fn new(rng: &'a mut Rng, cluster_id: u64, members: &'a [u64], segment_bytes: u64) -> Member<'a> {
+        Member {
+            writer: Writer::create(&Metadata { node_id: members[0], cluster_id }, segment_bytes),
+            next_ids: members.iter().map(|id| first_id(rng, *id)).collect(),
+            rng,
+            members,
+            segments: Vec::new(),
+            state: HardState { term: 1, vote: 0, commit: members.len() as u64 },
+            terms: vec![0],
+            tail: Vec::new(),
+            replaced: Vec::new(),
+        }
+    }
+
+    fn restart_proposer(&mut self) {
+        let restarted = self.rng.below(self.members.len() as u64) as usize;
+        self.next_ids[restarted] = first_id(self.rng, self.members[restarted]);
+    }
+
+    fn found(&mut self, founding: Founding) {
+        self.state.vote = if founding == Founding::Restored { self.members[0] } else { 0 };
         let entries = self.members.iter().zip(1..).map(|(&node_id, index)| {
             let context =
                 format!(r#"{{"id":{node_id},"peerURLs":["http://m{index}:2380"],"name":"m{index}"}}"#);
             let change = ConfChange { node_id, context: Some(context.into()), ..ConfChange::default() };
-            let data = Some(change.encode_to_vec().into());
-            Entry { r#type: EntryType::EntryConfChange as i32, term: 1, index, data }
+            let (kind, data) = if founding == Founding::Joint && index > 1 {
+                let changes = vec![ConfChangeSingle { r#type: change.r#type, node_id }];
+                (
+                    EntryType::EntryConfChangeV2,
+                    ConfChangeV2 { changes, ..ConfChangeV2::default() }.encode_to_vec(),
+                )
+            } else {
+                (EntryType::EntryConfChange, change.encode_to_vec())
+            };
+            Entry { r#type: kind as i32, term: 1, index, data: Some(data.into()) }
         });
         self.write(&entries.collect::<Vec<_>>(), true);
     }

@@ -10,15 +10,21 @@ macro_rules! require {
     };
 }
 
+mod account;
 mod damage;
+mod frame;
 mod generated;
 mod history;
+mod holes;
 mod oracle;
+mod proofs;
 mod single_faults;
+mod start;
 #[cfg(test)]
 mod tests;
 
 pub use generated::check_generated;
+pub use holes::check_holes;
 pub use single_faults::check_single_faults;
 
 use self::{history::Segments, oracle::Written};

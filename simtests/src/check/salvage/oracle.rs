@@ -1,6 +1,9 @@
 //! Judges the account that salvage gives of a damaged WAL. It knows the WAL as it was written, and shares no code with
 //! salvage.
-use super::history::Segments;
+use super::{
+    frame::{Content, Frame},
+    history::Segments,
+};
 use detcd_core::wal::{CheckpointPosition, SalvageAnalysis, UnusedReason, WalEnd};
 use detcd_proto::{
     Message as _,
@@ -19,32 +22,6 @@ pub struct Written {
     pub segments: Segments,
     pub owner: Metadata,
     pub frames: Vec<Frame>,
-}
-
-pub struct Frame {
-    pub segment: usize,
-    /// The length word and the record, without padding.
-    pub bytes: Range<usize>,
-    pub content: Content,
-    /// The request ID of an entry without the low bits of its counter.
-    pub process: Option<u64>,
-}
-
-impl Frame {
-    pub fn entry(&self) -> Option<&Entry> {
-        if let Content::Entry(entry) = &self.content { Some(entry) } else { None }
-    }
-
-    pub fn state(&self) -> Option<&HardState> {
-        if let Content::State(state) = &self.content { Some(state) } else { None }
-    }
-}
-
-pub enum Content {
-    Entry(Entry),
-    State(HardState),
-    Mark(walpb::Snapshot),
-    Header,
 }
 
 pub type Log<'a> = BTreeMap<u64, &'a Entry>;
@@ -102,9 +79,7 @@ impl Written {
     }
 
     pub fn marks(&self) -> impl Iterator<Item = &walpb::Snapshot> {
-        self.frames
-            .iter()
-            .filter_map(|frame| if let Content::Mark(mark) = &frame.content { Some(mark) } else { None })
+        self.frames.iter().filter_map(Frame::mark)
     }
 
     /// The frames that replace entries.

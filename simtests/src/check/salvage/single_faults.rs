@@ -1,18 +1,17 @@
 //! One fault at a time in a generated WAL. The outcome is then exact (docs/reference/formats/wal.md), so salvage must
 //! neither lose nor suspect more than it has to.
 use super::{
+    account::{analyze, classify_unlinked, is_unharmed, places, summary},
     damage::{BLOCK, below, part, put},
+    frame::{Content, Frame},
     generated::unstamp,
     history::{Segments, generate},
-    oracle::{Content, Frame, Log, Written, apply},
+    oracle::{Log, Written, apply},
+    start::{check_truncation, start},
 };
-use bytes::Bytes;
 use detcd_core::{
     Rng, SeededBugs,
-    wal::{
-        CheckpointPosition, Damage, Reader, SalvageAnalysis, SalvageBase, UnusedReason, WalEnd,
-        salvage_analysis,
-    },
+    wal::{SalvageAnalysis, UnusedReason, WalEnd},
 };
 use detcd_proto::raftpb::Entry;
 use detcd_runtime_sim::disk::SECTOR;
@@ -50,6 +49,8 @@ pub fn check_single_faults(rng: &mut Rng, bugs: SeededBugs) -> Result<(), String
     let mut log = Log::new();
     sample.wal.frames.iter().for_each(|frame| drop(apply(&mut log, frame)));
     require!(sample.salvage(&Vec::new(), 0).end == WalEnd::NoWal, "salvage finds a WAL without segments");
+    sample.overwrite_header(rng)?;
+    sample.append_copy(&intact, &log, rng)?;
     for _ in 0..6 {
         sample.flip_bit(&intact, rng)?;
         sample.tear(rng)?;
@@ -59,62 +60,82 @@ pub fn check_single_faults(rng: &mut Rng, bugs: SeededBugs) -> Result<(), String
     Ok(())
 }
 
-fn places(damages: &[Damage]) -> Vec<(usize, usize)> {
-    damages.iter().map(|damage| (damage.segment.seq as usize, damage.offset as usize)).collect()
-}
-
-fn summary(account: &SalvageAnalysis) -> String {
-    format!("{:?}", SalvageAnalysis { kept_entries: Vec::new(), ..account.clone() })
-}
-
-/// Whether `found` reports no damage and the same log as `intact`.
-fn is_unharmed(found: &SalvageAnalysis, intact: &SalvageAnalysis) -> bool {
-    let [one, other] =
-        [found, intact].map(|it| (it.owner, it.commit, &it.kept_entries, &it.lost_ranges, &it.superseded));
-    one == other && found.end == WalEnd::Intact && found.damages.is_empty()
-}
-
 impl Sample {
     /// Starts from the checkpoint with this number; number 0 is the empty state.
     fn salvage(&self, segments: &Segments, checkpoint: usize) -> SalvageAnalysis {
-        let mark = self.wal.marks().nth(checkpoint).cloned().unwrap_or_default();
-        let (start, voters) = (
-            CheckpointPosition { index: mark.index, term: mark.term },
-            mark.conf_state.unwrap_or_default().voters,
-        );
-        let segments =
-            Vec::from_iter(segments.iter().map(|(name, bytes)| (*name, Bytes::from(bytes.clone()))));
-        salvage_analysis(
-            &segments,
-            &SalvageBase { start, members: voters.clone(), voters, snapshot_name_index: 0 },
-            false,
-            self.bugs,
-        )
+        analyze(segments, &self.wal.marks().nth(checkpoint).cloned().unwrap_or_default(), self.bugs)
     }
 
-    /// The offset at which a starting member finds a torn write, if any.
-    fn start(&self, segments: &Segments) -> Result<Option<usize>, Damage> {
-        let mut reader = Reader::new(self.bugs);
-        for (name, bytes) in segments {
-            reader.read_segment(*name, bytes, name.seq + 1 == segments.len() as u64)?;
+    /// A copy of any frames after the zeros that end the WAL changes nothing.
+    fn append_copy(&self, intact: &SalvageAnalysis, log: &Log, rng: &mut Rng) -> Result<(), String> {
+        let (frames, mut segments) = (&self.wal.frames, self.wal.segments.clone());
+        let copied = &frames[frames.len() - 2 - below(rng, 12)..];
+        let copied = &copied[..2 + below(rng, copied.len() - 1)];
+        let ((segment, from), (_, to)) = (copied[0].start(), copied[copied.len() - 1].end());
+        let is_replaced = |it: &Entry| log.get(&it.index) != Some(&it);
+        if copied
+            .iter()
+            .any(|it| it.bytes.start == 0 || it.bytes.len() > SECTOR || it.entry().is_some_and(is_replaced))
+        {
+            return Ok(());
         }
-        reader.finish().map(|wal| wal.tail.is_torn.then_some(wal.tail.valid_bytes as usize))
+        let last = &mut segments[self.wal.segments.len() - 1].1;
+        let at = (last.len() + SECTOR).next_multiple_of(BLOCK);
+        put(last, at, to - from, &self.wal.segments[segment].1[from..to]);
+        let found = self.salvage(&segments, 0);
+        require!(is_unharmed(&found, intact), "a stale copy of {from}..{to} counts: {}", summary(&found));
+        Ok(())
     }
 
-    /// Salvage locates and corrects any flipped bit.
+    /// Another cluster's first block over the WAL's first block is reported, and is not applied.
+    fn overwrite_header(&self, rng: &mut Rng) -> Result<(), String> {
+        let (mut segments, block) = (self.wal.segments.clone(), part(&self.foreign.segments[0].1, 0, BLOCK));
+        let rest = self.wal.frames.iter().filter(|it| it.start() > (0, BLOCK)).skip(1);
+        let breaks_off = self.foreign.frames.iter().any(|it| it.bytes.start < BLOCK && BLOCK < it.bytes.end);
+        if self.foreign.owner == self.wal.owner
+            || !breaks_off
+            || rest.map(|it| it.bytes.len()).sum::<usize>() <= BLOCK
+        {
+            return Ok(());
+        }
+        put(&mut segments[0].1, 0, BLOCK, &block);
+        let found = self.salvage(&segments, below(rng, 2));
+        require!(
+            found.owner != Some(self.foreign.owner)
+                && places(&found.damages).iter().any(|it| *it <= (0, BLOCK)),
+            "a foreign first block goes unnoticed: {}",
+            summary(&found)
+        );
+        Ok(())
+    }
+
+    /// Salvage locates and corrects any flipped bit, also if the next frame has one too.
     fn flip_bit(&self, intact: &SalvageAnalysis, rng: &mut Rng) -> Result<(), String> {
         let frames = &self.wal.frames;
         let Frame { segment, bytes, .. } =
-            &frames[[below(rng, 2), frames.len() - 1, below(rng, frames.len())][below(rng, 5).min(2)]];
+            &frames[[below(rng, 5), frames.len() - 1, below(rng, frames.len())][below(rng, 5).min(2)]];
         // The length, the type, the CRC, or any byte of the record.
         let offset = [below(rng, 7), 9, 8 + below(rng, 4), 8 + below(rng, bytes.len() - 8)][below(rng, 4)];
         // Only the low bits of the type and of the CRC's last byte have a meaning.
         let (mut segments, bit) =
             (self.wal.segments.clone(), rng.below(if [9, 15].contains(&offset) { 3 } else { 8 }));
         segments[*segment].1[bytes.start + offset] ^= 1 << bit;
+        // The first checksum is zero, with or without its field.
+        require!(
+            start(&segments, self.bugs).is_err() || (*segment, bytes.start) == (0, 0),
+            "a start misses bit {bit} of byte {offset} in {bytes:?}"
+        );
+        let mut flipped = vec![(*segment, bytes.start)];
+        let next = (*segment, bytes.end.next_multiple_of(8));
+        if rng.below(4) == 0
+            && let Some(length) = segments[*segment].1.get_mut(next.1)
+        {
+            *length ^= 1 << bit;
+            flipped.push(next);
+        }
         let found = self.salvage(&segments, 0);
         require!(
-            is_unharmed(&found, intact) && places(&found.corrected_bit_flips) == [(*segment, bytes.start)],
+            is_unharmed(&found, intact) && places(&found.corrected_bit_flips) == flipped,
             "bit {bit} of byte {offset} of the frame {bytes:?} in segment {segment} is not corrected: {}",
             summary(&found)
         );
@@ -148,7 +169,7 @@ impl Sample {
         segments[*segment].1[zeros.start..frames[next].bytes.start].fill(0);
         segments[*segment].1.truncate(frames[rest.end - 1].bytes.end.next_multiple_of(8));
         let (started, story) = (
-            self.start(&segments),
+            start(&segments, self.bugs),
             format!("zeros from byte {} of segment {segment} up to the frames {rest:?}", zeros.start),
         );
         if self.writes[rest.clone()].iter().any(|write| *write > self.writes[first]) {
@@ -213,6 +234,7 @@ impl Sample {
         let (mut segments, is_moved) = (self.wal.segments[..=segment].to_vec(), rng.below(2) == 0);
         segments[segment].1.splice(at.., part(&self.wal.segments[source.segment].1, from, size));
         put(&mut segments[source.segment].1, from, if is_moved { size } else { 0 }, &[]);
+        check_truncation(&segments, self.bugs)?;
         let found = self.salvage(&segments, 0);
         require!(
             matches!(&found.end, WalEnd::Damaged(end) if is_moved || end.offset == at as u64),
@@ -245,6 +267,10 @@ impl Sample {
         };
         // A lone block that breaks off within a record would pass for a foreign header.
         if (segment, frames[first].bytes.start) <= (0, BLOCK) {
+            // Zeros would also hit a frame in which the copy happens to change nothing.
+            if !content.is_empty() {
+                return Ok(());
+            }
             segments[0].1[frames[first].bytes.start.min(at)..at + size].fill(0);
         }
         // No checksum verifies the first record after the hole, but its sector can vouch for it.
@@ -360,27 +386,11 @@ impl Sample {
 
     /// Records of the other cluster count as a possible loss unless they are evidently foreign or add nothing.
     fn classify(&self, bytes: Range<usize>, found: &SalvageAnalysis) -> UnusedReason {
-        let frames = || {
-            self.foreign.frames.iter().filter(|it| bytes.start <= it.bytes.start && it.bytes.end <= bytes.end)
-        };
-        let kept = |index| found.kept_entries.iter().find(|it| it.index == index);
-        let conflicts =
-            |entry: &Entry| kept(entry.index).is_some_and(|it| it.term == entry.term && it != entry);
-        let is_news = |entry: &Entry| {
-            entry.index > found.checkpoint_index
-                && kept(entry.index).is_none_or(|it| it.term < entry.term && it.index > found.commit)
-        };
-        let last = found.kept_entries.iter().map(|it| it.index).fold(found.commit, u64::max);
-        if frames().any(|it| {
-            it.process.is_some() && self.foreign.owner != self.wal.owner || it.entry().is_some_and(conflicts)
-        }) {
-            UnusedReason::Foreign
-        } else if frames()
-            .any(|it| it.entry().is_some_and(is_news) || it.state().is_some_and(|it| it.commit > last))
-        {
-            UnusedReason::Unverified
-        } else {
-            UnusedReason::Stale
+        let is_inside = |it: &&Frame| bytes.start <= it.bytes.start && it.bytes.end <= bytes.end;
+        let frames = || self.foreign.frames.iter().filter(is_inside);
+        if self.foreign.owner != self.wal.owner && frames().any(|it| it.process.is_some()) {
+            return UnusedReason::Foreign;
         }
+        classify_unlinked(frames(), found)
     }
 }

@@ -5,9 +5,10 @@ mod follower;
 mod leader;
 mod replay;
 mod subject;
+mod tails;
 
 use super::{Scenario, same};
-use crate::check::salvage::check_single_faults;
+use crate::check::salvage::{check_holes, check_single_faults};
 
 pub const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -27,8 +28,16 @@ pub const SCENARIOS: &[Scenario] = &[
         expected: &[],
         play: |context| {
             replay::check(&mut context.rng, context.bugs)?;
+            (0..3).try_for_each(|_| tails::check(&mut context.rng, context.bugs))?;
             check_single_faults(&mut detcd_core::Rng::from_seed(context.rng.u64()), context.bugs)
         },
+    },
+    Scenario {
+        name: "wal-holes",
+        rule: "salvage reports each hole of a WAL, and keeps exactly the entries that the readable records prove",
+        share: 6,
+        expected: &[],
+        play: |context| check_holes(&mut detcd_core::Rng::from_seed(context.rng.u64()), context.bugs),
     },
 ];
 

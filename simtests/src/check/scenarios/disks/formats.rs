@@ -1,5 +1,6 @@
 //! The decoders of the data directory's small files and of WAL records, on intact and damaged input.
 use super::{damage::Damage, data};
+use crate::check::scenarios::same;
 use bytes::Bytes;
 use detcd_core::{
     checkpoint::{Checksums, snap},
@@ -54,7 +55,38 @@ pub fn check(rng: &mut Rng) -> Result<(), String> {
             "a log position that can overflow is accepted"
         );
     }
+    check_restored(rng)?;
+    check_flip_beside_zeros(rng)?;
     check_records(index, term, rng)
+}
+
+fn owner(node_id: u64) -> (i64, Vec<u8>) {
+    (1, Metadata { node_id, cluster_id: 1 }.encode_to_vec())
+}
+
+/// A vote in term 1 identifies a restored WAL, whichever entries the reader keeps.
+fn check_restored(rng: &mut Rng) -> Result<(), String> {
+    let (commit, vote) = (rng.between(1, 3), rng.below(2));
+    let founder = |index| (2, Entry { r#type: 1, term: 1, index, data: Some("m".into()) }.encode_to_vec());
+    let bytes =
+        segment((1..=commit).map(founder).chain([(3, HardState { term: 1, vote, commit }.encode_to_vec())]));
+    let mut reader = Reader::default().keep_entries_from(rng.below(5));
+    let wal = reader.read_segment(SegmentName::default(), &bytes, true).and_then(|()| reader.finish());
+    same("the WAL is restored", wal.map(|wal| wal.restored_snapshot.is_some()), Ok(vote != 0))
+}
+
+/// In a record above 4 KiB, a sector of zeros counts as missing, and rules out a single flipped bit.
+fn check_flip_beside_zeros(rng: &mut Rng) -> Result<(), String> {
+    let (size, fill) = (*rng.pick(&[1500, 4000, 4200]), rng.below(2) as u8);
+    let entry = Entry { r#type: 0, term: 2, index: 1, data: Some(vec![fill; size].into()) };
+    let (mut bytes, mut reader) = (segment([(2, entry.encode_to_vec())]).to_vec(), Reader::default());
+    bytes[size - rng.index(400)] ^= 1 << rng.below(8);
+    let damage = reader.read_segment(SegmentName::default(), &bytes, false).err();
+    same(
+        "one bit explains the damage",
+        damage.map(|it| reader.is_single_bit_flip(&it, &bytes)),
+        Some(size < 4096 || fill != 0),
+    )
 }
 
 /// `recode` decodes and encodes again. Without a checksum, damage may yield the encoding of another value.
@@ -66,8 +98,11 @@ fn check_codec(
     has_checksum: bool,
 ) -> Result<(), String> {
     ensure!(recode(sound).as_deref() == Some(sound), "{what}: no round trip for {sound:02x?}");
-    for damage in [Damage::Truncated, Damage::FlippedBit].repeat(8) {
-        let damaged = damage.apply(sound, &[], rng).unwrap_or_default();
+    let at = rng.index(sound.len());
+    let resized = [[&sound[..at], &sound[at + 1..]].concat(), [&sound[..=at], &sound[at..]].concat()];
+    let damages = [Damage::Truncated, Damage::FlippedBit].repeat(8);
+    for damaged in damages.into_iter().map(|it| it.apply(sound, &[], rng).unwrap_or_default()).chain(resized)
+    {
         let is_right =
             |found: Vec<u8>| if has_checksum { found == sound } else { found.eq_ignore_ascii_case(&damaged) };
         ensure!(recode(&damaged).is_none_or(is_right), "{what}: {damaged:02x?} is accepted");
@@ -77,14 +112,22 @@ fn check_codec(
 
 /// Records with valid checksums and invalid content are refused with etcd's messages.
 fn check_records(index: u64, term: u64, rng: &mut Rng) -> Result<(), String> {
-    let owner = |node_id| (1, Metadata { node_id, cluster_id: 1 }.encode_to_vec());
     let entry = |index, term| (2, Entry { index, term, ..Default::default() }.encode_to_vec());
     let state = (3, HardState { term, vote: 1, commit: index }.encode_to_vec());
     let mark = |index, term| (5, walpb::Snapshot { index, term, conf_state: None }.encode_to_vec());
     let (kind, mut cut) = rng.pick(&[owner(1), entry(index, term), state.clone(), mark(index, term)]).clone();
     cut.pop();
     let start = CheckpointPosition { index, term };
+    let overflow = [&[0x08][..], &[0xff; 9], &[rng.between(2, 127) as u8, 0x10, 1, 0x18, 1]].concat();
+    // A snapshot from the leader voids the uncommitted entry before it.
+    let installed = index + rng.between(2, 9);
+    let mut skipping = vec![mark(index - 1, term), entry(index, term), state.clone(), entry(index + 1, term)];
+    let commit = (3, HardState { term, vote: 1, commit: installed }.encode_to_vec());
+    skipping.extend([mark(installed, term), commit, entry(installed + 1, term)]);
+    let gap = format!("entry {} follows entry {index} ", installed + 1);
     let cases = [
+        (skipping, CheckpointPosition { index: index - 1, term }, Some(gap.as_str())),
+        (vec![(3, overflow)], start, Some("undecodable record")),
         (vec![mark(index, term), entry(index + 1, term), state.clone()], start, None),
         (vec![(kind, cut)], start, Some("undecodable record")),
         (vec![(rng.between(6, 100) as i64, vec![1])], start, Some("unexpected block type")),
@@ -97,8 +140,7 @@ fn check_records(index: u64, term: u64, rng: &mut Rng) -> Result<(), String> {
         (vec![mark(0, 0), state], CheckpointPosition::default(), Some("out of range")),
     ];
     for (records, start, expected) in cases {
-        let (bytes, mut reader) =
-            (segment([(4, Vec::new()), owner(1)].into_iter().chain(records)), Reader::default());
+        let (bytes, mut reader) = (segment(records), Reader::default());
         let read = reader.read_segment_zero_copy(SegmentName::default(), &bytes, false);
         if read.is_ok() {
             let name = SegmentName { seq: term, first_index: index };
@@ -123,10 +165,10 @@ fn check_records(index: u64, term: u64, rng: &mut Rng) -> Result<(), String> {
     Ok(())
 }
 
-/// Frames records, given as type and data, as etcd does.
-fn segment(records: impl Iterator<Item = (i64, Vec<u8>)>) -> Bytes {
+/// Frames a header and records, given as type and data, as etcd does.
+fn segment(records: impl IntoIterator<Item = (i64, Vec<u8>)>) -> Bytes {
     let (mut bytes, mut crc) = (Vec::new(), 0);
-    for (r#type, data) in records {
+    for (r#type, data) in [(4, Vec::new()), owner(1)].into_iter().chain(records) {
         crc = crc32c::chain(crc, &data);
         let record =
             walpb::Record { r#type, crc, data: (!data.is_empty()).then(|| data.into()) }.encode_to_vec();
