@@ -6,4 +6,5 @@ pub mod image;
 pub mod recovery;
 pub mod recovery_errors;
 pub mod spill_writer;
+mod wal_files;
 pub mod wal_writer;

@@ -8,11 +8,11 @@ use crate::{
         backend_file::{self, BackendDisposition},
         checkpoint_files::{self as files, FileKind},
         image::{Image, ImageError},
-        recovery_errors,
+        recovery_errors::{self, io_fault},
+        wal_files::{WalFiles, read_wal},
         wal_writer::{self, OpenSegment, WAL_DIR, segment_path},
     },
 };
-use bytes::Bytes;
 use detcd_core::{
     ClusterId, Config, Line, MemberId, SeededBug,
     checkpoint::{
@@ -25,11 +25,7 @@ use detcd_core::{
     replica::{RecoveredData, RestoredState},
     wal::{self, CheckpointPosition, Reader, ReplayedWal, SegmentName, contiguous_segments},
 };
-use detcd_proto::raftpb::HardState;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The recovered state, and the last WAL segment, open for appending.
 pub type Recovery<F> = (RecoveredData, OpenSegment<F>);
@@ -92,122 +88,12 @@ pub async fn recover<R: Runtime>(
     Ok(Some((RecoveredData { checkpoint, wal }, open)))
 }
 
-/// The files of a replayed WAL.
-struct WalFiles<'a, F> {
-    segments: &'a [SegmentName],
-    /// The replay skipped the entries before this index.
-    from: u64,
-    /// The last segment, its bytes, and whether an earlier repair left a backup of it.
-    open: OpenSegment<F>,
-    end: Bytes,
-    has_backup: bool,
-}
-
-impl<F: File> WalFiles<'_, F> {
-    /// A record appended after a torn record could not be read back.
-    async fn truncate_tail<R: Runtime>(&mut self, rt: &R, tail: wal::WalTail) -> Result<(), Fault> {
-        if tail.trailing_bytes == 0 {
-            return Ok(());
-        }
-        let name = segment_path(tail.segment);
-        if tail.is_torn {
-            let line =
-                Line::new("repairing").with("path", name.as_str()).with("good-bytes", tail.valid_bytes);
-            rt.log(Level::Warn, line);
-            back_up_torn_segment(rt, &name, &self.end, self.has_backup).await;
-        }
-        self.open.file.truncate(tail.valid_bytes).await.map_err(io_fault("cutting", &name))?;
-        self.open.length = tail.valid_bytes;
-        if tail.is_torn {
-            rt.log(Level::Info, Line::new("repaired").with("path", name.as_str()));
-        }
-        Ok(())
-    }
-
-    /// Appends a hard state with a commit index beyond the log, by which every start detects the lost tail.
-    async fn record_lost_tail<R: Runtime<Disk: Disk<File = F>>>(
-        &mut self,
-        rt: &R,
-        wal: &mut ReplayedWal,
-        commit: u64,
-        config: &Config,
-    ) -> Result<(), Fault> {
-        self.truncate_tail(rt, wal.tail).await?;
-        let mut writer = wal::Writer::resume(wal, config.segment_bytes);
-        writer.save(&[], Some(&HardState { commit, ..wal.hard_state }));
-        let (segment, bytes) = writer.take_write().expect("a hard state was saved");
-        let (name, file) = (segment_path(segment), &mut self.open.file);
-        // Replay takes a hole before a later write for corruption, so the earlier writes must be durable first.
-        file.sync().await.map_err(io_fault("syncing", &name))?;
-        file.append(bytes).await.map_err(io_fault("recording lost entries in", &name))?;
-        file.sync().await.map_err(io_fault("syncing", &name))?;
-        // The replay drops uncommitted entries, which the lost writes may have overwritten.
-        let reader = Reader::new(config.bugs).keep_entries_from(self.from);
-        (*wal, self.open, self.end) = read_wal(rt.disk(), self.segments, reader).await?;
-        Ok(())
-    }
-}
-
-/// Replays the WAL. Also returns its last segment and that segment's bytes. Entry payloads point into the mmapped
-/// files.
-async fn read_wal<D: Disk>(
-    disk: &D,
-    segments: &[SegmentName],
-    mut reader: Reader,
-) -> Result<(ReplayedWal, OpenSegment<D::File>, Bytes), Fault> {
-    let last = *segments.last().expect("there is a segment");
-    for segment in segments.iter().copied() {
-        let name = segment_path(segment);
-        let mut file = disk.open(&name).await.map_err(io_fault("opening", &name))?;
-        let length = file.len().await.map_err(io_fault("reading", &name))?;
-        // Even the last segment is safe to mmap: it changes only after its last complete record.
-        let bytes = match file.mmap().await {
-            Ok(bytes) => bytes,
-            Err(_) => file.read_at(0, usize::MAX).await.map_err(io_fault("reading", &name))?,
-        };
-        if let Err(reason) = reader.read_segment_zero_copy(segment, &bytes, segment == last) {
-            return Err(recovery_errors::corrupt_wal_error(&reason, reader, &bytes, last));
-        }
-        if segment == last {
-            let wal = reader.finish().map_err(|damage| Fault(damage.to_string()))?;
-            return Ok((wal, OpenSegment { segment, file, length }, bytes));
-        }
-    }
-    unreachable!("the last segment ends the loop")
-}
-
 enum CheckpointLookup {
     /// The checkpoint to start from. `None` if the WAL alone rebuilds the state, or if its entries were dropped because
     /// only the leader has the state.
     Start(Option<Box<RestoredState>>),
     /// The assumed checkpoint was not chosen, and choosing another needs the WAL entries that were skipped.
     NeedsFullWal,
-}
-
-/// Backs up the last WAL segment before its torn tail is truncated, as etcd does. The backup lives as long as the
-/// segment. `has_copy`: an earlier repair left a backup, which is replaced.
-async fn back_up_torn_segment<R: Runtime>(rt: &R, name: &str, segment: &Bytes, has_copy: bool) {
-    let backup_path = files::broken_path(name);
-    let written = segment.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    let copy = async || {
-        if has_copy {
-            rt.disk().remove(&backup_path).await?;
-        }
-        let mut file = rt.disk().open(&backup_path).await?;
-        file.append(segment.slice(..written)).await?;
-        file.sync().await
-    };
-    if let Err(error) = copy().await {
-        // A full disk must not keep the member from starting.
-        rt.log(
-            Level::Warn,
-            Line::new("failed to keep a copy of the segment")
-                .with("path", backup_path.as_str())
-                .with_text("error", error),
-        );
-        // Best effort: the partial backup may not even exist.
-        rt.disk().remove(&backup_path).await.ok();
-    }
 }
 
 /// Chooses and loads the checkpoint that the member starts from. If `assumed_index` is set, `wal` omits entries before
@@ -355,7 +241,7 @@ async fn load_checkpoint<R: Runtime>(
         let is_needed = |last_applied: &CheckpointPosition| {
             !backend.is_shutdown_copy
                 // A forced cluster writes other entries at these indexes, which the next start must not skip.
-                && !(config.force_new_cluster && last_applied.index > recoverable_index)
+                && (!config.force_new_cluster || last_applied.index <= recoverable_index)
                 && wal.committed_checkpoints().any(|start| start == *last_applied)
                 && wal.check_continues_from(*last_applied).is_ok()
                 && !has_image(last_applied.index)
@@ -505,7 +391,7 @@ async fn load<R: Runtime>(
 }
 
 /// Opens the backend file `db` without checksum verification. Also returns its length.
-async fn open_backend<R: Runtime>(rt: &R) -> io::Result<(Image<<R::Disk as Disk>::File>, u64)> {
+async fn open_backend<R: Runtime>(rt: &R) -> std::io::Result<(Image<<R::Disk as Disk>::File>, u64)> {
     let mut file = rt.disk().open(&files::backend_path()).await?;
     let bytes = file.len().await?;
     Ok((Image::without_checksums(file).await, bytes))
@@ -552,8 +438,4 @@ pub async fn owner(disk: &impl Disk) -> Result<Option<(MemberId, ClusterId)>, Fa
     let header = file.read_at(0, HEADER_READ_BYTES).await.map_err(io_fault("reading", &name))?;
     let owner = wal::read_owner(&header).ok_or_else(|| recovery_errors::corrupt_header_error(&name))?;
     Ok(Some((MemberId(owner.node_id), ClusterId(owner.cluster_id))))
-}
-
-fn io_fault<'a>(operation: &'a str, name: &'a str) -> impl Fn(io::Error) -> Fault + 'a {
-    move |error| Fault(format!("{operation} {name}: {error}"))
 }

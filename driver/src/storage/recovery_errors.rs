@@ -78,3 +78,7 @@ fn recovery_advice(me: Option<MemberId>) -> String {
          restore FILE` makes a new data directory of that"
     )
 }
+
+pub fn io_fault<'a>(operation: &'a str, name: &'a str) -> impl Fn(std::io::Error) -> Fault + 'a {
+    move |error| Fault(format!("{operation} {name}: {error}"))
+}
