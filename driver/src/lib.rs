@@ -44,6 +44,7 @@ pub use node::archiver::{ArchiveFeed, ArchiveMeters, ArchiveStatus, FeedWriter, 
 pub use node::credentials::{AuthSettings, Caller, TokenProvider, TokenSigner};
 pub use node::{Node, QueueLengths};
 pub use peer::incarnations::{OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
+pub use peer::snapshot_transfer;
 pub use runtime::archiving::{ArchiveSettings, ArchiveTarget};
 pub use runtime::milestones::Milestone;
 pub use runtime::{
