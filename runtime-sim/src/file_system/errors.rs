@@ -51,6 +51,7 @@ pub(super) struct Calls {
     pub last_stat: PathBuf,
     pub planned: Option<CallError>,
     pub is_denied: bool,
+    pub peak_bytes: u64,
 }
 
 impl Calls {

@@ -1,5 +1,8 @@
 //! An open file of a [`MemoryFileSystem`].
-use super::{MemoryFileSystem, tree::Inode};
+use super::{
+    MemoryFileSystem,
+    tree::{Inode, ROOT},
+};
 use bytes::Bytes;
 use detcd_driver::startup::{Metadata, OpenFile};
 use std::{io, path::PathBuf, sync::Arc};
@@ -26,6 +29,7 @@ impl OpenFile for MemoryFile {
         let mut state = self.system.call("OpenFile::append", &self.path)?;
         let tree = state.step("write", &self.path, true)?;
         tree.write(self.inode, [&tree.nodes[self.inode].data[..], bytes].concat().into());
+        state.calls.peak_bytes = state.calls.peak_bytes.max(state.tree.bytes_below(ROOT));
         Ok(())
     }
 

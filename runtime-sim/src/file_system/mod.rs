@@ -129,6 +129,11 @@ impl MemoryFileSystem {
         self.state().calls.steps.clone()
     }
 
+    /// The most space that was in use after a write, since the last repair.
+    pub fn peak_bytes(&self) -> u64 {
+        self.state().calls.peak_bytes
+    }
+
     /// Sets the free space that is reported. Writes do not use it up.
     pub fn set_free_bytes(&self, bytes: u64) {
         self.state().free_bytes = bytes;
@@ -143,6 +148,15 @@ impl MemoryFileSystem {
     pub fn fail_after(&self, steps: u64, failure: Failure) {
         let mut state = self.state();
         state.fuse = Some((state.steps + steps, failure));
+    }
+
+    /// Announces an fsync that runs [`reliably`](Self::reliably), so that a [`Failure::LostChange`] can strike before it.
+    pub fn announce_sync(&self, directory: &Path) {
+        let mut state = self.state();
+        if state.tree.look_up(directory, true).is_ok_and(|inode| state.tree.holds_change_in(inode)) {
+            state.fuse = Some((0, Failure::PowerLoss));
+            state.failed.get_or_insert_with(|| format!("fsync {}", directory.display()));
+        }
     }
 
     pub fn fail_call(&self, error: CallError) {

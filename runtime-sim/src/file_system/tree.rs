@@ -11,7 +11,7 @@ use std::{
 
 pub type Inode = usize;
 
-const ROOT: Inode = 0;
+pub const ROOT: Inode = 0;
 /// Linux follows as many symbolic links in one path.
 const LINKS_MAX: usize = 40;
 /// The time between two changes, in nanoseconds. It is more than the resolution of real timestamps.
@@ -235,6 +235,11 @@ impl Tree {
             listing.push((path, node.facts.kind, node.facts.len));
         }
         listing
+    }
+
+    pub fn bytes_below(&self, inode: Inode) -> u64 {
+        let node = &self.nodes[inode];
+        node.entries.values().fold(node.facts.len, |sum, child| sum + self.bytes_below(*child))
     }
 
     pub fn sync_all(&mut self) {

@@ -113,6 +113,17 @@ impl Trace {
         }
     }
 
+    /// The steps that may follow the change of a name.
+    pub fn steps_after_changes(&self) -> impl Iterator<Item = u64> {
+        (1..).zip(&self.steps).filter_map(|(next, step)| {
+            let keeps_names = matches!(
+                self.calls[step.call],
+                "FileSystem::sync_dir" | "OpenFile::sync" | "OpenFile::append"
+            );
+            (!keeps_names).then_some(next)
+        })
+    }
+
     /// All steps in random order. Steps that follow the change of a name tend to come first, because it is not durable yet.
     pub fn crash_points(&self, rng: &mut Rng) -> Vec<u64> {
         let mut points = Vec::from_iter(0..self.steps.len() as u64);

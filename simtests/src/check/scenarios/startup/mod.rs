@@ -22,6 +22,13 @@ pub const SCENARIOS: &[Scenario] = &[
         play: trial::play,
     },
     Scenario {
+        name: "resumed-import",
+        rule: "an import reports each failed step, and never builds on a change that a killed process has not fsynced",
+        share: 200,
+        expected: &[],
+        play: trial::sweep,
+    },
+    Scenario {
         name: "join",
         rule: "a member without a WAL is admitted if and only if its flags fit the cluster and it has never run",
         share: 2,

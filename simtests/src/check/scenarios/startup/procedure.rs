@@ -187,6 +187,18 @@ impl Setup {
             .expect("there are revisions left")
     }
 
+    pub fn imports_symlinks(&self) -> bool {
+        !self.original.is_empty() && (self.wal_dir.is_some() || self.has_links)
+    }
+
+    pub fn complications(&self) -> usize {
+        let has_volume = self.wal_dir.is_some_and(|dir| dir.starts_with(VOLUME));
+        [has_volume, self.has_links, self.is_reimport, !self.features.birth_times]
+            .map(usize::from)
+            .iter()
+            .sum()
+    }
+
     pub fn flags(&self) -> Flags<'_> {
         Flags {
             archive_restore: self.archive.as_ref(),

@@ -26,6 +26,8 @@ use std::{cell::RefCell, fmt::Write as _, path::Path};
 const STEPS: usize = 16;
 /// The steps that return an error in a first start, and in each start that recovers.
 const ERRORS: usize = 4;
+/// More than all symlinks and owner files take, and less than an image.
+const SMALL_FILES_BYTES: u64 = 4096;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -41,7 +43,10 @@ pub fn play(context: &mut Context) -> Result<(), String> {
     let (rng, bugs) = (&mut context.rng, context.bugs);
     let count = &mut |counter| *context.played.counts.entry(counter).or_default() += 1;
     let procedure = *rng.pick(&Procedure::ALL);
-    check_procedure(&Setup::draw(procedure, rng), bugs, STEPS, rng, count)
+    let setup = Setup::draw(procedure, rng);
+    // `sweep` has many of the steps of these imports.
+    let steps = if setup.imports_symlinks() { STEPS * 2 / 3 } else { STEPS };
+    check_procedure(&setup, bugs, steps, rng, count)
 }
 
 fn check_procedure(
@@ -52,8 +57,7 @@ fn check_procedure(
     count: &mut dyn FnMut(&'static str),
 ) -> Result<(), String> {
     count(setup.procedure.counted());
-    let members = Members::new(setup.config.clone(), rng.coin());
-    let memo = &RefCell::new(Memo { members, directories: None, restarted: Vec::new() });
+    let memo = &Memo::new(setup, rng);
     let new = Trial::new(setup, bugs, memo);
     let clean = new.fork().finish(rng)?;
     let steps = clean.steps.len() as u64;
@@ -89,6 +93,26 @@ fn check_procedure(
     clean.vital_errors(None, rng).take(ERRORS).try_for_each(|error| new.fork().check_error(error, true, rng))
 }
 
+/// An import with symlinks has too many steps for a sample. This kills it after each change of a name, and loses that change as
+/// late as possible in the next start. Each vital step also returns an error.
+pub fn sweep(context: &mut Context) -> Result<(), String> {
+    let rng = &mut context.rng;
+    // Sweeps are few, so they prefer setups in which several complications meet.
+    let setups =
+        std::iter::repeat_with(|| Setup::draw(Procedure::Import, rng)).filter(Setup::imports_symlinks);
+    let setup = &setups.take(3).max_by_key(Setup::complications).expect("there are three");
+    let memo = &Memo::new(setup, rng);
+    let new = Trial::new(setup, context.bugs, memo);
+    let clean = new.fork().finish(rng)?;
+    for step in clean.steps_after_changes() {
+        let mut trial = new.fork();
+        trial.fail(Fault::Step(step, Failure::Kill), rng)?;
+        trial.fail(Fault::Step(0, Failure::LostChange), rng)?;
+        trial.finish(rng)?;
+    }
+    clean.vital_errors(None, rng).try_for_each(|error| new.fork().check_error(error, true, rng))
+}
+
 /// Results that the trials of one setup share.
 struct Memo {
     members: Members,
@@ -96,6 +120,15 @@ struct Memo {
     directories: Option<Vec<String>>,
     /// The listings on which a member has restarted. Most failures lead to the same files in the end.
     restarted: Vec<Vec<(String, FileType, u64)>>,
+    /// The disk space that the first trial has needed.
+    peak_bytes: Option<u64>,
+}
+
+impl Memo {
+    fn new(setup: &Setup, rng: &mut Rng) -> RefCell<Memo> {
+        let members = Members::new(setup.config.clone(), rng.coin());
+        RefCell::new(Memo { members, directories: None, restarted: Vec::new(), peak_bytes: None })
+    }
 }
 
 /// One machine, from the files of a [`Setup`] until its member has served twice.
@@ -110,6 +143,7 @@ struct Trial<'a> {
     needs_tool: bool,
     /// The starts that have served a client's write.
     served: i64,
+    has_member_run: bool,
     log: Log,
 }
 
@@ -132,6 +166,7 @@ impl<'a> Trial<'a> {
             system: setup.system.fork(),
             needs_tool,
             served: 0,
+            has_member_run: false,
             log: Log::default(),
         }
     }
@@ -230,6 +265,20 @@ impl<'a> Trial<'a> {
         self.start(&self.system.clone(), false)
     }
 
+    /// The remains of a failed start must not fill a disk that has room for the procedure.
+    fn check_space(&mut self) -> Result<(), String> {
+        // A member's files, and the files that an operator moves aside, come on top.
+        if std::mem::replace(&mut self.has_member_run, true)
+            || self.setup.procedure == Procedure::SnapshotRestore
+        {
+            return Ok(());
+        }
+        let peak = self.system.peak_bytes();
+        let clean = *self.memo.borrow_mut().peak_bytes.get_or_insert(peak);
+        ensure!(peak <= clean + SMALL_FILES_BYTES, "the start needs {peak} bytes of disk instead of {clean}");
+        Ok(())
+    }
+
     /// Does what an operator does: moves aside what a failed restore has left, and restores again.
     fn restore(&mut self) -> Result<(), Unserved> {
         let system = self.system.clone();
@@ -262,6 +311,8 @@ impl<'a> Trial<'a> {
         if is_probe && identity.is_none() {
             return Ok(());
         }
+        system.announce_sync(&flags.data_dir.join("member"));
+        system.announce_sync(flags.data_dir);
         if system.is_broken() {
             return Err(Unserved::Failed("the member cannot write its WAL".to_owned()));
         }
@@ -270,6 +321,7 @@ impl<'a> Trial<'a> {
                 "a new cluster is forced again after clients were served".to_owned(),
             ));
         }
+        self.check_space().map_err(Unserved::Wrong)?;
         let (found, writes) = system
             .reliably(|| self.memo.borrow_mut().members.run(system, flags.data_dir, forcing.is_due))
             .map_err(Unserved::Wrong)?;
