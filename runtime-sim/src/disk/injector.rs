@@ -1,6 +1,7 @@
 //! Fails a chosen call of the ports `Disk` and `File`, and traces all calls so that a scenario can choose each in turn.
 use super::Inode;
 use crate::{event::Event, slot::Slot, world::World};
+use bytes::Bytes;
 use std::io;
 
 /// The message of every injected error.
@@ -33,6 +34,8 @@ pub struct Injector {
     pub has_mmap: bool,
     pub calls: Vec<CallSite>,
     pub failed: Vec<CallSite>,
+    /// The mappings without readahead.
+    pub random_mappings: Vec<Bytes>,
     /// Set by the first failure.
     pub ends_at: Option<u64>,
 }

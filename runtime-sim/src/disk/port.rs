@@ -193,7 +193,14 @@ impl SimFile {
         }
         self.intercept(method)?;
         let bytes = self.read(0, usize::MAX).await?;
-        let bytes = self.disk.handle.enter(|world| world.map(self.disk.life.member, self.inode, bytes));
+        let bytes = self.disk.handle.enter(|world| {
+            let bytes = world.map(life.member, self.inode, bytes);
+            if let Some(injector) = world.disk_mut(life.member).injector.as_mut().filter(|_| method != "mmap")
+            {
+                injector.random_mappings.push(bytes.clone());
+            }
+            bytes
+        });
         Ok(Bytes::from_owner(Mapped {
             bytes,
             _life: self.disk.life.mapped.clone(),

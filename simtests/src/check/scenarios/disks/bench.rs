@@ -11,7 +11,7 @@ use detcd_core::{Config, DiskBudget, Limits, MemoryBudget, Span, checkpoint::sna
 use detcd_driver::{Fault, Node, Runtime as _, owner, start_polled};
 use detcd_runtime_sim::{
     Latency, Rng, Sim, Slot, World,
-    disk::{DiskContents, Injection, Injector},
+    disk::{CallSite, DiskContents, Injection, Injector},
     observer, oneshot,
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -38,6 +38,7 @@ pub struct Life {
     node: Option<Node<Sim>>,
     pub halt: Option<String>,
     pub files_at_boot: Files,
+    pub calls_at_boot: Vec<CallSite>,
     log: String,
     synced_dirs: BTreeSet<String>,
 }
@@ -102,6 +103,8 @@ async fn boot(sim: Sim, (config, life, peer): (Shared<Config>, Shared<Life>, Pee
     owner(sim.disk()).await?;
     let (node, turns) = start_polled(sim.clone(), config.with(|config| config.clone())).await?;
     life.lock().files_at_boot = sim.handle().enter(|world| world.disk(MEMBER).files());
+    let trace = sim.handle().enter(|world| world.disk(MEMBER).injector.clone());
+    life.lock().calls_at_boot = trace.unwrap_or_default().calls;
     sim.drive(turns);
     life.lock().node = Some(node);
     Ok(())

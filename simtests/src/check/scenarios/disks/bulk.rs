@@ -227,9 +227,10 @@ async fn spill(bench: &mut Bench, bursts: &Bursts, limit: usize, stops: bool) ->
     bench
         .until("cold values", async || bench.node().latest().view.keyspace.hot_records().count() <= 2)
         .await?;
-    let calls = bench.inject(None).calls;
+    let (mappings, update) = (bench.inject(None).random_mappings, bench.node().latest());
+    let oldest = update.view.keyspace.get(&data::put(0, 0).key, 2).ok_or("the first put is lost")?;
     ensure!(
-        calls.iter().any(|call| call.method == "mmap_for_random_reads"),
+        mappings.iter().any(|mapping| mapping.as_ptr_range().contains(&oldest.value().as_ptr())),
         "cold values are read with readahead"
     );
     bench.writes.check(&bench.node().latest().view)?;

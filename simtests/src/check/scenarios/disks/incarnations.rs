@@ -7,7 +7,7 @@ use super::{
     stamps,
 };
 use crate::check::scenarios::Context;
-use detcd_driver::{OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
+use detcd_driver::{Net as _, OLD_DATA_ELSEWHERE, PEER_LOST_DATA, Runtime as _};
 use detcd_proto::raftpb::{ConfChangeType::*, Entry, Message, MessageType as T};
 use detcd_runtime_sim::{Rng, founder};
 
@@ -85,7 +85,7 @@ async fn meet_other_histories(bench: &mut Bench, rng: &mut Rng) -> Result<(), St
     Ok(())
 }
 
-/// The file does not grow with the number of members that have come and gone.
+/// The file does not grow with the number of members that have come and gone, and their conflicts leave with them.
 async fn check_removed_are_forgotten(bench: &Bench) -> Result<(), String> {
     let mut sizes = Vec::new();
     for (index, log_term) in [(2, 1), (4, TERM), (6, TERM)] {
@@ -97,10 +97,16 @@ async fn check_removed_are_forgotten(bench: &Bench) -> Result<(), String> {
         let append = Message { index, log_term, commit: index, entries: entries.into(), ..stamped };
         for request in [append.clone(), Message { commit: index + 2, ..append }] {
             ensure!(bench.responds(&request, T::MsgAppResp).await, "the member ignores an append");
+            if request.commit == 2 {
+                let wiped = Message { from: guest.id.0, vote: 21 << 32, ..message(T::MsgPreVote, TERM) };
+                bench.peer.sim().net().send(Box::new(wiped));
+            }
         }
         sizes.push(bench.directory().files.get(stamps::FILE).map(Vec::len));
     }
     ensure!(sizes[2] <= sizes[0], "{} grows to {sizes:?} bytes", stamps::FILE);
+    bench.until("a campaign", async || bench.node().latest().raft_status.leader.is_none()).await?;
+    ensure!(!stamps::refuses_hash(bench).await?, "a conflict with a removed member lasts");
     Ok(())
 }
 

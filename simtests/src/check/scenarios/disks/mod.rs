@@ -14,6 +14,7 @@ mod peer;
 mod recovery;
 mod replay;
 mod stamps;
+mod transfer_limits;
 mod transfers;
 
 use super::Scenario;
@@ -61,6 +62,13 @@ pub const SCENARIOS: &[Scenario] = &[
         share: 100,
         expected: &["snapshot-streams: resumed"],
         play: transfers::play,
+    },
+    Scenario {
+        name: "snapshot-limits",
+        rule: "a snapshot transfer keeps to its size limit and timeouts, yields to a full disk, and reports its end once",
+        share: 20,
+        expected: &[],
+        play: transfer_limits::play,
     },
     Scenario {
         name: "incarnations",

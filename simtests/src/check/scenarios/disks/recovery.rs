@@ -11,7 +11,7 @@ use crate::{
 use detcd_core::{Retention, Span, checkpoint::snap};
 use detcd_runtime_sim::{
     Rng,
-    disk::{CallSite, Injection, path_pattern},
+    disk::{CallSite, INJECTED, Injection, path_pattern},
 };
 use std::{collections::BTreeMap, io::ErrorKind};
 
@@ -207,6 +207,7 @@ impl Case {
             return same("the applied index", update.raft_status.applied, 0);
         }
         history.check(end, &update.view, &update.log_position)?;
+        let calls = std::mem::take(&mut bench.life.lock().calls_at_boot);
         if (rng.below(8) == 0 || abstains) && !self.are_images_unreadable {
             if history.voters(end).len() == 1 && !abstains && revision > 2 {
                 bench
@@ -217,6 +218,16 @@ impl Case {
             // The first start may have turned `db` into a checkpoint with the lost entries.
             let is_short = abstains && bench.node().latest().raft_status.applied < acked;
             same("a second start knows of lost entries", knows_loss(), is_short)?;
+        }
+        for site in failing_changes(calls, rng).filter(|_| !self.are_images_unreadable) {
+            let checked = boot_after_error(bench, &directory, site.clone()).await.and_then(|()| {
+                let update = bench.node().latest();
+                // Once `db` has checksums under a checkpoint's name, the next boot may start from its later state.
+                let applied = update.log_position.index;
+                let is_from_backend = self.backend == Foreign(applied) && applied == self.wal.commit();
+                history.check(if is_from_backend { applied } else { end }, &update.view, &update.log_position)
+            });
+            checked.map_err(|why| format!("{why} (after an error at {site:?})"))?;
         }
         Ok(())
     }
@@ -269,6 +280,27 @@ impl Case {
             .find(|&(path, bytes)| before.get(BACKEND) == Some(bytes) && before.get(path) != Some(bytes));
         same("the new name of db", found.map(|(path, _)| path), new_path.as_ref())
     }
+}
+
+/// Draws calls with which recovery sets checkpoint files aside or removes them. `disk-errors` has the calls of every boot.
+fn failing_changes(calls: Vec<CallSite>, rng: &mut Rng) -> impl Iterator<Item = CallSite> + use<> {
+    let is_change = |site: &CallSite| {
+        matches!(site.method, "rename" | "remove" | "sync_dir")
+            && site.path.starts_with(snap::SNAP_DIR)
+            && !site.path.contains("tmp")
+    };
+    let changes = Vec::from_iter(calls.into_iter().filter(is_change));
+    let count = changes.len() / 2;
+    rng.shuffled(changes).into_iter().take(count)
+}
+
+/// The error ends the boot, and the next boot completes the repair.
+async fn boot_after_error(bench: &mut Bench, directory: &Directory, site: CallSite) -> Result<(), String> {
+    bench.reset(directory);
+    bench.inject(Some(Injection { site, error: ErrorKind::Other, duration_ns: 0, spreads_to: &[] }));
+    ensure!(bench.boot().await.is_err_and(|why| why.contains(INJECTED)), "the boot conceals the error");
+    bench.stage.handle.enter(|world| world.lose_power(MEMBER));
+    bench.boot().await
 }
 
 /// The files that recovery has left must lead to the same state.

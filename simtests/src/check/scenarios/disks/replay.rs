@@ -1,6 +1,6 @@
 //! Boots a replica on a generated WAL without a driver, and salvages that WAL.
 use super::{
-    data,
+    data::{self, Writes},
     history::{History, VALUE_BYTES},
 };
 use crate::{
@@ -10,10 +10,14 @@ use crate::{
 use bytes::Bytes;
 use detcd_core::{
     Config, Effect, Effects, MemoryBudget, Moment, Replica,
-    checkpoint::{SalvageOptions, salvage, voters_in_wal},
+    checkpoint::{LoadedState, MemberFiles, SalvageOptions, salvage, voters_in_wal},
     replica::{RecoveredData, RestoredState},
     store::{BlockPacker, ColdRecords, Keyspace},
-    wal::{Reader, SegmentName},
+    wal::{Reader, SegmentName, Writer},
+};
+use detcd_proto::{
+    etcdserverpb::Metadata,
+    raftpb::{Entry, HardState},
 };
 use detcd_runtime_sim::Rng;
 
@@ -27,6 +31,7 @@ pub fn play(context: &mut Context) -> Result<(), String> {
     for _ in 0..4 {
         check(&history, is_unruly, rng)?;
     }
+    salvage_sole_voter(rng)?;
     let joiner = Replica::boot(
         Config { bootstrap: Vec::new(), ..history.config },
         None,
@@ -140,4 +145,36 @@ fn check_salvage(
     let Some(rest) = run(&segments)? else { return Ok(()) };
     let last_kept = rest.report.kept_entries.last().map_or(start, |entry| entry.index);
     same("the index of a salvaged state", rest.log_position.index, last_kept)
+}
+
+/// A sole voter may have acknowledged every entry on its disk, whatever the stored commit index and the terms around a gap.
+/// So salvage applies them all, or fails at an entry that it cannot apply.
+fn salvage_sole_voter(rng: &mut Rng) -> Result<(), String> {
+    let MemberFiles { view, log_position, .. } = Writes::default().restore(1);
+    let (me, commit, mut term) = (view.members[0].id.0, log_position.index, log_position.term + 1);
+    let options = SalvageOptions { stop_at_first_loss: rng.below(4) == 0, ..SalvageOptions::default() };
+    let mut writer = Writer::create(&Metadata { node_id: me, cluster_id: 1 }, 1);
+    let (mut segments, mut applied, mut has_gap) = (Vec::new(), Vec::new(), false);
+    let unsupported = commit + rng.below(16);
+    for index in commit + 1..=commit + 6 {
+        term += rng.below(2);
+        let mut entry = Entry { index, term, ..data::entry(&data::put(index as usize, VALUE_BYTES)) };
+        if index == unsupported {
+            // Field 15, which no request has.
+            entry.data = Some(Bytes::from_static(b"\x7a\0"));
+        }
+        writer.save(&[entry], Some(&HardState { term, vote: me, commit }));
+        let segment = writer.take_write().filter(|_| rng.below(4) > 0);
+        has_gap |= segment.is_none();
+        applied.extend((segment.is_some() && !(has_gap && options.stop_at_first_loss)).then_some(index));
+        segments.extend(segment);
+    }
+    let expected = (view.keyspace.revision() + applied.len() as i64, *applied.last().unwrap_or(&commit));
+    let salvaged =
+        salvage(Some(LoadedState { view, log_position, storage_version: None }), &segments, options);
+    same(
+        format!("revision and index after the salvage of {applied:?}, where {unsupported} is unsupported"),
+        salvaged.ok().flatten().map(|state| (state.view.keyspace.revision(), state.log_position.index)),
+        (!applied.contains(&unsupported)).then_some(expected),
+    )
 }

@@ -59,6 +59,14 @@ pub async fn walk(bench: &mut Bench, rng: &mut Rng) -> Result<(), String> {
     Ok(())
 }
 
+/// A member refuses if it may be an orphan, whose hash would make it look corrupt.
+pub async fn refuses_hash(bench: &Bench) -> Result<bool, String> {
+    let node = bench.node();
+    let hash =
+        bench.call("a hash", async move { node.serve_peer_call(PeerCall::HashKv { revision: 0 }).await });
+    Ok(matches!(hash.await?, Err(CallFailed::Refused)))
+}
+
 impl Model {
     async fn restart(&mut self, bench: &Bench) -> Result<(), String> {
         bench.stage.handle.enter(|world| world.lose_power(MEMBER));
@@ -149,13 +157,6 @@ impl Model {
         let saves =
             calls.iter().filter(|call| call.method == "rename" && call.path.starts_with(FILE)).count();
         same(format!("{sent}: writes of {FILE}"), saves, usize::from(self.known.len() > known))?;
-        // An orphan's hash would make it look corrupt.
-        let hash =
-            bench.call("a hash", async move { node.serve_peer_call(PeerCall::HashKv { revision: 0 }).await });
-        same(
-            "the hash is refused",
-            matches!(hash.await?, Err(CallFailed::Refused)),
-            self.has_conflict && status.leader.is_none(),
-        )
+        same("the hash is refused", refuses_hash(bench).await?, self.has_conflict && status.leader.is_none())
     }
 }
