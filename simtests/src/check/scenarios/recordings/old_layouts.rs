@@ -24,5 +24,8 @@ pub fn play(context: &mut Context) -> Result<(), String> {
         codec::check_state(&file, &mut context.rng)?;
     }
     (0..6).try_for_each(|_| old_pacing::check_burst(&mut context.rng))?;
+    if context.rng.below(4) == 0 {
+        old_pacing::check_spill_files(&mut context.rng)?;
+    }
     old_pacing::check()
 }

@@ -38,25 +38,26 @@ pub fn check_burst(rng: &mut detcd_runtime_sim::Rng) -> Result<(), String> {
     let (mut config, is_small) = (config(layout, None), rng.permille(200));
     config.limits.checkpoint_small_bytes = CHECKPOINT_BYTES as usize + usize::from(is_small);
     config.limits.upkeep = rng.index(2);
+    let writes_end_relocation = config.limits.upkeep > 0;
     // Half again as many batches as a burst has turns.
     let records = 30 * config.relocation_batch;
     let mut replica = as_legacy(&Replica::boot(config, None, 0, now, &mut effects), layout);
     let mut tickets = (0..).map(Ticket);
-    // Writes a burst, and returns the delay of the checkpoint that follows it, and whether values still relocate.
-    let mut burst = |puts: u64, bytes: u64| {
-        let put = PutRequest {
-            key: "k".into(),
-            value: vec![0; (bytes / puts) as usize].into(),
-            ..Default::default()
-        };
-        let request = Box::new(InternalRaftRequest { put: Some(put), ..Default::default() });
-        let propose = |ticket| Input::Propose { ticket, request: request.clone() };
+    // Writes a burst, and returns the delay of the checkpoint that follows it, and whether values still
+    // relocate once the burst is applied.
+    let mut burst = |puts: u64, bytes: u64, mut fails: bool| {
+        let propose = |ticket| put(ticket, bytes / puts);
         let mut inputs = Vec::from_iter(tickets.by_ref().take(puts as usize).map(propose));
-        let mut delay_ms = None;
-        for elapsed_ms in (0..1_000).step_by(50) {
+        let (mut delay_ms, mut is_relocating) = (None, false);
+        for elapsed_ms in (0..if fails { 2_500 } else { 1_000 }).step_by(50) {
             replica.turn(now, inputs.drain(..), &mut effects);
+            is_relocating |= elapsed_ms == 50 && replica.resource_demand().is_relocating;
             for mut input in effects.drain().filter_map(complete) {
-                if let Input::CheckpointDone { bytes, cold, .. } = &mut input {
+                if let Input::CheckpointDone { index, .. } = input
+                    && std::mem::take(&mut fails)
+                {
+                    input = Input::CheckpointFailed { index };
+                } else if let Input::CheckpointDone { bytes, cold, .. } = &mut input {
                     *cold = cold_records(true, records);
                     (*bytes, delay_ms) = (CHECKPOINT_BYTES, Some(elapsed_ms));
                 }
@@ -64,20 +65,52 @@ pub fn check_burst(rng: &mut detcd_runtime_sim::Rng) -> Result<(), String> {
             }
             now = now + Span::millis(50);
         }
-        (delay_ms, replica.resource_demand().is_relocating)
+        (delay_ms, is_relocating)
     };
-    burst(1, 0);
-    let (delay_ms, is_relocating) = burst(8, CHECKPOINT_BYTES);
-    same(
-        "a checkpoint and a lasting relocation follow a long log",
-        [delay_ms.is_some(), is_relocating],
-        [true, layout == 2],
-    )?;
+    burst(1, 0, false);
+    ensure!(burst(8, CHECKPOINT_BYTES, false).0.is_some(), "no checkpoint follows a long log");
+    // After a failure and its backoff, the wait begins anew.
+    let (fails, wait_ms) = *rng.pick(&[(false, 500), (true, 1500)]);
+    let (delay_ms, is_relocating) = burst(puts, CHECKPOINT_BYTES * eighths / 8, fails);
+    same("a relocation outlasts the next burst", is_relocating, layout == 2 && !writes_end_relocation)?;
     same(
         format!("layout {layout} delays the checkpoint after {puts} puts of {eighths}/8 of its size"),
-        burst(puts, CHECKPOINT_BYTES * eighths / 8).0.map(|delay_ms| delay_ms >= 500),
+        delay_ms.map(|delay_ms| delay_ms >= wait_ms),
         (puts > 4 && (is_small || eighths > 2)).then_some(layout == 4 && !is_small && eighths < 4),
     )
+}
+
+/// Spill files make a checkpoint due, however short the log is.
+pub fn check_spill_files(rng: &mut detcd_runtime_sim::Rng) -> Result<(), String> {
+    const SPILL_FILES_MAX: usize = 64;
+    let (layout, mut effects) = (*rng.pick(&[3, 4]), Effects::default());
+    let memory = Some(MemoryBudget { hot: 1, ..MemoryBudget::from_limit(1 << 30) });
+    let config = Config { memory, relocation_batch: 1000, ..config(layout, None) };
+    let mut replica = as_legacy(&Replica::boot(config, None, 0, Moment(0), &mut effects), layout);
+    let (mut spills, mut spills_per_checkpoint) = (0, Vec::new());
+    for turn in 0..TURNS_MAX as u64 {
+        let mut inputs = Vec::from_iter(effects.drain().filter_map(complete));
+        if let Some(Input::CheckpointDone { bytes, .. }) =
+            inputs.iter_mut().find(|input| matches!(input, Input::CheckpointDone { .. }))
+        {
+            *bytes = 1 << 30;
+            spills_per_checkpoint.push(std::mem::take(&mut spills));
+        }
+        if let [_, spills] = spills_per_checkpoint[..] {
+            return same("the spill files between two checkpoints", spills, SPILL_FILES_MAX);
+        }
+        spills += inputs.iter().filter(|input| matches!(input, Input::Spilled { .. })).count();
+        if inputs.is_empty() {
+            inputs.push(put(Ticket(turn), rng.below(100)));
+        }
+        replica.turn(Moment(0) + Span::millis(10 * turn), inputs.into_iter(), &mut effects);
+    }
+    Err(format!("no checkpoint follows {spills} spill files"))
+}
+
+fn put(ticket: Ticket, bytes: u64) -> Input {
+    let put = PutRequest { key: "k".into(), value: vec![0; bytes as usize].into(), ..Default::default() };
+    Input::Propose { ticket, request: Box::new(InternalRaftRequest { put: Some(put), ..Default::default() }) }
 }
 
 fn config(layout: u32, hot: Option<u64>) -> Config {

@@ -48,6 +48,14 @@ pub fn check_redactor(rng: &mut Rng) -> Result<(), String> {
             ensure(is_keyed && is_mixed, "a redacted byte does not depend on the key and the whole value")?;
         }
     }
+    // With equal round functions, a Feistel network inverts itself on swapped halves: a client could have values revealed.
+    let secret = rng.u64().to_le_bytes();
+    let mut probe = secret;
+    for _ in 0..2 {
+        redactor.redact_value(&mut probe);
+        probe.rotate_left(secret.len() / 2);
+    }
+    ensure(probe != secret, "a second redaction reveals a value")?;
     let put = workload::put(rng);
     let expected = PutRequest { value: redacted(&redactor, &put.value).into(), ..put.clone() };
     let (before, after) = (*rng.pick(&UNKNOWN_FIELDS), *rng.pick(&MALFORMED_FIELDS));
