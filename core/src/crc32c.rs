@@ -25,6 +25,14 @@ pub fn combine(first: u32, second: u32, len: u32) -> u32 {
     digits.fold(first, |crc, (digit, shifts)| product(crc, shifts[usize::from(digit)])) ^ second
 }
 
+/// The CRC register before it was advanced over a zero byte.
+pub(crate) fn rewind_zero_byte(register: u32) -> u32 {
+    (0..8).fold(register, |register, _| {
+        let carry = register >> 31;
+        (register ^ (POLYNOMIAL & carry.wrapping_neg())) << 1 | carry
+    })
+}
+
 /// The polynomial 1. Polynomials are bit-reflected, so the highest bit is the constant term.
 const POLYNOMIAL_ONE: u32 = 1 << 31;
 const POLYNOMIAL: u32 = 0x82f6_3b78;

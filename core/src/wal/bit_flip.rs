@@ -113,19 +113,12 @@ fn correct_body(
 
 /// Finds the bit in `len` bytes of data whose flip changes the CRC by `difference`. Returns its byte's distance from
 /// the end, and the bit's mask.
-fn find_flipped_bit(len: usize, difference: u32) -> Option<(usize, u8)> {
-    // Apart from a constant, a CRC is linear: each bit contributes independently.
-    let linear = |crc: u32, byte: u8| frame::chain(crc, &[byte]) ^ frame::chain(0, &[0]);
-    let mut syndromes: [(u8, u32); 8] = core::array::from_fn(|bit| (1 << bit, linear(0, 1 << bit)));
-    for from_end in 0..len {
-        if let Some((mask, _)) = syndromes.iter().find(|(_, syndrome)| *syndrome == difference) {
-            return Some((from_end, *mask));
-        }
-        for (_, syndrome) in &mut syndromes {
-            *syndrome = linear(*syndrome, 0);
-        }
-    }
-    None
+fn find_flipped_bit(len: usize, mut difference: u32) -> Option<(usize, u8)> {
+    // A CRC is linear, so the difference is the flipped bit, advanced over the bytes from there to the end.
+    (0..len).find_map(|from_end| {
+        difference = crate::crc32c::rewind_zero_byte(difference);
+        Some((from_end, u8::try_from(difference).ok().filter(|mask| mask.is_power_of_two())?))
+    })
 }
 
 /// Whether `data` is plausible for a record of type `kind`. The CRC does not cover the type, and several record types
