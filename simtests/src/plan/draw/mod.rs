@@ -123,6 +123,7 @@ const STEPS: &[Step] = &[
     step(11, Every, |plan, _| epilogue::add_to_some(plan)),
     step(12, Every, |plan, _| links::tighten_some(plan)),
     step(13, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_13)),
+    step(13, Every, |plan, _| size::thin_checkpoints(plan)),
 ];
 
 /// The plan of a seed in this version of a profile.

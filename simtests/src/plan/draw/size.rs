@@ -52,6 +52,19 @@ pub fn thin_load(plan: &mut Plan) {
     }
 }
 
+/// Spares most long logs a checkpoint or a spill after every few entries: hundreds of them in one run repeat each other.
+pub fn thin_checkpoints(plan: &mut Plan) {
+    let has_many_writers = plan.burst.requests > 0 || plan.crowd.is_some() || plan.heavy.is_some();
+    let has_long_log = is_full(plan) || has_many_writers || plan.lease_keepers > 0 || plan.users > 0;
+    if !has_long_log || !Rng::named(plan.seed, Concern::Plan, "fewer checkpoints").permille(850) {
+        return;
+    }
+    plan.settings.snapshot_count = plan.settings.snapshot_count.max(40);
+    if let Some(budget) = &mut plan.settings.memory.budget {
+        budget.hot_bytes = 100_000;
+    }
+}
+
 /// Begins most runs with users with a calm while. A short storm can end before authentication is enabled.
 pub fn make_room_for_users(plan: &mut Plan) {
     if plan.users == 0 || !Rng::split(plan.seed, Concern::Plan, 224).permille(700) {
