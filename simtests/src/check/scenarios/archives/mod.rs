@@ -32,7 +32,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "archive-reads",
         rule: "a damaged archive yields every state that its intact objects hold, and otherwise an error that says why",
-        share: 16,
+        share: 20,
         expected: &["archive-reads: a restore skips damage", "archive-reads: objects expire"],
         play: reads::play,
     },

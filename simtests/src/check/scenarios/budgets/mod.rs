@@ -26,7 +26,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: CHECKER,
         rule: "a member stays within its memory and its disk, and deletes lead a full cluster back to writing",
-        share: 16,
+        share: 20,
         expected: &["budgets: a cancelled watch resumes", "budgets: filled until NOSPACE"],
         play,
     },

@@ -24,7 +24,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "wal-replay",
         rule: "a WAL replays as what was saved, and after a single fault salvage loses only what it must",
-        share: 6,
+        share: 8,
         expected: &[],
         play: |context| {
             replay::check(&mut context.rng, context.bugs)?;

@@ -20,7 +20,7 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "recordings",
         rule: "a recording replays as its member ran, hides redacted values, and reports damage and divergence",
-        share: 16,
+        share: 24,
         expected: &[
             "recordings: a damaged snapshot",
             "recordings: a file waits for a large entry",

@@ -17,14 +17,14 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "start-up",
         rule: "after a failure at any step of a start, the next start serves the same data",
-        share: 10,
+        share: 12,
         expected: errors::EXPECTED,
         play: trial::play,
     },
     Scenario {
         name: "resumed-import",
         rule: "an import reports each failed step, and never builds on a change that a killed process has not fsynced",
-        share: 200,
+        share: 400,
         expected: &[],
         play: trial::sweep,
     },
@@ -38,14 +38,14 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "mistakes",
         rule: "a start with wrong files or flags is refused and changes no data, and the error's advice works",
-        share: 10,
+        share: 14,
         expected: &["mistakes: advice followed", "mistakes: harmless", "mistakes: refused"],
         play: mistakes::play,
     },
     Scenario {
         name: "import",
         rule: "an import keeps the state, the membership and the log of an etcd member, or is refused",
-        share: 3,
+        share: 4,
         expected: &["import: accepted", "import: forced cluster", "import: refused"],
         play: etcd::import::play,
     },
