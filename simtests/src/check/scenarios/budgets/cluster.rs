@@ -31,7 +31,8 @@ impl Observer for WithinLimits {
         let is_full = |world: &World, member| world.disk(member).free_bytes() < Some(4096);
         let member = match *what {
             WorldEvent::Booting { member } => {
-                self.is_overdrawn[member] = is_full(world, member);
+                // An excused overflow of the previous life is noticed only at the next write.
+                self.is_overdrawn[member] |= is_full(world, member);
                 return;
             }
             WorldEvent::Halted { member, why } if why == RESTART_FOR_SNAPSHOT => {
