@@ -287,6 +287,10 @@ impl<'a> ScannedWal<'a> {
         {
             return false;
         }
+        // The check below skips the bodies of frames, so a misdirected frame header could hide later writes from it.
+        if others.iter().any(|(other, _)| has_later_write(other, last.stamp.next_write_seq())) {
+            return false;
+        }
         let blocks = leftovers.iter().map(|(leftover, _)| {
             let Range { start, end } = byte_range(leftover, segment);
             let others =
@@ -365,6 +369,15 @@ impl<'a> ScannedWal<'a> {
 fn byte_range(run: &RecordRun, segment: usize) -> Range<usize> {
     let first = run.first().position;
     (if first.segment == segment { first.offset } else { 0 })..run.last().end().offset
+}
+
+/// Whether the records of `run` cannot all belong to the write with this stamp. etcd's records have no stamps.
+fn has_later_write(run: &RecordRun, write_seq: u8) -> bool {
+    let is_entry = |content: &&RecordContent| matches!(content, RecordContent::Entry(_));
+    let from_entry = run.records.iter().map(|record| &record.content).skip_while(|it| !is_entry(it));
+    let mut from_state = from_entry.skip_while(|it| !matches!(it, RecordContent::HardState(..)));
+    from_state.any(|it| is_entry(&it))
+        || run.records.iter().any(|record| ![0, write_seq].contains(&record.stamp.write_seq))
 }
 
 /// Whether `run` is foreign or stale data, and so cannot be a continuation of `newest`.

@@ -31,3 +31,8 @@ fn the_oracle_finds_the_seeded_bugs() {
         assert!((0..1000).any(|seed| check_generated(seed, SeededBugs::only(bug)).is_err()), "{bug:?}");
     }
 }
+
+#[test]
+fn a_misdirected_frame_header_hides_no_later_write() {
+    assert!(check_generated(9_446_078_751_070_375_240, SeededBugs::NONE).unwrap().has_loss());
+}
