@@ -41,3 +41,10 @@ pub fn draw(plan: &mut Plan) -> Burst {
     let keeps_log = settings.snapshot_count.max(settings.snapshot_catchup_entries) > 4 * requests;
     if keeps_log && requests > 1 { Burst { requests, value_bytes } } else { Burst::default() }
 }
+
+/// A burst has as many requests as a whole storm, and serves a single check.
+pub fn drop_some(plan: &mut Plan) {
+    if Rng::named(plan.seed, Concern::Plan, "no burst").permille(400) {
+        plan.burst = Burst::default();
+    }
+}

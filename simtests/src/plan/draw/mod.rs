@@ -94,6 +94,7 @@ const BASIC: &[Profile] = &[
 
 const STEPS: &[Step] = &[
     step(9, Every, |plan, _| size::shorten(plan)),
+    step(13, Every, |plan, _| size::shorten_further(plan)),
     step(7, Every, |plan, _| swarm::complete(plan)),
     step(7, Every, |plan, profile| {
         profiles::adapt(plan, profile, &mut Rng::split(plan.seed, Concern::Plan, 1))
@@ -123,6 +124,7 @@ const STEPS: &[Step] = &[
     step(11, Every, |plan, _| epilogue::add_to_some(plan)),
     step(12, Every, |plan, _| links::tighten_some(plan)),
     step(13, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_13)),
+    step(13, Every, |plan, _| burst::drop_some(plan)),
     step(13, Every, |plan, _| size::thin_checkpoints(plan)),
 ];
 

@@ -24,7 +24,17 @@ pub fn shorten(plan: &mut Plan) {
     // etcd demands at least five heartbeats for each election timeout.
     plan.settings.heartbeat = Span::millis(election_ms / 5);
     plan.client_settings.timeout_ns = plan.client_settings.timeout_ns / before_ms * election_ms;
-    let storm_ms = (election_ms * rng.between(10, 20)).clamp(1_000, 6_000);
+    resize_storm(plan, (election_ms * rng.between(10, 20)).clamp(1_000, 6_000));
+}
+
+/// Makes room for the scenarios. The storm keeps its budget of requests, so this mostly saves heartbeats.
+pub fn shorten_further(plan: &mut Plan) {
+    if !is_full(plan) {
+        resize_storm(plan, plan.storm_ns / 1_000_000 * 7 / 10);
+    }
+}
+
+fn resize_storm(plan: &mut Plan, storm_ms: u64) {
     for watcher in &mut plan.watchers {
         watcher.after_ns = watcher.after_ns / (plan.storm_ns / 1_000_000) * storm_ms;
     }
