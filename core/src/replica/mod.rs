@@ -376,7 +376,7 @@ impl Replica {
         }
     }
 
-    fn view(&self) -> View {
+    pub fn view(&self) -> View {
         self.state.view()
     }
 

@@ -58,8 +58,8 @@ impl DeferredRecords {
         /// The keyspace's size estimate exceeds the encoded size by at most this many bytes per record.
         const OVERESTIMATE_PER_RECORD: u64 = 48;
         let Kind::Group(_, replica) = &self.kind else { return 0 };
-        let update = replica.last_update();
-        let keyspace = &update.view.keyspace;
+        // The last state update can still have records that a compaction has removed since.
+        let keyspace = &replica.view().keyspace;
         keyspace.bytes_total().saturating_sub(OVERESTIMATE_PER_RECORD * keyspace.record_count() as u64)
     }
 
