@@ -65,6 +65,8 @@ impl<'a> Bounds<'a> {
             // A compaction has checkers of its own, and may take long.
             _ if is_compacting && (name == "compactions" || is_under("state.store.")) => return None,
             "state.store.keyspace.compactions.hashes" => self.limits.compaction_hashes,
+            // Loading and relocation fold old versions, so a fresh start from a snapshot can have fewer entries.
+            "state.store.keyspace.history" => len("state.store.keyspace.change_log"),
             _ if is_under("state.") => self.fresh?.get(&name["state.".len()..]).copied().unwrap_or(0),
             // Entries leave the memory with the next checkpoint, and snapshots under way delay that.
             "raft.log.slots" => return None,
@@ -107,12 +109,12 @@ mod tests {
 
     #[test]
     fn the_state_is_no_larger_than_after_a_fresh_start() {
-        let fresh = sizes(&[("store.keyspace.history", 5)]);
+        let fresh = sizes(&[("store.keyspace.change_log", 5)]);
         let bounds = Bounds { fresh: Some(&fresh), ..Bounds::default() };
-        assert_eq!(names(&bounds, &[("state.store.keyspace.history", 5)]), []);
-        assert_eq!(names(&bounds, &[("state.store.keyspace.history", 6)]).len(), 1);
+        assert_eq!(names(&bounds, &[("state.store.keyspace.change_log", 5)]), []);
+        assert_eq!(names(&bounds, &[("state.store.keyspace.change_log", 6)]).len(), 1);
         let compacting =
-            [("state.store.keyspace.history", 6), ("state.store.keyspace.compactions.pending", 1)];
+            [("state.store.keyspace.change_log", 6), ("state.store.keyspace.compactions.pending", 1)];
         assert_eq!(names(&bounds, &compacting), []);
     }
 

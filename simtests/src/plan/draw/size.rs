@@ -27,7 +27,7 @@ pub fn shorten(plan: &mut Plan) {
     resize_storm(plan, (election_ms * rng.between(10, 20)).clamp(1_000, 6_000));
 }
 
-/// Makes room for the scenarios. The storm keeps its budget of requests, so this mostly saves heartbeats.
+/// Leaves CPU time to the scenarios.
 pub fn shorten_further(plan: &mut Plan) {
     if !is_full(plan) {
         resize_storm(plan, plan.storm_ns / 1_000_000 * 7 / 10);
