@@ -208,6 +208,11 @@ impl DiskContents {
     pub fn damaged(&self) -> impl Iterator<Item = &str> {
         self.damaged.iter().filter_map(|&inode| self.name_of(inode))
     }
+
+    /// Whether a file has ever been damaged. A power loss can bring it back after its removal.
+    pub fn was_damaged(&self) -> bool {
+        !self.damaged.is_empty()
+    }
 }
 
 /// Draws which of `n` name changes survive: none, all, the first few, or any. Without a generator, none does.

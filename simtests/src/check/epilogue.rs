@@ -97,7 +97,7 @@ pub async fn play(epilogue: Epilogue, cluster: &Cluster, seed: u64) {
     let mut slots = cluster.living();
     let is_whole = slots.len() == cluster.len() && slots.iter().all(|slot| cluster.update(*slot).is_some());
     let is_damaged = |world: &mut World| {
-        world.is_excused(CHECKER) || slots.iter().any(|slot| world.disk(*slot).damaged().next().is_some())
+        world.is_excused(CHECKER) || slots.iter().any(|slot| world.disk(*slot).was_damaged())
     };
     if !is_whole || cluster.handle().enter(is_damaged) {
         return;
