@@ -48,7 +48,9 @@ impl Observer for WithinLimits {
         let is_excused = self.is_overdrawn[member];
         self.is_overdrawn[member] = is_excused && is_full(world, member);
         let space = &mut world.disk_mut(member).space;
-        if let Some(name) = space.overflowed.take().filter(|_| space.foreign == 0 && !is_excused) {
+        // An incoming snapshot does not announce its size, and can arrive before a purge. The leader sends it again.
+        let overflowed = space.overflowed.take().filter(|name| !name.contains("tmp.received."));
+        if let Some(name) = overflowed.filter(|_| space.foreign == 0 && !is_excused) {
             world.report_violation(
                 CHECKER,
                 format!("member {member} has filled its disk, and cannot write {name}"),
