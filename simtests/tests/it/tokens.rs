@@ -30,7 +30,7 @@ const DIGESTS: &[(&str, &str)] = &[
     ("heavy-m10", "79a8fae0f091f40d"),
     ("all-m11", "81f9d311d0db201a"),
     ("all-m12", "5512f57a76a9450c"),
-    ("all-m13", "9a5641538c658b81"),
+    ("all-m13", "4ee0466ee223def8"),
 ];
 
 /// Removes the fields that are zero, false, null or empty, so that a new field with such a default changes no digest.
