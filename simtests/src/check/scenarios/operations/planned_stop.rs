@@ -192,6 +192,8 @@ fn check_responses(clients: &Clients, slot: Slot, began: u64, drain: Drain) -> C
         let is_late = attempt.began > began;
         let may_refuse = drain == Drain::Skipped && (is_late || attempt.method == Method::KeepAlive);
         let is_right = match &attempt.ended {
+            // A sole voter serves a read from its state, without a request that the stop could refuse.
+            Some((Ok(()), at)) if attempt.method == Method::Range && *at == attempt.began => true,
             Some((Ok(()), _)) => !is_late || attempt.method == Method::KeepAlive,
             Some((Err(ClientError::Stopped | ClientError::NoLeader), _)) => may_refuse,
             Some(_) | None => false,
