@@ -55,6 +55,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let node = rig.boot(0, &rig.config(1)).await?.with_caller(Caller::default().with_common_name(ROOT));
     ensure_eq("the user of a certificate", node.user_name().as_deref(), Some(ROOT))?;
     enable_auth(rig, &node, bcrypt_cost).await?;
+    check_maintenance_needs_root(&node).await?;
     let expired = match tokens {
         TokenProvider::None => {
             ensure_eq(
@@ -130,6 +131,23 @@ async fn enable_auth(rig: &Rig, node: &Node, bcrypt_cost: u32) -> Check {
         Err(ClientError::AuthFailed),
     )?;
     rig.ensure_logged(0, "Warn invalid authentication was requested")
+}
+
+async fn check_maintenance_needs_root(node: &Node) -> Check {
+    let user = node.with_caller(Caller::default().with_common_name("machine"));
+    for (method, error) in [
+        ("Compact", user.compact(Default::default()).await.err()),
+        ("Snapshot", user.snapshot().await.err()),
+        ("Defragment", user.defragment().await.err()),
+        ("MoveLeader", user.move_leader(Default::default()).await.err()),
+        ("Downgrade", user.downgrade(Default::default()).await.err()),
+        ("HashKV", user.hash_kv(Default::default()).await.err()),
+        ("Hash", user.hash().await.err()),
+    ] {
+        let is_denied = error.is_some_and(|error| error.message().contains("permission denied"));
+        ensure_eq(format_args!("{method} is denied to a user without a role"), is_denied, true)?;
+    }
+    Ok(())
 }
 
 /// Each use extends a simple token. The clock jumps to the nanoseconds around an expiry. Returns an expired token.
