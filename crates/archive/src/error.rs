@@ -29,7 +29,10 @@ impl Error {
     pub(crate) fn of_get(name: &str, error: StoreError) -> Error {
         match error {
             StoreError::NotFound => Error::Broken { why: format!("{name} is missing"), last: None },
-            StoreError::Failed(why) => Error::Io(format!("cannot read {name}: {why}")),
+            StoreError::Corrupt(why) => Error::damaged(name, why),
+            StoreError::Failed(why) | StoreError::NoKey(why) | StoreError::WrongKey(why) => {
+                Error::Io(format!("cannot read {name}: {why}"))
+            }
         }
     }
 

@@ -23,7 +23,10 @@ impl Memory {
 
     pub fn listed(&self, listing: &Listing) -> Vec<Object> {
         let objects = self.objects();
-        let listed = objects.iter().filter(|(name, _)| listing.contains(name));
+        let listed = objects
+            .iter()
+            .filter(|(name, _)| listing.contains(name))
+            .take(listing.limit.unwrap_or(usize::MAX));
         listed.map(|(name, bytes)| Object { name: name.clone(), bytes: bytes.len() as u64 }).collect()
     }
 }

@@ -90,7 +90,7 @@ impl ChainName {
     pub(crate) fn files(self, from: u64, before: Option<u64>) -> Listing {
         let folder = format!("{LOG}/{}/{}", self.cluster, self.id);
         let bound = |index: u64| format!("{folder}/{index:016x}");
-        Listing { after: Some(bound(from)), before: before.map(bound), folder }
+        Listing { after: Some(bound(from)), before: before.map(bound), limit: None, folder }
     }
 }
 

@@ -24,11 +24,13 @@ pub struct Listing {
     pub folder: String,
     pub after: Option<String>,
     pub before: Option<String>,
+    /// Only so many objects, with the lowest names. Fewer objects mean that there are no more.
+    pub limit: Option<usize>,
 }
 
 impl Listing {
     pub fn all(folder: impl Into<String>) -> Listing {
-        Listing { folder: folder.into(), after: None, before: None }
+        Listing { folder: folder.into(), after: None, before: None, limit: None }
     }
 
     pub fn contains(&self, name: &str) -> bool {
@@ -48,13 +50,22 @@ pub struct Object {
 pub enum StoreError {
     NotFound,
     Failed(String),
+    /// The object is encrypted, and no key was given.
+    NoKey(String),
+    /// The object is encrypted for other keys than the given keys.
+    WrongKey(String),
+    /// The object's ciphertext is corrupt.
+    Corrupt(String),
 }
 
 impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             StoreError::NotFound => f.write_str("no such object"),
-            StoreError::Failed(why) => f.write_str(why),
+            StoreError::Failed(why)
+            | StoreError::NoKey(why)
+            | StoreError::WrongKey(why)
+            | StoreError::Corrupt(why) => f.write_str(why),
         }
     }
 }
