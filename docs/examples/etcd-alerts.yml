@@ -82,3 +82,26 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} could not continue the archive: `etcdutl archive list` shows the gap"
+      - alert: EtcdArchiveFullCopyIsOld
+        expr: time() - max by (job) (etcd_server_archive_last_full_copy_timestamp_seconds) > 26 * 3600
+        for: 1h
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} has not archived a full copy for more than a day"
+      - alert: EtcdArchiveNotAudited
+        expr: time() - max by (job) (etcd_server_archive_last_audit_timestamp_seconds) > 600
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} cannot confirm that its archive can be restored"
+      - alert: EtcdArchiveWasDamaged
+        expr: increase(etcd_server_archive_failed_audits_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} found missing, corrupt or foreign objects: run `etcdutl archive verify`"
+      - alert: EtcdArchiveUnusable
+        expr: etcd_server_archive_probe_failed > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the archive: its log names the operation that fails"

@@ -2,17 +2,18 @@
 use super::{Settings, Values, span};
 use detcd_archive::Store;
 use detcd_archive_stores::{Location, Options};
-use detcd_driver::{ArchiveSettings, ArchiveTarget};
+use detcd_driver::ArchiveSettings;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 /// The flags that need `--archive`.
-const DETAILS: [&str; 6] = [
+const DETAILS: [&str; 7] = [
     "archive-interval",
     "archive-keep",
     "archive-buffer-bytes",
     "archive-cacert",
     "archive-always",
     "archive-restore",
+    "archive-must-exist",
 ];
 /// Retention must not overtake a full copy that is being uploaded.
 const KEEP_MIN: Duration = Duration::from_secs(3600);
@@ -24,6 +25,7 @@ pub struct Archive {
     pub location: Location,
     pub cacert: Option<PathBuf>,
     pub settings: ArchiveSettings,
+    pub must_exist: bool,
 }
 
 impl Archive {
@@ -63,7 +65,11 @@ impl Archive {
             ..defaults
         };
         let cacert = Some(values.text("archive-cacert")).filter(|path| !path.is_empty()).map(PathBuf::from);
-        Ok(Some(Archive { location, cacert, settings }))
+        let must_exist = values.switch("archive-must-exist");
+        if must_exist && !settings.stays_alone {
+            return Err("--archive-must-exist needs --archive-restore".to_owned());
+        }
+        Ok(Some(Archive { location, cacert, settings, must_exist }))
     }
 
     /// Whether the member restores itself if it has no data.
@@ -85,10 +91,6 @@ impl Archive {
     pub fn store(&self, is_patient: bool) -> Result<Arc<dyn Store>, String> {
         detcd_archive_stores::open(&self.location, &Options { cacert: self.cacert.clone(), is_patient })
             .map_err(|why| format!("--archive {}: {why}", self.location))
-    }
-
-    pub fn archiving(&self) -> Result<ArchiveTarget, String> {
-        Ok(ArchiveTarget { store: self.store(false)?, settings: self.settings })
     }
 }
 

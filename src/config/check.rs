@@ -1,7 +1,6 @@
 //! `--check-config` prints all settings with their origins, or the first error. It starts and writes nothing.
 use super::{
     Certificates, EnvironmentError, FLAGS, Settings, Values,
-    archive::Archive,
     file::File,
     flags::Kind,
     variable::{self, PREFIX},
@@ -90,7 +89,7 @@ fn checked(values: &Values) -> Result<Settings, String> {
     // Later starts find the identity in the data directory; it does not matter here.
     settings.core_config((!is_first_start).then_some((MemberId(1), ClusterId(1))))?;
     settings.authentication()?;
-    settings.archive.as_ref().map(Archive::archiving).transpose()?;
+    settings.archive.as_ref().map(|archive| archive.store(false)).transpose()?;
     // With these flags, opening the certificates would write new ones.
     if !values.switch("auto-tls") && !values.switch("peer-auto-tls") {
         Certificates::open(&settings)?;

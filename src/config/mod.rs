@@ -158,6 +158,7 @@ pub const FLAGS: &[Flag] = flags! {
     "archive-cacert" Text "" "additional CAs to verify the object store's certificate";
     "archive-always" Switch "false" "upload even as a follower, for example if the leader has no archive";
     "archive-restore" Switch "false" "restore the archive's latest state if the data directory is empty; single-member clusters only";
+    "archive-must-exist" Switch "false" "with --archive-restore, refuse to start a new cluster if the archive is empty; set it after the first start";
     "record" Text "" "directory in which to record every input to this member's core, for etcdsim replay; empty for none";
     "record-max-bytes" Unsigned "1073741824" "size at which the oldest part of the recording is removed; several times the data size";
     "record-max-age" Duration "0s" "age at which a part of the recording is removed; 0 for none";

@@ -1,8 +1,9 @@
 //! The ports and settings with which the driver starts and stops this server.
 use crate::{config::Settings, go::format_time, urls};
+use detcd_archive::Store;
 use detcd_core::{Member, MemberId, SeededBugs, Span};
 use detcd_driver::{
-    Connections, Versions,
+    ArchiveTarget, Connections, Versions,
     startup::{ArchiveRestore, BootstrapRole, Files, Flags, ForceMode, Host, JoinConfig, RemoteCluster},
 };
 use detcd_runtime_tokio::{
@@ -12,6 +13,7 @@ use detcd_runtime_tokio::{
     process::{clock, log::log_line, stop::Stop},
 };
 use std::{net::IpAddr, pin::Pin, time::Duration};
+use std::{os::unix::fs::MetadataExt as _, sync::Arc};
 use tokio::task::JoinHandle;
 
 pub const FILES: Files =
@@ -79,6 +81,23 @@ pub fn flags<'a>(settings: &'a Settings, archive_restore: Option<&'a ArchiveRest
     Flags { data_dir, wal_dir, archive_restore, force, peer_urls: &settings.advertise_peer_urls }
 }
 
+/// Call it once the data directory is in place.
+pub fn archive_target(
+    settings: &Settings,
+    store: Option<Arc<dyn Store>>,
+) -> Result<Option<ArchiveTarget>, String> {
+    let Some((archive, store)) = settings.archive.as_ref().zip(store) else { return Ok(None) };
+    // A restore and a file-level copy create this directory anew. A rename and a remount keep its inode and birth time.
+    let path = settings.data_dir.join("member");
+    let metadata = path.metadata().map_err(|error| format!("cannot stat {}: {error}", path.display()))?;
+    let born = metadata.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    let mut checksum = flate2::Crc::new();
+    checksum.update(
+        format!("{} {} {}", metadata.ino(), born.unwrap_or_default().as_nanos(), settings.name).as_bytes(),
+    );
+    Ok(Some(ArchiveTarget { store, settings: archive.settings, directory: checksum.sum() }))
+}
+
 pub fn archive_restore(settings: &Settings) -> Result<Option<ArchiveRestore>, String> {
     let Some(archive) = settings.archive.as_ref().filter(|archive| archive.restores()) else {
         return Ok(None);
@@ -86,6 +105,7 @@ pub fn archive_restore(settings: &Settings) -> Result<Option<ArchiveRestore>, St
     Ok(Some(ArchiveRestore {
         store: archive.store(true)?,
         location: archive.location.to_string(),
+        must_exist: archive.must_exist,
         interval: archive.settings.interval,
         members: settings.bootstrap(),
     }))

@@ -5,7 +5,7 @@ use super::{
     notices,
 };
 use crate::{
-    config::{self, Settings, archive::Archive},
+    config::{self, Settings},
     discovery::{self, DiscoveredCluster},
     go::format_duration,
     process::notify::Notifier,
@@ -88,7 +88,7 @@ pub async fn start(
         source: host::source_address(settings),
         ..Dialer::from(wait_max)
     });
-    let archiving = settings.archive.as_ref().map(Archive::archiving).transpose()?;
+    let archive_store = settings.archive.as_ref().map(|archive| archive.store(false)).transpose()?;
     let archive_restore = host::archive_restore(settings)?;
     let flags = host::flags(settings, archive_restore.as_ref());
     let (mut working, mut observers) = (None, None);
@@ -169,6 +169,7 @@ pub async fn start(
     }
     let net = Net::new(identity, machine.0.clone(), peer_threads);
     let recorder = config::recording::start(settings.observation.recording.as_ref())?;
+    let archiving = host::archive_target(settings, archive_store)?;
     let runtime = Tokio::for_server(disk, net.clone(), reactors.clone(), recorder.clone(), archiving);
     notices::log_memory_limit(settings);
     let node = detcd_runtime_tokio::start(runtime, config, authentication)

@@ -1,5 +1,8 @@
 //! The changes of keys, with their users and times. Only a replay shows them: an entry may delete a range, or fail its comparison.
-use crate::{ChainId, Error, Scratch, Store, Timed, chains_of_one_cluster, walk::Walk};
+use crate::{
+    Chain, ChainId, Error, Scratch, Store, Timed, all_chains, catalog::require_one_cluster,
+    coverage::Coverage, walk::Walk,
+};
 use detcd_core::{ClusterId, SeededBugs, store};
 use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest};
 use std::ops::{ControlFlow, RangeInclusive};
@@ -7,6 +10,7 @@ use std::ops::{ControlFlow, RangeInclusive};
 #[derive(Clone, Debug)]
 pub struct Request {
     pub cluster: Option<ClusterId>,
+    pub chain: Option<ChainId>,
     pub prefix: Vec<u8>,
     pub times: RangeInclusive<u64>,
 }
@@ -38,12 +42,37 @@ pub async fn changes(
     request: &Request,
     scratch: &mut dyn Scratch,
     visit: &mut (dyn FnMut(Found<'_>) -> ControlFlow<()> + Send),
+) -> Result<Coverage, Error> {
+    let mut chains = all_chains(store, request.cluster).await?;
+    if let Some(id) = request.chain {
+        chains = vec![chains.into_iter().find(|chain| chain.name.id == id).ok_or(Error::NoSuchChain(id))?];
+    }
+    require_one_cluster(&chains)?;
+    for chain in &mut chains {
+        let from = chain.copies.get(first_copy(chain, request)).map_or(0, |copy| copy.index);
+        chain.list_files_while(store, from, |end| end.time <= *request.times.end()).await?;
+    }
+    let coverage = Coverage::of(store, &chains).await?;
+    chains.retain(|chain| !chain.copies.is_empty());
+    visit_chains(store, chains, request, scratch, visit).await.map(|()| coverage)
+}
+
+/// The position of the full copy that the replay begins with.
+fn first_copy(chain: &Chain, request: &Request) -> usize {
+    chain.copies.iter().rposition(|copy| copy.time < *request.times.start()).unwrap_or(0)
+}
+
+async fn visit_chains(
+    store: &dyn Store,
+    chains: Vec<Chain>,
+    request: &Request,
+    scratch: &mut dyn Scratch,
+    visit: &mut (dyn FnMut(Found<'_>) -> ControlFlow<()> + Send),
 ) -> Result<(), Error> {
     let (since, until) = (*request.times.start(), *request.times.end());
     let mut covered = None;
-    for mut chain in chains_of_one_cluster(store, request.cluster).await? {
-        let first = chain.copies.iter().rposition(|copy| copy.time < since).unwrap_or(0);
-        chain.list_files(store, chain.copies[first].index, None).await?;
+    for chain in chains {
+        let first = first_copy(&chain, request);
         let begun = chain.copies[0].time;
         if let Some(end) = covered.filter(|end| *end < begun && *end < until && since < begun)
             && visit(Found::Gap { since: end, until: begun }).is_break()

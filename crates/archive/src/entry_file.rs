@@ -1,5 +1,5 @@
 //! A file of committed entries: one protobuf message, packed with gzip.
-use crate::{ChainName, Error, FORMAT, FileName, Link, Point, gzip};
+use crate::{ChainName, Error, FORMAT, FileName, Link, Point, Store, gzip};
 use bytes::Bytes;
 use detcd_core::{MemberId, wal::LearnerLimit};
 use detcd_proto::raftpb::Entry;
@@ -97,6 +97,11 @@ impl EntryFile {
             batches,
         };
         gzip::pack(&stored.encode_to_vec())
+    }
+
+    pub(crate) async fn get(store: &dyn Store, chain: ChainName, file: FileName) -> Result<EntryFile, Error> {
+        let name = chain.file(file);
+        EntryFile::decode(chain, file, &store.get(&name).await.map_err(|error| Error::of_get(&name, error))?)
     }
 
     /// Fails if the content is not what the name says.

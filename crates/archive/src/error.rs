@@ -1,5 +1,5 @@
 //! Why an archive cannot be read as asked.
-use crate::{ChainId, Point, StoreError};
+use crate::{Chain, ChainId, Point, StoreError};
 use detcd_core::ClusterId;
 use std::fmt;
 
@@ -7,11 +7,21 @@ use std::fmt;
 pub enum Error {
     /// The store or the scratch file failed. Another attempt may succeed.
     Io(String),
-    /// There is no complete full copy.
+    /// An object is encrypted for other keys than the given keys.
+    WrongKey(String),
+    /// There is no object of an archive.
     Empty,
+    /// There are objects, and no complete full copy.
+    NoCopy,
     SeveralClusters(Vec<ClusterId>),
-    /// These chains all have the entry or revision, and they may be different histories.
+    /// These chains all have the moment, and they may be different histories.
     SeveralChains(Vec<ChainId>),
+    /// Two histories were written to this chain before the moment. These are the last listed points of the branches.
+    Forked {
+        chain: ChainId,
+        ends: [Point; 2],
+    },
+    NoSuchChain(ChainId),
     /// No chain has the moment.
     Outside,
     /// An object is missing, damaged or of another history. `last` is the last moment before it.
@@ -21,7 +31,20 @@ pub enum Error {
     },
 }
 
+/// `None` for an object that is missing or damaged.
+pub(crate) fn unless_broken<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::Broken { .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 impl Error {
+    /// The error for chains that have no full copy.
+    pub fn without_copy(chains: &[Chain]) -> Error {
+        if chains.is_empty() { Error::Empty } else { Error::NoCopy }
+    }
+
     pub(crate) fn damaged(name: &str, why: impl fmt::Display) -> Error {
         Error::Broken { why: format!("{name} is damaged: {why}"), last: None }
     }
@@ -30,7 +53,8 @@ impl Error {
         match error {
             StoreError::NotFound => Error::Broken { why: format!("{name} is missing"), last: None },
             StoreError::Corrupt(why) => Error::damaged(name, why),
-            StoreError::Failed(why) | StoreError::NoKey(why) | StoreError::WrongKey(why) => {
+            StoreError::WrongKey(why) => Error::WrongKey(format!("cannot read {name}: {why}")),
+            StoreError::Failed(why) | StoreError::NoKey(why) => {
                 Error::Io(format!("cannot read {name}: {why}"))
             }
         }
@@ -53,10 +77,15 @@ impl fmt::Display for Error {
             items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
         }
         match self {
-            Error::Io(why) | Error::Broken { why, .. } => f.write_str(why),
+            Error::Io(why) | Error::WrongKey(why) | Error::Broken { why, .. } => f.write_str(why),
             Error::Empty => f.write_str("the archive has no full copy"),
+            Error::NoCopy => f.write_str("the archive has no full copy, although it has other objects"),
+            Error::Forked { chain, .. } => {
+                write!(f, "a cluster and its clone wrote different histories to chain {chain}")
+            }
             Error::SeveralClusters(ids) => write!(f, "the archive has several clusters: {}", joined(ids)),
             Error::SeveralChains(ids) => write!(f, "several chains have this moment: {}", joined(ids)),
+            Error::NoSuchChain(id) => write!(f, "the archive has no chain {id}"),
             Error::Outside => f.write_str("the archive does not have this moment"),
         }
     }

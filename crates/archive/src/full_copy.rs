@@ -183,6 +183,11 @@ impl Packing {
         self.manifest.point()
     }
 
+    /// The names of the parts that have been returned.
+    pub fn part_names(&self) -> Vec<String> {
+        (0..self.manifest.parts).map(|part| self.chain.part(self.point(), part)).collect()
+    }
+
     /// Whether the manifest has been returned.
     pub fn is_done(&self) -> bool {
         self.is_done

@@ -1,7 +1,7 @@
 //! Objects are gzip files, whose checksum and length show damage.
 use bytes::Bytes;
 use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write};
 
 /// No object is this long when it is unpacked; a longer one is damaged and must not fill the memory.
 const UNPACKED_BYTES_MAX: u64 = 2 << 30;
@@ -13,10 +13,20 @@ pub fn pack(bytes: &[u8]) -> Bytes {
 }
 
 pub fn unpack(packed: &[u8]) -> Result<Vec<u8>, String> {
-    let (mut decoder, mut bytes) = (GzDecoder::new(packed).take(UNPACKED_BYTES_MAX), Vec::new());
-    decoder.read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    let mut bytes = Vec::new();
+    unpack_into(packed, &mut bytes).map(|()| bytes)
+}
+
+/// Verifies the checksum without keeping the content.
+pub fn check(packed: &[u8]) -> Result<(), String> {
+    unpack_into(packed, &mut io::sink())
+}
+
+fn unpack_into(packed: &[u8], out: &mut impl Write) -> Result<(), String> {
+    let mut decoder = GzDecoder::new(packed).take(UNPACKED_BYTES_MAX);
+    io::copy(&mut decoder, out).map_err(|error| error.to_string())?;
     if decoder.limit() == 0 {
         return Err("it is too long".to_owned());
     }
-    Ok(bytes)
+    Ok(())
 }

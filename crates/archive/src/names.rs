@@ -3,14 +3,15 @@
 //! ```text
 //! full/<cluster>/<chain>/<index>-r<revision>-t<time>.json          the manifest of a full copy
 //! full/<cluster>/<chain>/<index>-r<revision>-t<time>.<part>.gz     its parts
+//! full/<cluster>/<chain>/<index>-r<revision>-t<time>.<marker>      a marker
 //! log/<cluster>/<chain>/<index>-r<revision>-t<time>.<count>.gz     so many entries up to the index
 //! ```
-use crate::Listing;
+use crate::{Listing, Marker};
 use detcd_core::ClusterId;
 use std::{fmt, str::FromStr};
 
 pub const FULL: &str = "full";
-const LOG: &str = "log";
+pub const LOG: &str = "log";
 
 /// The state after an entry, and a time by which it existed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,6 +46,13 @@ pub enum Name {
     Manifest(Point),
     Part(Point),
     File(FileName),
+    Marker(Point, Marker),
+}
+
+impl FileName {
+    pub(crate) fn contains(self, index: u64) -> bool {
+        (self.first..=self.last.index).contains(&index)
+    }
 }
 
 impl fmt::Display for ChainId {
@@ -64,9 +72,15 @@ impl FromStr for ChainId {
     }
 }
 
-/// The folder with the full copies of a cluster.
-pub fn copies_of(cluster: ClusterId) -> String {
-    format!("{FULL}/{cluster}")
+/// The objects under [`FULL`] or [`LOG`], of one cluster or of all.
+pub fn directory(top: &str, cluster: Option<ClusterId>) -> Listing {
+    Listing::all(cluster.map_or_else(|| top.to_owned(), |cluster| format!("{top}/{cluster}")))
+}
+
+/// A name that sorts after all entry files of this object's chain; the name itself for a foreign object.
+pub fn skip_chain(name: &str) -> String {
+    parse(name)
+        .map_or_else(|| name.to_owned(), |(chain, _)| format!("{LOG}/{}/{}/z", chain.cluster, chain.id))
 }
 
 impl ChainName {
@@ -84,6 +98,16 @@ impl ChainName {
 
     pub fn file(self, file: FileName) -> String {
         self.object(LOG, file.last, format_args!("{}.gz", file.last.index + 1 - file.first))
+    }
+
+    pub fn marker(self, point: Point, marker: Marker) -> String {
+        self.object(FULL, point, format_args!("{marker}"))
+    }
+
+    /// The full copies and markers from this index on, and those of the cluster's later chains.
+    pub(crate) fn copies_from(self, index: u64) -> Listing {
+        let all = directory(FULL, Some(self.cluster));
+        Listing { after: Some(format!("{}/{}/{index:016x}", all.folder, self.id)), ..all }
     }
 
     /// The entry files that end at `from` or later, and before `before`.
@@ -108,7 +132,11 @@ pub fn parse(text: &str) -> Option<(ChainName, Name)> {
     let point = Point { index, revision: revision.parse().ok()?, time };
     let number = ending.strip_suffix(".gz").and_then(|number| number.parse::<u64>().ok());
     let (name, written) = match (top, number) {
-        (FULL, None) => (Name::Manifest(point), chain.manifest(point)),
+        (FULL, None) if ending == "json" => (Name::Manifest(point), chain.manifest(point)),
+        (FULL, None) => {
+            let marker = Marker::parse(ending)?;
+            (Name::Marker(point, marker), chain.marker(point, marker))
+        }
         (FULL, Some(part)) => (Name::Part(point), chain.part(point, part)),
         (LOG, Some(count)) if (1..=index).contains(&count) => {
             let file = FileName { last: point, first: index + 1 - count };

@@ -1,6 +1,15 @@
 //! The state of a cluster at a moment: the newest full copy before it, and the entries up to it.
-use crate::{Chain, ChainId, ChainName, Error, Point, Scratch, Store, chains_of_one_cluster, walk::Walk};
+use crate::{
+    Chain, ChainId, ChainName, Error, Marker, Point, Scratch, Store, all_chains,
+    catalog::require_one_cluster,
+    coverage::{Doubt, STALE_AFTER_MS},
+    fork,
+    walk::Walk,
+};
 use detcd_core::{ClusterId, SeededBug, SeededBugs, View, checkpoint::LogPosition, version};
+
+/// An upper bound of the revisions that a cluster creates per millisecond.
+const REVISIONS_PER_MS: i64 = 1_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Target {
@@ -20,6 +29,10 @@ pub struct Request {
     pub chain: Option<ChainId>,
     /// The index of the full copy to begin with.
     pub copy: Option<u64>,
+    /// The branch to follow if the chain has forked: 0 or 1, as in [`Error::Forked`].
+    pub branch: Option<usize>,
+    /// The current time, for [`Restored::highest_revision`].
+    pub now: u64,
     pub bugs: SeededBugs,
 }
 
@@ -31,9 +44,10 @@ pub struct Restored {
     /// The full copy that the replay began with, and its result.
     pub copy: Point,
     pub point: Point,
-    /// The end of the chain.
+    /// The end of the chain, or a point past the target.
     pub end: Point,
-    /// The highest revision of this chain and of the full copies of others. Clients may have seen it.
+    /// An upper bound of the revisions that clients of any cluster in the archive have seen. It grows with time, so it also
+    /// covers an earlier restore that never reached the archive.
     pub highest_revision: i64,
     pub notices: Vec<Notice>,
 }
@@ -44,16 +58,43 @@ pub enum Notice {
     /// An object is missing or damaged, and others made up for it.
     Skipped(String),
     /// The chain ends before the target time. The next one begins at this time.
-    Gap { until: u64 },
+    Gap {
+        until: u64,
+    },
     /// The chain ends before the target time, and no other follows.
     Ends,
     /// The next entries were written before this time, and perhaps before the target time.
-    TimesLost { until: u64 },
+    TimesLost {
+        until: u64,
+    },
     /// A server of this version made the full copy.
     OtherVersion(String),
+    /// The chain was chosen over this recent chain of another owner, which had ended by then.
+    Succeeds {
+        chain: ChainId,
+        until: u64,
+    },
+    Doubt(Doubt),
 }
 
 impl Target {
+    fn time(self) -> Option<u64> {
+        match self {
+            Target::Newest => Some(u64::MAX),
+            Target::Time(time) => Some(time),
+            Target::Revision(_) | Target::Entry(_) => None,
+        }
+    }
+
+    /// Whether a chain with this end can have the target.
+    fn is_within(self, end: Point) -> bool {
+        match self {
+            Target::Newest | Target::Time(_) => true,
+            Target::Revision(revision) => revision <= end.revision,
+            Target::Entry(index) => index <= end.index,
+        }
+    }
+
     /// Whether a state is not behind the target.
     fn includes(self, point: Point) -> bool {
         match self {
@@ -84,72 +125,157 @@ pub async fn restore(
     request: Request,
     scratch: &mut dyn Scratch,
 ) -> Result<Restored, Error> {
-    let chains = chains_of_one_cluster(store, request.cluster).await?;
-    let beginnings: Vec<u64> = chains.iter().map(|chain| chain.copies[0].time).collect();
-    let highest_revision = chains.iter().map(|chain| chain.end().revision).max().unwrap_or(0);
-    let mut chain = choose(store, chains, &request).await?;
-    let (mut notices, mut copies) = (Vec::new(), request.copies(&chain).into_iter().peekable());
-    let mut listed_from = copies.peek().map(|copy| copy.index);
-    while let Some(copy) = copies.next() {
-        if listed_from != Some(copy.index) {
-            chain.list_files(store, copy.index, listed_from.replace(copy.index)).await?;
-        }
-        let mut walk = match Walk::begin(store, &chain, copy, scratch, request.bugs).await {
-            Ok(walk) => walk,
-            Err(Error::Broken { why, .. }) if copies.peek().is_some() => {
-                notices.push(Notice::Skipped(why));
-                continue;
-            }
-            Err(error) => return Err(error),
-        };
-        let (view, log_position, point) = replay(&mut walk, &request, &mut notices).await?;
-        let end = chain.end();
-        if let Target::Time(time) = request.target
-            && end.time < time
-        {
-            let next = beginnings.iter().copied().filter(|beginning| *beginning > time).min();
+    let mut chains = all_chains(store, None).await?;
+    let highest_revision = chains.iter().map(|chain| revision_bound(chain, request.now)).max().unwrap_or(0);
+    let named = chains.iter().find(|chain| Some(chain.name.id) == request.chain);
+    let cluster = request.cluster.or(named.map(|chain| chain.name.cluster));
+    chains.retain(|chain| cluster.is_none_or(|id| id == chain.name.cluster));
+    require_one_cluster(&chains)?;
+    let mut notices = Vec::new();
+    let mut chain = choose(store, &chains, &request, &mut notices).await?;
+    let mut state = restore_chain(store, &mut chain, &request, scratch).await?;
+    notices.extend(chain.has(Marker::Forked).then_some(Notice::Doubt(Doubt::Forked(chain.name.id))));
+    if let Some(time) = request.target.time().filter(|time| *time > state.end.time) {
+        if request.target != Target::Newest {
+            let beginnings = chains.iter().filter_map(|chain| Some(chain.copies.first()?.time));
+            let next = beginnings.filter(|beginning| *beginning > time).min();
             notices.push(next.map_or(Notice::Ends, |until| Notice::Gap { until }));
         }
-        notices.extend(walk.skipped.iter().map(|error| Notice::Skipped(error.to_string())));
-        if walk.manifest.server_version != version::SERVER_VERSION.to_string() {
-            notices.push(Notice::OtherVersion(walk.manifest.server_version.clone()));
+        chains.retain(|chain| chain.copies.is_empty() && chain.name.id.time <= time);
+        for mut other in chains {
+            other.list_files(store, 0, None).await?;
+            let doubt =
+                Doubt::no_copy(&other, state.end.time).filter(|_| other.reached().time > state.end.time);
+            notices.extend(doubt.map(Notice::Doubt));
         }
-        let highest_revision = highest_revision.max(end.revision);
-        return Ok(Restored {
-            view,
-            log_position,
-            chain: chain.name,
-            copy,
-            point,
-            end,
-            highest_revision,
-            notices,
-        });
+    }
+    state.notices.extend(notices);
+    state.highest_revision = state.highest_revision.max(highest_revision);
+    Ok(state)
+}
+
+/// Independent of the listed files, so that a later restore has a higher bound whatever its target.
+fn revision_bound(chain: &Chain, now: u64) -> i64 {
+    let age = i64::try_from(now.saturating_sub(chain.name.id.time)).unwrap_or(i64::MAX);
+    chain.reached().revision.saturating_add(age.saturating_mul(REVISIONS_PER_MS))
+}
+
+/// The chain that has the target, with its files from the best full copy on.
+async fn choose(
+    store: &dyn Store,
+    chains: &[Chain],
+    request: &Request,
+    notices: &mut Vec<Notice>,
+) -> Result<Chain, Error> {
+    let mut fitting = Vec::new();
+    for chain in chains {
+        let is_wanted = request.chain.is_none_or(|id| id == chain.name.id);
+        let Some(copy) = request.copies(chain).first().copied().filter(|_| is_wanted) else { continue };
+        let mut chain = chain.clone();
+        chain.list_files_while(store, copy.index, |end| request.target.includes(end)).await?;
+        fitting.extend(request.target.is_within(chain.end()).then_some(chain));
+    }
+    if request.target.time().is_none() && fitting.len() > 1 {
+        return Err(Error::SeveralChains(fitting.iter().map(|chain| chain.name.id).collect()));
+    }
+    let time = request.target.time().unwrap_or(u64::MAX);
+    fitting.sort_by_cached_key(|chain| (chain.end().time.min(time), chain.name));
+    let best = fitting.pop().ok_or(Error::Outside)?;
+    let time = time.min(best.end().time);
+    // An idle cluster uploads only daily, so its chain may be live long after its last object.
+    fitting.retain(|other| other.alive_until() + STALE_AFTER_MS > time);
+    let mut predecessor = None;
+    for other in &fitting {
+        let pair = if other.name < best.name { [other, &best] } else { [&best, other] };
+        if !fork::are_rivals(store, pair[0], pair[1]).await? {
+            if other.owner() != best.owner() && other.alive_until() < best.name.id.time {
+                predecessor = Some(Notice::Succeeds { chain: other.name.id, until: other.alive_until() });
+            }
+        } else if best.name < other.name && other.alive_until() < time {
+            // The original has outlived its clone.
+            notices.push(Notice::Doubt(Doubt::rivals(pair)));
+        } else {
+            return Err(Error::SeveralChains(pair.map(|chain| chain.name.id).into()));
+        }
+    }
+    notices.extend(predecessor);
+    Ok(best)
+}
+
+/// Restores from the newest full copy that is intact and precedes any fork.
+async fn restore_chain(
+    store: &dyn Store,
+    chain: &mut Chain,
+    request: &Request,
+    scratch: &mut dyn Scratch,
+) -> Result<Restored, Error> {
+    let (copies, mut skipped) = (request.copies(chain), Vec::new());
+    for (at, &copy) in copies.iter().enumerate() {
+        if let Some(newer) = copies[..at].last() {
+            chain.list_files(store, copy.index, Some(newer.index)).await?;
+        }
+        let has_older_copy = at + 1 < copies.len();
+        let result = restore_from(store, chain, copy, request, scratch).await;
+        let reached = match &result {
+            Ok(Restored { point, .. }) | Err(Error::Broken { last: Some(point), .. }) => point.index,
+            Err(Error::Broken { why, .. }) if has_older_copy => {
+                skipped.push(Notice::Skipped(why.clone()));
+                continue;
+            }
+            Err(_) => return result,
+        };
+        let mut state = match fork::at(store, chain, reached).await? {
+            None => result?,
+            // The copy may itself be on a branch.
+            Some(_) if reached == copy.index && has_older_copy => continue,
+            Some(files) => {
+                drop(result);
+                let branches = [
+                    fork::branch(store, chain, files[0]).await?,
+                    fork::branch(store, chain, files[1]).await?,
+                ];
+                let Some(branch) = request.branch.and_then(|number| branches.get(number)) else {
+                    return Err(Error::Forked {
+                        chain: chain.name.id,
+                        ends: branches.map(|branch| branch.end()),
+                    });
+                };
+                if !request.target.is_within(branch.end()) {
+                    return Err(Error::Outside);
+                }
+                restore_from(store, branch, copy, request, scratch).await?
+            }
+        };
+        state.notices.splice(..0, skipped);
+        return Ok(state);
     }
     Err(Error::Outside)
 }
 
-/// The chain that has the target, with its files from the best full copy on.
-async fn choose(store: &dyn Store, chains: Vec<Chain>, request: &Request) -> Result<Chain, Error> {
-    let mut fitting = Vec::new();
-    for mut chain in chains.into_iter().filter(|chain| request.chain.is_none_or(|id| id == chain.name.id)) {
-        let Some(copy) = request.copies(&chain).first().copied() else { continue };
-        chain.list_files(store, copy.index, None).await?;
-        let reaches = match request.target {
-            Target::Newest | Target::Time(_) => true,
-            Target::Revision(revision) => revision <= chain.end().revision,
-            Target::Entry(index) => index <= chain.end().index,
-        };
-        fitting.extend(reaches.then_some(chain));
+async fn restore_from(
+    store: &dyn Store,
+    chain: &Chain,
+    copy: Point,
+    request: &Request,
+    scratch: &mut dyn Scratch,
+) -> Result<Restored, Error> {
+    let (mut walk, mut notices) = (Walk::begin(store, chain, copy, scratch, request.bugs).await?, Vec::new());
+    let (view, log_position, point) = replay(&mut walk, request, &mut notices).await?;
+    notices.extend(walk.skipped.iter().map(|error| Notice::Skipped(error.to_string())));
+    if walk.manifest.server_version != version::SERVER_VERSION.to_string() {
+        notices.push(Notice::OtherVersion(walk.manifest.server_version.clone()));
     }
-    let until = match request.target {
-        Target::Time(time) => time,
-        Target::Revision(_) | Target::Entry(_) if fitting.len() > 1 => {
-            return Err(Error::SeveralChains(fitting.iter().map(|chain| chain.name.id).collect()));
-        }
-        _ => u64::MAX,
-    };
-    fitting.into_iter().max_by_key(|chain| (chain.end().time.min(until), chain.name)).ok_or(Error::Outside)
+    let end = chain.end();
+    Ok(Restored {
+        view,
+        log_position,
+        chain: chain.name,
+        copy,
+        point,
+        end,
+        highest_revision: end.revision,
+        notices,
+    })
 }
 
 async fn replay(

@@ -1,22 +1,26 @@
-//! The objects that no moment since a limit needs.
+//! The objects that no moment since a limit needs, and their deletion.
 //!
-//! The newest full copy before the limit stays, with everything behind it. So do the two newest copies, however old. Only
-//! times in names count: those of the store change when a bucket is copied.
-use crate::{Chain, Error, Point, Store, chains};
-use detcd_core::{ClusterId, SeededBug, SeededBugs};
+//! Of an owner's chains, the newest full copy before the limit stays, with everything after it. So do the two newest
+//! copies, however old. Only times in names count: the store's own times change when a bucket is copied.
+use crate::{Chain, ChainName, Error, Marker, Owner, Point, Store, StoreError, all_chains, put_marker};
+use detcd_core::{SeededBug, SeededBugs};
+use std::collections::{BTreeSet, VecDeque};
+
+/// After so many refused deletions in a row, a removal tries only some of the next objects.
+const REFUSALS_BEFORE_SKIPPING: usize = 32;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     /// The time for which every moment stays restorable.
     pub keep: u64,
-    /// The usual time between two full copies. A longer one counts as this: a clock that jumps ahead, or a cluster that was
-    /// down, must not make the whole archive expire.
+    /// The usual time between two full copies. A longer time counts as this time: a clock that jumps ahead, or a cluster
+    /// that was down, must not make the whole archive expire.
     pub copy_interval: u64,
     pub bugs: SeededBugs,
 }
 
 impl Policy {
-    /// The time of the oldest full copy that stays, of these ascending ones. None if all stay.
+    /// The time of the oldest full copy that stays, of these ascending times. None if all copies stay.
     fn oldest_kept(&self, times: &[u64], now: u64) -> Option<u64> {
         let (mut age, mut later) = (0, now);
         for (newer, &time) in times.iter().rev().enumerate() {
@@ -30,43 +34,171 @@ impl Policy {
     }
 }
 
-/// The names to remove, in this order: a copy stops counting before its entries go, and a chain is found by its parts
-/// until its last file has gone.
-pub async fn expired(
-    store: &dyn Store,
-    cluster: ClusterId,
-    now: u64,
-    policy: Policy,
-) -> Result<Vec<String>, Error> {
-    let chains = chains(store, Some(cluster)).await?;
+fn copy_times(chains: &[Chain]) -> Vec<u64> {
     let mut times: Vec<u64> = chains.iter().flat_map(|chain| &chain.copies).map(|copy| copy.time).collect();
     times.sort_unstable();
-    let Some(oldest_kept) = policy.oldest_kept(&times, now) else { return Ok(Vec::new()) };
-    let mut names = Vec::new();
-    for mut chain in chains {
-        let is_old = |copy: &Point| copy.time < oldest_kept;
-        if chain.copies.iter().chain(chain.parts.iter().map(|(copy, _)| copy)).all(is_old) {
-            chain.list_files(store, 0, None).await?;
-            if is_old(&chain.end()) {
-                names.extend(older(&chain, None));
-                continue;
-            }
-        }
-        // An uploader whose clock is behind gives old times to new copies. They must not expire the copies before them.
-        let base = chain.copies.iter().take_while(|copy| copy.time <= oldest_kept).last();
-        if let Some(&base) = base.filter(|base| chain.parts.first().is_some_and(|(first, _)| first < base)) {
-            chain.list_files(store, 0, Some(base.index + 1)).await?;
-            names.extend(older(&chain, Some(base)));
-        }
-    }
-    Ok(names)
+    times
 }
 
-/// The objects of a chain that a replay from `base` does not need; all without one.
-fn older(chain: &Chain, base: Option<Point>) -> Vec<String> {
-    let is_older = |copy: &Point| base.is_none_or(|base| *copy < base);
-    let manifests = chain.copies.iter().filter(|copy| is_older(copy)).map(|copy| chain.name.manifest(*copy));
-    let files = chain.files.iter().filter(|file| base.is_none_or(|base| file.last.index <= base.index));
-    let parts = chain.parts.iter().filter(|(copy, _)| is_older(copy)).map(|(_, name)| name.clone());
-    manifests.chain(files.map(|file| chain.name.file(*file))).chain(parts).collect()
+/// The removals for the member that writes `current`. Its policy applies to its owner's chains only. Any other chain
+/// of the cluster stays whole until it has been abandoned for longer than its own writers wanted to keep it.
+pub async fn expired(
+    store: &dyn Store,
+    (current, owner): (ChainName, Owner),
+    now: u64,
+    policy: Policy,
+) -> Result<Vec<Removal>, Error> {
+    let chains = all_chains(store, Some(current.cluster)).await?;
+    let times = copy_times(&chains);
+    // A block-level clone can inherit the owner. The original then marks its own chain.
+    let is_contested = chains.iter().any(|chain| {
+        chain.owner() == Some(owner)
+            && (chain.has(Marker::Forked) || (chain.name != current && chain.has(Marker::Alive)))
+    });
+    let (own, foreign): (Vec<Chain>, Vec<Chain>) = chains.into_iter().partition(|chain| {
+        if chain.name == current {
+            !chain.has(Marker::Forked)
+        } else {
+            !is_contested && chain.name < current && chain.owner() == Some(owner)
+        }
+    });
+    let mut removals = expired_of_owner(store, own, now, policy).await?;
+    for mut chain in foreign {
+        let policy = Policy { keep: policy.keep.max(chain.keep()), ..policy };
+        if let Some(limit) = policy.oldest_kept(&times, now)
+            && ends_before(store, &mut chain, limit).await?
+        {
+            removals.push(Removal::of_chain(store, chain).await?);
+        }
+    }
+    Ok(removals)
+}
+
+/// The removals that the policy gives for the chains of one owner.
+pub async fn expired_of_owner(
+    store: &dyn Store,
+    chains: Vec<Chain>,
+    now: u64,
+    policy: Policy,
+) -> Result<Vec<Removal>, Error> {
+    let Some(limit) = policy.oldest_kept(&copy_times(&chains), now) else { return Ok(Vec::new()) };
+    let mut removals = Vec::new();
+    for mut chain in chains {
+        // An uploader whose clock is behind gives old times to new copies. They must not expire the copies before them.
+        let base = chain.copies.iter().copied().take_while(|copy| copy.time <= limit).last();
+        if ends_before(store, &mut chain, limit).await? {
+            removals.push(Removal::of_chain(store, chain).await?);
+        } else if let Some(base) = base {
+            chain.list_files(store, 0, Some(base.index + 1)).await?;
+            removals.push(Removal::new(&chain, Some(base)));
+        }
+    }
+    removals.retain(|removal| removal.names().next().is_some());
+    Ok(removals)
+}
+
+async fn ends_before(store: &dyn Store, chain: &mut Chain, limit: u64) -> Result<bool, Error> {
+    if chain.reached().time < limit {
+        let from = chain.copies.last().map_or(0, |copy| copy.index);
+        chain.list_files_while(store, from, |end| end.time < limit).await?;
+    }
+    Ok(chain.reached().time < limit)
+}
+
+/// The deletion of one chain's expired objects. It goes on past objects that the store refuses to delete.
+#[derive(Clone, Debug)]
+pub struct Removal {
+    pub chain: ChainName,
+    /// The oldest full copy that stays. `None` if the whole chain goes.
+    pub base: Option<Point>,
+    /// In this order, so that a copy stops counting before its entries go.
+    objects: VecDeque<String>,
+    /// They describe the objects, so they go last, and only if all objects have gone.
+    markers: Vec<String>,
+    /// The point for a [`Marker::Expired`], unless the chain has that marker.
+    unmarked: Option<Point>,
+    /// Whether some expired objects have gone, in this removal or an earlier removal.
+    is_thinned: bool,
+    refusals_in_a_row: usize,
+    pub deleted: u64,
+    /// The objects that the store refused to delete, or that were skipped after many refusals.
+    pub left: u64,
+    pub first_error: Option<StoreError>,
+}
+
+impl Removal {
+    pub async fn of_chain(store: &dyn Store, mut chain: Chain) -> Result<Removal, Error> {
+        chain.list_files(store, 0, None).await?;
+        Ok(Removal::new(&chain, None))
+    }
+
+    fn new(chain: &Chain, base: Option<Point>) -> Removal {
+        let (name, is_older) = (chain.name, |point: &Point| base.is_none_or(|base| *point < base));
+        let seals =
+            chain.marked(Marker::Complete).filter(is_older).map(|copy| name.marker(copy, Marker::Complete));
+        let manifests = chain.copies.iter().copied().filter(is_older).map(|copy| name.manifest(copy));
+        let files = chain.files.iter().filter(|file| base.is_none_or(|base| file.last.index <= base.index));
+        let parts = chain.parts.iter().filter(|(copy, _)| is_older(copy)).map(|(_, part)| part.name.clone());
+        let (mut markers, mut claimants) = (Vec::new(), BTreeSet::new());
+        for &(point, marker) in chain.markers.iter().rev() {
+            let is_last_claim = matches!(marker, Marker::Claim(claim) if claimants.insert(claim.writer));
+            if marker != Marker::Complete && is_older(&point) && !(is_last_claim && base.is_some()) {
+                markers.push(name.marker(point, marker));
+            }
+        }
+        let first_kept = base.unwrap_or(Point { index: chain.reached().index + 1, ..chain.reached() });
+        Removal {
+            chain: name,
+            base,
+            objects: seals.chain(manifests).chain(files.map(|file| name.file(*file))).chain(parts).collect(),
+            markers,
+            unmarked: Some(first_kept).filter(|point| chain.expired_before() < Some(*point)),
+            is_thinned: !is_whole(chain, base),
+            refusals_in_a_row: 0,
+            deleted: 0,
+            left: 0,
+            first_error: None,
+        }
+    }
+
+    /// The objects that are still to be deleted.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.objects.iter().chain(self.markers.iter().rev())
+    }
+
+    /// Deletes the next object. False when the removal is over.
+    pub async fn step(&mut self, store: &dyn Store) -> bool {
+        let Some(name) = self.objects.pop_front().or_else(|| self.markers.pop().filter(|_| self.left == 0))
+        else {
+            // Without the marker, `verify` would take the remnants for damage. A fully locked chain is still whole.
+            if let Some(point) = self.unmarked.take().filter(|_| self.left > 0 && self.is_thinned) {
+                // The next removal tries again.
+                put_marker(store, self.chain, point, Marker::Expired).await.ok();
+            }
+            return false;
+        };
+        match store.delete(&name).await {
+            Ok(()) => (self.deleted, self.refusals_in_a_row, self.is_thinned) = (self.deleted + 1, 0, true),
+            Err(error) => {
+                self.first_error.get_or_insert(error);
+                // A month of locked objects costs a thousand requests, not half a million.
+                let skipped =
+                    self.refusals_in_a_row.saturating_sub(REFUSALS_BEFORE_SKIPPING).min(self.objects.len());
+                self.objects.drain(..skipped);
+                self.refusals_in_a_row += 1;
+                self.left += 1 + skipped as u64;
+            }
+        }
+        true
+    }
+}
+
+/// Whether the names show no missing object up to `base`.
+fn is_whole(chain: &Chain, base: Option<Point>) -> bool {
+    let has_part = |copy: &Point| chain.parts.binary_search_by_key(copy, |(copy, _)| *copy).is_ok();
+    let listed = chain.files.iter().rfind(|file| base.is_none_or(|base| file.last.index <= base.index));
+    let end = listed.map(|file| file.last).or(base).unwrap_or_default().index;
+    chain.lost_copies().next().is_none()
+        && chain.copies.iter().all(has_part)
+        && chain.stretches().first().is_some_and(|stretch| stretch.last.index >= end)
 }

@@ -1,4 +1,5 @@
 //! The port to an object store.
+use crate::{ChainName, Marker, Point};
 use bytes::Bytes;
 use std::{fmt, future::Future, pin::Pin};
 
@@ -15,6 +16,22 @@ pub trait Store: Send + Sync {
     fn list<'a>(&'a self, listing: &'a Listing) -> Answer<'a, Vec<Object>>;
     /// A missing object is no error.
     fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()>;
+}
+
+/// Uploads an object that an earlier attempt may have stored. A write-once bucket refuses to replace it, which is no
+/// failure if the bytes are equal.
+pub async fn put_again(store: &dyn Store, name: &str, bytes: Bytes) -> Result<(), StoreError> {
+    let Err(error) = store.put(name, bytes.clone()).await else { return Ok(()) };
+    if store.get(name).await == Ok(bytes) { Ok(()) } else { Err(error) }
+}
+
+pub async fn put_marker(
+    store: &dyn Store,
+    chain: ChainName,
+    point: Point,
+    marker: Marker,
+) -> Result<(), StoreError> {
+    put_again(store, &chain.marker(point, marker), Bytes::new()).await
 }
 
 /// The objects in a folder and below it whose names lie between two bounds.

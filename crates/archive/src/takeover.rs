@@ -1,16 +1,19 @@
 //! Where a member that begins to upload can continue.
-use crate::{Chain, ChainName, EntryFile, Error, Link, Manifest, Point, Store, chains};
+use crate::{
+    Chain, ChainName, EntryFile, Error, Link, Manifest, Marker, Owner, Point, Store, Writer, chains, fork,
+};
 use detcd_core::ClusterId;
 use std::cmp::Reverse;
 
-/// The chains with the newest full copies that are examined. Usually one is live. A deposed leader or a clone of the
-/// cluster may have begun another since.
+/// The chains with the newest full copies that are examined. Usually one chain is live. A deposed leader or a clone of
+/// the cluster may have begun another chain since.
 const CHAINS_EXAMINED: usize = 3;
 
 /// The end of a chain: as far as its entries follow the newest full copy without a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tail {
     pub chain: ChainName,
+    pub owner: Owner,
     pub last: Point,
     pub link: Link,
     pub bytes_since_copy: u64,
@@ -19,51 +22,95 @@ pub struct Tail {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
-    /// The latest first.
+    /// The chains that the member may continue if they hold its history. The latest first.
     pub tails: Vec<Tail>,
     /// The latest time in the archive; None if the cluster has no full copy.
     pub time: Option<u64>,
+    /// The same without the chains that exclude the member: a clone's clock must not affect its times.
+    own_time: u64,
+    /// All chains of the cluster, the chain with the newest full copy first.
+    pub chains: Vec<Chain>,
 }
 
-pub async fn survey(store: &dyn Store, cluster: ClusterId) -> Result<Survey, Error> {
+/// Without `me`, no chain is excluded for its claims.
+pub async fn survey(store: &dyn Store, cluster: ClusterId, me: Option<Writer>) -> Result<Survey, Error> {
     let mut chains = chains(store, Some(cluster)).await?;
     chains.sort_by_key(|chain| Reverse(chain.copies.last().map(|copy| copy.time)));
-    let mut survey = Survey::default();
-    for mut chain in chains.into_iter().take(CHAINS_EXAMINED) {
-        let Some(&copy) = chain.copies.last() else { break };
+    let (mut survey, mut examined) = (Survey::default(), 0);
+    for (rank, chain) in chains.iter_mut().enumerate() {
+        let Some(&copy) = chain.copies.last().filter(|_| examined < CHAINS_EXAMINED) else { break };
+        let is_excluded = me.is_some_and(|me| chain.excludes(me));
+        if is_excluded && rank >= CHAINS_EXAMINED {
+            continue;
+        }
         chain.list_files(store, copy.index, None).await?;
-        survey.time = survey.time.max(Some(chain.end().time));
-        match tail(store, &chain, copy).await {
-            Ok(tail) => survey.tails.push(tail),
-            Err(Error::Broken { .. }) => {}
+        survey.time = survey.time.max(Some(chain.alive_until()));
+        if is_excluded {
+            continue;
+        }
+        examined += 1;
+        survey.own_time = survey.own_time.max(chain.end().time);
+        match tail(store, chain, copy).await {
+            Ok(tail) => survey.tails.extend(tail),
+            // A lost key must not stop the backup. A member without any key fails, or it would upload plaintext.
+            Err(Error::Broken { .. } | Error::WrongKey(_)) => {}
             Err(error) => return Err(error),
         }
     }
     survey.tails.sort_by_key(|tail| Reverse(tail.last.time));
-    Ok(survey)
+    Ok(Survey { chains, ..survey })
 }
 
-async fn tail(store: &dyn Store, chain: &Chain, copy: Point) -> Result<Tail, Error> {
-    let (name, ends_at_copy) = (chain.name, |file: &&crate::FileName| file.last.index == copy.index);
+/// `None` if the chain has forked.
+async fn tail(store: &dyn Store, chain: &Chain, copy: Point) -> Result<Option<Tail>, Error> {
+    let link = Manifest::get(store, chain.name, copy).await?.link();
+    if chain.has(Marker::Forked) {
+        return Ok(None);
+    }
+    if let Some(index) = fork::last_overlap(chain)
+        && fork::at(store, chain, index).await?.is_some()
+    {
+        return Ok(None);
+    }
+    // All members that claim a chain of format 1 must choose the same owner.
+    let owner = chain.owner().unwrap_or(Owner(chain.name.id.salt));
+    let mut tail = Tail { chain: chain.name, owner, last: copy, link, bytes_since_copy: 0, copy };
     let behind = chain.last_file_from(copy.index);
-    let Some(last) = behind.or_else(|| chain.files.iter().find(ends_at_copy).copied()) else {
-        let link = Manifest::get(store, name, copy).await?.link();
-        return Ok(Tail { chain: name, last: copy, link, bytes_since_copy: 0, copy });
-    };
-    let packed = store.get(&name.file(last)).await.map_err(|error| Error::of_get(&name.file(last), error))?;
-    let file = EntryFile::decode(name, last, &packed)?;
-    let bytes_since_copy = if behind.is_some() { file.bytes_since_copy } else { 0 };
-    Ok(Tail { chain: name, last: last.last, link: file.link_at(last.last.index), bytes_since_copy, copy })
+    if let Some(name) =
+        behind.or_else(|| chain.files.iter().copied().find(|file| file.last.index == copy.index))
+    {
+        let file = EntryFile::get(store, chain.name, name).await?;
+        (tail.last, tail.link) = (name.last, file.link_at(name.last.index));
+        tail.bytes_since_copy = if behind.is_some() { file.bytes_since_copy } else { 0 };
+    }
+    Ok(Some(tail))
 }
 
 impl Survey {
-    /// The time that the next entries of this chain, or of a new one, have at least. The chain that was written last must
-    /// end last, whatever the clocks of its members say: a restore takes it for the newest.
+    /// The time that the next entries of this chain, or of a new chain, have at least. The chain that was written last
+    /// must end last, whatever the clocks of its members say: a restore takes it for the newest.
     pub fn floor(&self, continued: Option<&Tail>) -> u64 {
-        let latest = self.time.unwrap_or(0);
         match continued {
-            Some(tail) if tail.last.time.max(tail.copy.time) >= latest => tail.last.time,
-            _ => latest + 1,
+            Some(tail) if tail.last.time.max(tail.copy.time) >= self.own_time => tail.last.time,
+            Some(_) => self.own_time + 1,
+            None if self.tails.is_empty() => self.time.unwrap_or(0) + 1,
+            None => self.own_time + 1,
         }
+    }
+
+    pub fn chain(&self, name: ChainName) -> Option<&Chain> {
+        self.chains.iter().find(|chain| chain.name == name)
+    }
+
+    /// The owner that a new chain inherits after a gap: the only owner that `me` has claimed for, unless a chain of that
+    /// owner has forked or has a tail that `is_foreign`.
+    pub fn inherited_owner(&self, me: Writer, is_foreign: impl Fn(&Tail) -> bool) -> Option<Owner> {
+        let claims = self.chains.iter().flat_map(Chain::claims);
+        let mut owners = claims.filter(|claim| claim.writer == me).map(|claim| claim.owner);
+        let owner = owners.next().filter(|first| owners.all(|other| other == *first))?;
+        let has_forked =
+            self.chains.iter().any(|chain| chain.owner() == Some(owner) && chain.has(Marker::Forked));
+        (!has_forked && !self.tails.iter().any(|tail| tail.owner == owner && is_foreign(tail)))
+            .then_some(owner)
     }
 }

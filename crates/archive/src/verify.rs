@@ -9,13 +9,15 @@ pub struct Verified {
     pub entries: u64,
     /// The full copies that equal the replay from an earlier one.
     pub copies_compared: u64,
-    /// Missing, damaged and wrong objects, in the order of the log.
+    /// Missing, damaged and wrong objects.
     pub problems: Vec<String>,
 }
 
 /// The chain's files must be listed. Fails only if the store or the scratch file does.
 pub async fn verify(store: &dyn Store, chain: &Chain, scratch: &mut dyn Scratch) -> Result<Verified, Error> {
     let mut verifying = Verifying { store, chain, copies: &chain.copies, found: Verified::default() };
+    let lost = chain.lost_copies().map(|copy| format!("{} is missing", chain.name.manifest(copy)));
+    verifying.found.problems.extend(lost);
     // A replay that cannot go on is followed by one from the next full copy.
     while let Some((&copy, rest)) = verifying.copies.split_first() {
         verifying.copies = rest;

@@ -8,6 +8,8 @@ use std::sync::Arc;
 pub struct ArchiveTarget {
     pub store: Arc<dyn Store>,
     pub settings: ArchiveSettings,
+    /// A fingerprint of the data directory, which differs in a copy of the directory.
+    pub directory: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,10 +31,25 @@ pub struct ArchiveSettings {
     /// `copy_bytes`.
     pub copy_interval: Span,
     pub copy_bytes: u64,
+    /// The upload intervals between two audits.
+    pub audit_intervals: u64,
     /// Maximum number of entries to take from the feed per lock acquisition.
     pub slice_entries: usize,
     /// How long shutdown waits for the last upload.
     pub stop_timeout: Span,
+}
+
+impl ArchiveSettings {
+    /// The time between full copies. At most half the retention period, so that the active chain always has an
+    /// unexpired copy.
+    pub fn copy_period(&self) -> Span {
+        self.keep.map_or(self.copy_interval, |keep| self.copy_interval.min(Span(keep.0 / 2)))
+    }
+
+    /// The time between audits. A long upload interval does not delay them.
+    pub fn audit_period(&self) -> Span {
+        self.interval.min(ArchiveSettings::default().interval).times(self.audit_intervals)
+    }
 }
 
 impl Default for ArchiveSettings {
@@ -47,6 +64,7 @@ impl Default for ArchiveSettings {
             part_bytes: 8 << 20,
             copy_interval: Span::secs(24 * 3600),
             copy_bytes: 64 << 20,
+            audit_intervals: 12,
             slice_entries: 256,
             stop_timeout: Span::secs(3),
         }

@@ -1,14 +1,17 @@
 //! `--archive-restore`: the only member of a cluster has lost its data, and restores the newest state in its archive.
 //!
-//! The member starts empty only if the object store responds and holds no archive at all. In any doubt, startup fails.
+//! The member starts empty only if the object store passes a probe and holds no trace of a write. In any doubt, startup
+//! fails.
 use super::{
     Files, Host, restored,
     text::{format_path_error, shell_quote},
 };
 use crate::Level;
 use detcd_archive::{
-    Error, Store, chains,
-    restore::{Request, Restored, restore},
+    Error, Store, all_chains,
+    coverage::Doubt,
+    probe::{Failure, probe},
+    restore::{Notice, Request, Restored, restore},
     takeover::survey,
 };
 use detcd_core::{
@@ -24,8 +27,6 @@ const WORK_DIR: &str = "restore.tmp";
 const MARKER_FILE: &str = "tmp.restoring";
 /// Time allowed for one archive upload, in addition to the upload interval.
 const UPLOAD_MS: u64 = 2_000;
-/// An upper bound of the revisions that a member creates per millisecond.
-const REVISIONS_PER_MS: i64 = 1_000;
 
 /// The archive from which a member without data restores itself.
 pub struct ArchiveRestore {
@@ -34,6 +35,8 @@ pub struct ArchiveRestore {
     pub location: String,
     /// The time between two uploads.
     pub interval: Span,
+    /// Whether an empty archive is an error, because the cluster is known to have run before.
+    pub must_exist: bool,
     /// The only member of the new cluster, or the error in the flags. The error is reported only if the member has no
     /// data.
     pub members: Result<Vec<Member>, String>,
@@ -77,11 +80,7 @@ pub async fn restore_if_empty(
         return Ok(());
     };
     let Restored { view, log_position, point, highest_revision, .. } = state;
-    // The revision bump grows with elapsed time, so that a member that loses its data again before its first upload
-    // does not reuse revisions.
-    let elapsed_ms = i64::try_from(host.wall_ms().saturating_sub(point.time)).unwrap_or(i64::MAX);
-    let revision_bump = elapsed_ms.saturating_mul(REVISIONS_PER_MS).saturating_add(restored::REVISION_BUMP);
-    let revision_bump = revision_bump.saturating_add(highest_revision - point.revision);
+    let revision_bump = restored::REVISION_BUMP.saturating_add(highest_revision - point.revision);
     let (loaded, me) = (LoadedState { view, log_position, storage_version: None }, members[0].id);
     let member = new_cluster(loaded, members, me, Some(revision_bump))
         .ok_or_else(|| failed("the revision would overflow".into()))?;
@@ -114,23 +113,35 @@ async fn restore_newest(
     let mut scratch = fs
         .scratch(data_dir, (fs.memory_budget)())
         .map_err(|error| format_path_error("create a file in", data_dir, &error))?;
-    let state =
-        match restore(store, Request { cluster: Some(cluster), ..Request::default() }, &mut *scratch).await {
-            Ok(state) => state,
-            Err(Error::Empty) => {
-                let chains = chains(store, None).await.map_err(|error| error.to_string())?;
-                return match chains.iter().find(|chain| !chain.copies.is_empty()) {
-                    None => Ok(None),
-                    Some(other) => Err(format!(
-                        "it has cluster {}, and these peer URLs and this token make cluster {cluster}; {}",
-                        other.name.cluster,
-                        list_hint()
-                    )),
-                };
+    let request = Request { cluster: Some(cluster), now: host.wall_ms(), ..Request::default() };
+    let state = match restore(store, request, &mut *scratch).await {
+        Ok(state) => state,
+        Err(Error::Empty | Error::NoCopy) => {
+            let unused = require_unused(archive, cluster, me, request.now).await;
+            return unused.map(|()| None).map_err(|reason| format!("{reason}; {}", list_hint()));
+        }
+        Err(Error::Io(reason) | Error::WrongKey(reason)) => return Err(reason),
+        Err(error) => return Err(format!("{error}; {}", list_hint())),
+    };
+    for notice in &state.notices {
+        let line = match notice {
+            Notice::Doubt(Doubt::NoCopy { chain, is_unfinished: false, .. }) => {
+                return Err(format!("its newer chain {chain} has lost its full copy; {}", list_hint()));
             }
-            Err(Error::Io(reason)) => return Err(reason),
-            Err(error) => return Err(format!("{error}; {}", list_hint())),
+            Notice::Doubt(Doubt::Forked(chain)) => {
+                return Err(format!("a clone has written to its chain {chain}; {}", list_hint()));
+            }
+            Notice::Doubt(Doubt::NoCopy { chain, .. }) => {
+                Line::new("skipping a newer chain whose first full copy is unfinished")
+                    .with_text("chain", chain)
+            }
+            Notice::Doubt(Doubt::Rivals([_, (chain, _)])) => {
+                Line::new("skipping a chain that a clone wrote beside this cluster").with_text("chain", chain)
+            }
+            _ => continue,
         };
+        fs.log(Level::Warn, line);
+    }
     if let Some(other) = state.view.members.iter().find(|member| member.id != me.id) {
         return Err(format!(
             "its cluster has another member, which may live: {} at {}",
@@ -140,6 +151,34 @@ async fn restore_newest(
     }
     require_no_active_uploader(fs, host, archive, &state).await?;
     Ok(Some(state))
+}
+
+/// Fails unless the store works and shows that no cluster has archived a write in it.
+async fn require_unused(
+    archive: &ArchiveRestore,
+    cluster: ClusterId,
+    me: &Member,
+    now: u64,
+) -> Result<(), String> {
+    for chain in all_chains(&*archive.store, None).await.map_err(|error| error.to_string())? {
+        if chain.name.cluster != cluster {
+            let other = chain.name.cluster;
+            return Err(format!(
+                "it has cluster {other}, and these peer URLs and this token make cluster {cluster}"
+            ));
+        }
+        // A new member may have died during the first full copy of its empty keyspace.
+        if !chain.is_unfinished() || chain.reached().revision > 1 {
+            return Err(format!("its chain {} has objects, but no full copy", chain.name.id));
+        }
+    }
+    if archive.must_exist {
+        return Err("it is empty, and --archive-must-exist is set".to_owned());
+    }
+    match probe(&*archive.store, cluster, me.id, now).await {
+        Err(failure @ Failure::Unusable(..)) => Err(format!("it looks empty, but this member {failure}")),
+        Ok(()) | Err(Failure::Undeletable(_)) => Ok(()),
+    }
 }
 
 /// Fails if the archive is still growing: this member then runs elsewhere, for example on a partitioned node.
@@ -156,10 +195,11 @@ async fn require_no_active_uploader(
         fs.log(Level::Info, line.with("wait", format!("{wait_ms}ms")));
         host.sleep(Span::millis(wait_ms)).await;
     }
-    let survey = survey(&*archive.store, state.chain.cluster).await.map_err(|error| error.to_string())?;
+    let survey =
+        survey(&*archive.store, state.chain.cluster, None).await.map_err(|error| error.to_string())?;
     let has_grown =
         survey.tails.iter().any(|tail| tail.chain == state.chain && tail.last.index > state.end.index);
-    if has_grown || survey.time > Some(state.end.time) {
+    if has_grown || survey.chains.iter().any(|chain| chain.end().time > state.end.time) {
         return Err("it still grows, so this member runs on another machine".to_owned());
     }
     Ok(())

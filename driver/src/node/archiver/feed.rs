@@ -131,6 +131,11 @@ impl ArchiveFeed {
         self.0.uploader_wakeup.recv_until(rt, deadline, &mut Vec::new(), 1).await;
     }
 
+    pub fn wake(&self) {
+        // If the mailbox is full, a wake-up is already pending.
+        self.0.uploader_wakeup.push(()).ok();
+    }
+
     pub fn backlog_after(&self, after: u64) -> UploadBacklog {
         let ring = self.ring();
         match ring.slot_after(after) {
@@ -186,6 +191,15 @@ impl ArchiveFeed {
             if ring.is_uploader && ring.position_after(index).is_some() {
                 ring.lagging_since = ring.slot_after(index).map(|next| next.applied_at);
             }
+        }
+    }
+
+    /// Records that an audit has failed: no entry counts as archived until the archive is healed.
+    pub fn mark_lost(&self, now: Moment) {
+        let mut ring = self.ring();
+        ring.archived_index = 0;
+        if ring.is_uploader {
+            ring.lagging_since.get_or_insert(now);
         }
     }
 
@@ -326,8 +340,7 @@ impl FeedWriter {
         let wakes = has_changed || (has_grown && ring.uploaded_index.is_some_and(needs_wakeup));
         drop(ring);
         if wakes {
-            // If the mailbox is full, a wake-up is already pending.
-            feed.0.uploader_wakeup.push(()).ok();
+            feed.wake();
         }
     }
 }

@@ -2,14 +2,17 @@
 //!
 //! `feed` buffers the newest entries on every member. On the leader, `uploader` uploads them from a dedicated thread.
 //! The event loop never waits for it: a slow object store may leave a gap in the archive, but never affects
-//! availability.
+//! availability. `connect` chooses the chain, and `upkeep` probes the store, audits the chain and deletes expired objects.
+mod connect;
 mod feed;
+mod upkeep;
 mod uploader;
 
 pub use feed::{ArchiveFeed, FeedWriter, UploadBacklog};
 
 use crate::{ArchiveSettings, ArchiveTarget, Node, Runtime, observe::meters::Count, sync::latch::Latch};
 use detcd_core::Span;
+use std::pin::pin;
 
 #[derive(Debug, Default)]
 pub struct ArchiveMeters {
@@ -21,6 +24,14 @@ pub struct ArchiveMeters {
     pub gaps: Count,
     /// The time of the newest full copy that this member has made or found, in milliseconds since 1970. A gauge.
     pub last_copy_ms: Count,
+    /// The time of the last audit that found the newest state restorable. A gauge.
+    pub last_audit_ms: Count,
+    /// Audits that found missing, corrupt or foreign objects.
+    pub failed_audits: Count,
+    /// 1 if the last probe could not write, read or list. A gauge.
+    pub probe_failed: Count,
+    /// The expired objects that the last retention run could not delete. A gauge.
+    pub undeleted_objects: Count,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -65,7 +76,13 @@ pub(crate) fn start<R: Runtime>(node: &Node<R>) {
     let Some(archiver) = node.inner.archiver.clone() else { return };
     let (node, seed) = (node.clone(), node.inner.rt.entropy());
     node.inner.rt.clone().spawn_pinned("archiver", async move {
-        node.inner.stopping.run_until_open(uploader::run(&node, &archiver, seed)).await;
+        let upkeep = upkeep::Upkeep::new(&node, &archiver);
+        let work = async {
+            archiver.closing.run_until_open(upkeep.probe()).await;
+            let uploads = pin!(uploader::run(&node, &archiver, &upkeep, seed));
+            futures_util::future::select(uploads, pin!(upkeep.run())).await;
+        };
+        node.inner.stopping.run_until_open(work).await;
         archiver.closed.open();
     });
 }

@@ -31,6 +31,21 @@ pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
             "The time of the newest full copy that this member has made or found; 0 if there is none.",
             meters.last_copy_ms.get() as f64 / 1e3,
         ),
+        (
+            "etcd_server_archive_last_audit_timestamp_seconds",
+            "When this member last found its newest full copy and the entries after it in the store; 0 if never.",
+            meters.last_audit_ms.get() as f64 / 1e3,
+        ),
+        (
+            "etcd_server_archive_probe_failed",
+            "1 if this member's last probe could not write, read or list.",
+            meters.probe_failed.get() as f64,
+        ),
+        (
+            "etcd_server_archive_undeleted_objects",
+            "Expired objects that the last retention run could not delete.",
+            meters.undeleted_objects.get() as f64,
+        ),
     ] {
         families.gauge(name, help, value);
     }
@@ -46,6 +61,11 @@ pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
             "etcd_server_archive_gaps_total",
             "Times that this member could not continue the archive, and began a new chain.",
             &meters.gaps,
+        ),
+        (
+            "etcd_server_archive_failed_audits_total",
+            "Audits that found missing or corrupt objects, or the objects of a clone.",
+            &meters.failed_audits,
         ),
     ] {
         families.counter(name, help, count.get());

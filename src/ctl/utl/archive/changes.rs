@@ -6,16 +6,18 @@ use std::os::unix::ffi::OsStringExt as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use detcd_archive::ChainId;
 use detcd_archive::changes::{Change, Found, Request, changes};
 use serde_json::json;
 
-use super::{Source, time};
+use super::{Source, coverage, time};
 use crate::cli::{Exit, error_line, write_out};
 use crate::data_dir::files;
 use crate::go::{format_time, quote};
 
-/// Lists who changed which key, and when
+/// Lists which key changed when, and by which user if authentication is on
 ///
+/// Kubernetes runs without etcd's authentication, so only its audit log knows the user.
 /// To get the state before a change, pass the previous revision to `archive restore --revision`.
 #[derive(Args, Debug)]
 pub struct ChangesArgs {
@@ -33,6 +35,9 @@ pub struct ChangesArgs {
     /// Only deletions
     #[arg(long)]
     deletes: bool,
+    /// Only the changes of this chain
+    #[arg(long, value_name = "CHAIN")]
+    chain: Option<ChainId>,
 }
 
 impl ChangesArgs {
@@ -44,7 +49,12 @@ impl ChangesArgs {
         }
         let store = self.source.open()?;
         let mut scratch = files::scratch(&std::env::temp_dir()).map_err(Exit::error)?;
-        let request = Request { cluster: self.source.cluster, prefix: self.prefix.clone().into_vec(), times };
+        let request = Request {
+            cluster: self.source.cluster,
+            chain: self.chain,
+            prefix: self.prefix.clone().into_vec(),
+            times,
+        };
         let (mut written, mut shown, mut is_whole) = (Ok(()), 0_u64, true);
         let mut show = |found: Found<'_>| {
             match found {
@@ -67,16 +77,25 @@ impl ChangesArgs {
             }
             if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
-        changes(&*store, &request, &mut *scratch, &mut show)
+        let covered = changes(&*store, &request, &mut *scratch, &mut show)
             .await
             .map_err(|error| self.source.explain(error))?;
         written?;
+        if self.until.is_some_and(|until| until < covered.since) {
+            return Err(Exit::error(format!(
+                "the archive does not cover that time: it begins at {}",
+                format_time(covered.since)
+            )));
+        }
+        coverage::warn(&coverage::warnings(&covered, self.since, self.until));
         if !is_whole {
             return Err(Exit::error("a part of the archive cannot be read, so changes may be missing"));
         }
-        if shown == 0 {
-            let since = self.since.map_or_else(String::new, |since| format!(" since {}", format_time(since)));
-            error_line!("The archive has no such change{since}.");
+        let since = covered.since.max(*request.times.start());
+        let until = covered.until.min(*request.times.end());
+        if since <= until {
+            let subject = if shown == 0 { "The archive has no such change" } else { "These are the changes" };
+            error_line!("{subject} from {} to {}.", format_time(since), format_time(until));
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use clap::Args;
 use detcd_archive::{Chain, Stretch};
 use serde_json::{Value, json};
 
-use super::{Source, counted, describe, point_json};
+use super::{Source, counted, coverage, describe, point_json, time};
 use crate::cli::{Exit, write_out};
 use crate::go::{format_duration, format_time, human_size};
 
@@ -18,6 +18,9 @@ pub struct ListArgs {
     /// Show each full copy
     #[arg(long)]
     copies: bool,
+    /// Only from the last full copy before this time, which takes far fewer requests
+    #[arg(long, value_name = "TIME", value_parser = time::parse, allow_hyphen_values = true)]
+    since: Option<u64>,
 }
 
 /// A stretch of a chain, and the last time before it that can be restored, if there is a gap between the two.
@@ -68,19 +71,29 @@ impl Row<'_> {
 impl ListArgs {
     pub async fn run(self, is_json: bool) -> Result<(), Exit> {
         let store = self.source.open()?;
-        let chains = self.source.chains(&*store).await.map_err(|error| self.source.explain(error))?;
+        let listed = self.source.chains(&*store, self.since.unwrap_or(0)).await;
+        let (mut chains, covered) = listed.map_err(|error| self.source.explain(error))?;
+        let mut warnings = coverage::warnings(&covered, self.since, None);
+        for chain in &chains {
+            warnings
+                .extend(chain.lost_copies().map(|copy| format!("{} is missing", chain.name.manifest(copy))));
+        }
+        chains.retain(|chain| !chain.copies.is_empty());
         let clusters = chains.chunk_by(|one, next| one.name.cluster == next.name.cluster);
         let text: String = if is_json {
             format!("{}\n", Value::Array(clusters.map(json_of).collect()))
         } else {
             clusters.map(|chains| self.text_of(chains)).collect()
         };
-        write_out(text.as_bytes())
+        write_out(text.as_bytes())?;
+        coverage::warn(&warnings);
+        Ok(())
     }
 
     fn text_of(&self, chains: &[Chain]) -> String {
         let bytes: u64 = chains.iter().map(|chain| chain.bytes).sum();
         let mut text = format!("cluster {}, {}\n", chains[0].name.cluster, human_size(bytes));
+        let has_several_owners = chains.iter().any(|chain| chain.owner() != chains[0].owner());
         let mut line = |line: String| writeln!(text, "  {line}").expect("a String grows as needed");
         for row in rows(chains) {
             row.gap().into_iter().for_each(&mut line);
@@ -91,6 +104,9 @@ impl ListArgs {
             ));
             line(format!("  from {}", describe(row.stretch.first)));
             line(format!("  to   {}", describe(row.stretch.last)));
+            if let Some(owner) = row.chain.owner().filter(|_| has_several_owners) {
+                line(format!("  owner {owner}"));
+            }
             for copy in row.copies().filter(|_| self.copies) {
                 line(format!("  full copy at {}", describe(copy)));
             }
@@ -113,6 +129,7 @@ fn json_of(chains: &[Chain]) -> Value {
             "from": point_json(row.stretch.first),
             "to": point_json(row.stretch.last),
             "fullCopies": row.copies().map(point_json).collect::<Vec<_>>(),
+            "owner": row.chain.owner().map(|owner| owner.to_string()),
             "isCutOff": row.is_cut_off(),
         })
     };

@@ -1,6 +1,9 @@
 //! `archive`: reads what `etcd --archive` has written. Not in etcdutl.
 mod changes;
+mod copy;
+mod coverage;
 mod list;
+mod prune;
 mod restore;
 mod time;
 mod verify;
@@ -10,7 +13,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use detcd_archive::{Chain, Error, Point, Store, chains};
+use detcd_archive::coverage::Coverage;
+use detcd_archive::{Chain, Error, Point, Store, all_chains};
 use detcd_archive_stores::{Location, Options};
 use detcd_core::ClusterId;
 
@@ -27,7 +31,7 @@ Example:
   etcdutl archive restore s3://backups/prod saved.db --revision 81234
   etcdutl snapshot restore saved.db --data-dir new.etcd";
 
-/// Reads the continuous backup that `etcd --archive` writes
+/// Reads and maintains the continuous backup that `etcd --archive` writes
 #[derive(Debug, Subcommand)]
 #[command(after_help = AFTER_HELP)]
 pub enum ArchiveCommand {
@@ -35,6 +39,8 @@ pub enum ArchiveCommand {
     Changes(changes::ChangesArgs),
     Restore(restore::RestoreArgs),
     Verify(verify::VerifyArgs),
+    Copy(copy::CopyArgs),
+    Prune(prune::PruneArgs),
 }
 
 impl ArchiveCommand {
@@ -47,6 +53,8 @@ impl ArchiveCommand {
             }
         };
         match self {
+            ArchiveCommand::Copy(args) => block_on(args.run(is_json)),
+            ArchiveCommand::Prune(args) => block_on(args.run(is_json)),
             ArchiveCommand::List(args) => block_on(args.run(is_json)),
             ArchiveCommand::Changes(args) => block_on(args.run(is_json)),
             ArchiveCommand::Restore(args) => block_on(args.run(is_json)),
@@ -56,7 +64,7 @@ impl ArchiveCommand {
 }
 
 fn block_on(command: impl Future<Output = Result<(), Exit>>) -> Result<(), Exit> {
-    tokio::runtime::Builder::new_current_thread().build()?.block_on(command)
+    tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(command)
 }
 
 /// The archive that a command reads.
@@ -84,28 +92,47 @@ impl Source {
             .map_err(Exit::error)
     }
 
-    /// The chains that have a full copy, with their files. There is at least one.
-    async fn chains(&self, store: &dyn Store) -> Result<Vec<Chain>, Error> {
-        let mut chains = chains(store, self.cluster).await?;
-        chains.retain(|chain| !chain.copies.is_empty());
+    /// The chains with their files from `since` on, and the time that they cover. At least one chain has a full copy.
+    async fn chains(&self, store: &dyn Store, since: u64) -> Result<(Vec<Chain>, Coverage), Error> {
+        let mut chains = all_chains(store, self.cluster).await?;
         for chain in &mut chains {
-            chain.list_files(store, chain.copies[0].index, None).await?;
+            chain.list_since(store, since).await?;
         }
-        if chains.is_empty() { Err(Error::Empty) } else { Ok(chains) }
+        // The last chain that ends before `since` stays: it may hold the state of that time.
+        let begun = chains.iter().filter(|chain| chain.copies.first().is_some_and(|copy| copy.time <= since));
+        let limit = begun.map(|chain| chain.end().time).max().unwrap_or(0).min(since);
+        chains.retain(|chain| chain.reached().time >= limit);
+        if chains.iter().all(|chain| chain.copies.is_empty()) {
+            return Err(Error::without_copy(&chains));
+        }
+        let coverage = Coverage::of(store, &chains).await?;
+        Ok((chains, coverage))
     }
 
     /// The error, and what to do about it.
     fn explain(&self, error: Error) -> Exit {
         let list = format!("`etcdutl archive list {}`", shell_quote(self.url.trim()));
         let advice = match &error {
-            Error::Io(_) | Error::Broken { last: None, .. } => return Exit::error(error),
+            Error::Io(_) | Error::WrongKey(_) | Error::Broken { last: None, .. } => {
+                return Exit::error(error);
+            }
             Error::Empty if self.cluster.is_some() => {
                 format!("this cluster has none; {list} shows the others")
             }
             Error::Empty => "is this the URL that `etcd --archive` was given?".to_owned(),
+            Error::NoCopy => {
+                "its first full copy is still being uploaded, or its manifests were deleted".to_owned()
+            }
+            Error::Forked { ends: [first, second], .. } => format!(
+                "`archive restore --branch 1` follows the history that reaches {}, and `--branch 2` the history that reaches {}",
+                describe(*first),
+                describe(*second)
+            ),
             Error::SeveralClusters(_) => format!("choose one with --cluster; {list} shows their times"),
-            Error::SeveralChains(_) => format!("choose one with --chain; {list} shows their times"),
-            Error::Outside => format!("{list} shows what it has"),
+            Error::SeveralChains(_) => format!(
+                "they may be of a cluster and its clone; choose one with --chain; {list} shows their times and owners"
+            ),
+            Error::Outside | Error::NoSuchChain(_) => format!("{list} shows what it has"),
             Error::Broken { last: Some(last), .. } => {
                 format!(
                     "the last state before it is {}, which --entry {} restores",
