@@ -12,13 +12,13 @@ use std::{
 };
 
 /// Creates the folder of an archive, and returns its URL.
-fn archive_in(folder: &TempDir) -> String {
+pub fn archive_in(folder: &TempDir) -> String {
     let path = folder.path().join("archive");
     fs::create_dir(&path).unwrap();
     format!("file://{}", path.display())
 }
 
-fn until(what: &str, holds: impl Fn() -> bool) {
+pub fn until(what: &str, holds: impl Fn() -> bool) {
     let begun = Instant::now();
     while !holds() {
         assert!(begun.elapsed() < TIMEOUT, "not yet: {what}");
@@ -26,7 +26,7 @@ fn until(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-fn await_revision(url: &str, revision: u64) {
+pub fn await_revision(url: &str, revision: u64) {
     until("the archive has the revision", || {
         let listed = etcdutl(&["archive", "list", url, "-w", "json"]);
         listed.status.success() && {
@@ -36,12 +36,12 @@ fn await_revision(url: &str, revision: u64) {
     });
 }
 
-fn keys(member: &Member) -> String {
+pub fn keys(member: &Member) -> String {
     retry(member, &["get", "", "--prefix", "--keys-only"]).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Starts the only member of a cluster with a state of the archive.
-fn restored(folder: &TempDir, url: &str, moment: &[&str], flags: &[&str]) -> Member {
+pub fn restored(folder: &TempDir, url: &str, moment: &[&str], flags: &[&str]) -> Member {
     let (mut member, file) = (alone(folder), folder.path().join("saved.db"));
     stdout_of(etcdutl(&[&["archive", "restore", url, file.to_str().unwrap()], moment].concat()));
     let data = format!("--data-dir={}", member.setting("data-dir"));
@@ -50,7 +50,7 @@ fn restored(folder: &TempDir, url: &str, moment: &[&str], flags: &[&str]) -> Mem
     member
 }
 
-fn lone(folder: &TempDir, url: &str) -> Member {
+pub fn lone(folder: &TempDir, url: &str) -> Member {
     let mut member = alone(folder);
     for flag in [&format!("--archive={url}"), "--archive-interval=50ms", "--archive-restore"] {
         member.flag(flag);
@@ -58,7 +58,7 @@ fn lone(folder: &TempDir, url: &str) -> Member {
     member
 }
 
-fn refusal(member: &mut Member) -> String {
+pub fn refusal(member: &mut Member) -> String {
     member.start();
     assert!(!member.wait_outcome(), "it serves");
     member.log_text().lines().last().unwrap().to_owned()
