@@ -47,6 +47,10 @@ pub async fn changes(
     if let Some(id) = request.chain {
         chains = vec![chains.into_iter().find(|chain| chain.name.id == id).ok_or(Error::NoSuchChain(id))?];
     }
+    for chain in &mut chains {
+        let first = chain.expired_before();
+        chain.copies.retain(|copy| Some(*copy) >= first);
+    }
     require_one_cluster(&chains)?;
     for chain in &mut chains {
         let from = chain.copies.get(first_copy(chain, request)).map_or(0, |copy| copy.index);

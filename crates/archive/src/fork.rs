@@ -2,7 +2,7 @@
 //!
 //! A block-level clone of a member cannot be told from a restart, so it may write to the chain until the next audit.
 //! Readers find such a fork by the links of overlapping files, and can follow either branch.
-use crate::{Chain, EntryFile, Error, FileName, Link, Manifest, Store, error::unless_broken};
+use crate::{Chain, EntryFile, Error, FileName, Link, Manifest, Marker, Store, error::unless_broken};
 
 /// Two files that have entry `index` and disagree on the history up to it.
 pub(crate) async fn at(store: &dyn Store, chain: &Chain, index: u64) -> Result<Option<[FileName; 2]>, Error> {
@@ -28,31 +28,68 @@ pub(crate) fn last_overlap(chain: &Chain) -> Option<u64> {
     Some(pair[0].last.index)
 }
 
-/// The chain without the objects that contradict `anchor`, which is one of the first two files that disagree.
-pub(crate) async fn branch(store: &dyn Store, chain: &Chain, anchor: FileName) -> Result<Chain, Error> {
-    let mut branch = chain.clone();
-    branch.copies.retain(|copy| copy.index < anchor.first);
-    branch.files.retain(|file| file.last.index < anchor.first || *file == anchor);
-    let mut index = anchor.last.index;
-    let mut link = EntryFile::get(store, chain.name, anchor).await?.link_at(index);
-    for &name in chain.files_behind(index) {
-        if name.contains(index + 1) {
-            let file = EntryFile::get(store, chain.name, name).await?;
-            if !file.link_at(index).contradicts(link) {
-                (index, link) = (name.last.index, file.link_at(name.last.index));
-                branch.files.push(name);
-            }
-        }
+/// The place at which two histories part.
+pub(crate) struct Fork {
+    /// The first entry at which the anchors disagree.
+    pub index: u64,
+    /// The first file of each branch.
+    anchors: [FileName; 2],
+}
+
+/// The first fork that shows at the end of a listed file before index `before`.
+pub(crate) async fn first(store: &dyn Store, chain: &Chain, before: u64) -> Result<Option<Fork>, Error> {
+    let (mut overlaps, mut later_first) = (Vec::new(), u64::MAX);
+    for file in chain.files.iter().rev() {
+        overlaps.extend(Some(file.last.index).filter(|end| (later_first..before).contains(end)));
+        later_first = later_first.min(file.first);
     }
-    Ok(branch)
+    while let Some(end) = overlaps.pop() {
+        let Some(anchors) = at(store, chain, end).await? else { continue };
+        let one = EntryFile::get(store, chain.name, anchors[0]).await?;
+        let other = EntryFile::get(store, chain.name, anchors[1]).await?;
+        let mut shared = anchors[0].first.max(anchors[1].first) - 1..end;
+        let index =
+            shared.find(|index| one.link_at(*index).contradicts(other.link_at(*index))).unwrap_or(end);
+        return Ok(Some(Fork { index, anchors }));
+    }
+    Ok(None)
+}
+
+impl Fork {
+    /// The chain without the objects of the other branch. `number` is 0 or 1.
+    pub async fn branch(&self, store: &dyn Store, chain: &Chain, number: usize) -> Result<Chain, Error> {
+        let (anchor, mut branch) = (self.anchors[number], chain.clone());
+        branch.copies.retain(|copy| copy.index < self.index);
+        branch.files.retain(|file| file.last.index < self.index);
+        let (mut next, mut link) = (self.index, Link::default());
+        for &name in chain.files.iter().skip_while(|name| **name < anchor) {
+            if name != anchor && !name.contains(next) {
+                continue;
+            }
+            let Some(file) = unless_broken(EntryFile::get(store, chain.name, name).await)? else {
+                // The file may belong to this branch, so the replay has to report it.
+                branch.files.push(name);
+                continue;
+            };
+            if name != anchor && file.link_at(next - 1).contradicts(link) {
+                continue;
+            }
+            for &copy in chain.copies.iter().filter(|copy| (next..=name.last.index).contains(&copy.index)) {
+                let manifest = unless_broken(Manifest::get(store, chain.name, copy).await)?;
+                if manifest.is_some_and(|manifest| manifest.link().proves(file.link_at(copy.index))) {
+                    branch.copies.push(copy);
+                }
+            }
+            (next, link) = (name.last.index + 1, file.link_at(name.last.index));
+            branch.files.push(name);
+        }
+        Ok(branch)
+    }
 }
 
 /// Whether two chains overlap in time and may hold different histories. `senior` began first.
 pub(crate) async fn are_rivals(store: &dyn Store, senior: &Chain, junior: &Chain) -> Result<bool, Error> {
-    // A deposed leader's last upload may overlap the next chain of the same owner.
-    let is_handover =
-        senior.owner().is_some() && senior.owner() == junior.owner() && !senior.has(crate::Marker::Alive);
-    if is_handover || senior.alive_until() < junior.name.id.time {
+    if senior.alive_until() < junior.name.id.time {
         return Ok(false);
     }
     // With `--archive-always`, two members can write one history to two chains.
@@ -61,7 +98,11 @@ pub(crate) async fn are_rivals(store: &dyn Store, senior: &Chain, junior: &Chain
     for (link, chain) in links.iter_mut().zip([senior, junior]) {
         *link = unless_broken(link_at(store, chain, index).await)?.unwrap_or_default();
     }
-    Ok(!links[0].proves(links[1]))
+    // A deposed leader's last upload may overlap the next chain of the same owner.
+    let is_handover = senior.owner().is_some()
+        && senior.owner() == junior.owner()
+        && senior.marked(Marker::Alive).all(|alive| alive.time < junior.name.id.time);
+    Ok(if is_handover { links[0].contradicts(links[1]) } else { !links[0].proves(links[1]) })
 }
 
 async fn link_at(store: &dyn Store, chain: &Chain, index: u64) -> Result<Link, Error> {

@@ -164,6 +164,29 @@ mod tests {
     }
 
     #[test]
+    fn markers_have_their_documented_names() {
+        let writer = crate::Writer { member: detcd_core::MemberId(0xe), directory: 0xd };
+        let claim = crate::Claim { owner: crate::Owner(0xab), writer, keep: u64::MAX, audit_period: 60_000 };
+        for (marker, ending) in [
+            (Marker::Claim(claim), "000000ab-e-0000000d-ffffffffffffffff-ea60.claim"),
+            (Marker::Complete, "complete"),
+            (Marker::Alive, "alive"),
+            (Marker::Expired, "expired"),
+            (Marker::CopyRequest, "request"),
+            (Marker::Forked, "forked"),
+        ] {
+            let named = |ending: &str| CHAIN.manifest(POINT).replace("json", ending);
+            assert_eq!(parse(&named(ending)), Some((CHAIN, Name::Marker(POINT, marker))));
+            for other in [&ending[1..], &format!("1{ending}"), &format!("1-{ending}"), &ending.to_uppercase()]
+            {
+                assert_eq!(parse(&named(other)), None);
+            }
+        }
+        let forked = CHAIN.marker(Marker::FORKED_AT, Marker::Forked);
+        assert!(parse(&forked).is_some() && CHAIN.copies_from(1 << 61).contains(&forked));
+    }
+
+    #[test]
     fn other_objects_are_not_ours() {
         let (file, manifest) = (CHAIN.file(FileName { last: POINT, first: 291 }), CHAIN.manifest(POINT));
         let others = [

@@ -3,13 +3,16 @@ use crate::{
     Chain, ChainId, ChainName, Error, Marker, Point, Scratch, Store, all_chains,
     catalog::require_one_cluster,
     coverage::{Doubt, STALE_AFTER_MS},
-    fork,
+    fork::{self, Fork},
     walk::Walk,
 };
 use detcd_core::{ClusterId, SeededBug, SeededBugs, View, checkpoint::LogPosition, version};
+use std::collections::BTreeSet;
 
 /// An upper bound of the revisions that a cluster creates per millisecond.
 const REVISIONS_PER_MS: i64 = 1_000;
+/// Audits close a chain within minutes of a fork. A full copy that precedes the chain's end by this time is on no branch.
+const FORK_LIFETIME_MS: u64 = 3_600_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Target {
@@ -130,12 +133,20 @@ pub async fn restore(
     let named = chains.iter().find(|chain| Some(chain.name.id) == request.chain);
     let cluster = request.cluster.or(named.map(|chain| chain.name.cluster));
     chains.retain(|chain| cluster.is_none_or(|id| id == chain.name.cluster));
+    if let Some(id) = request.chain.filter(|id| chains.iter().all(|chain| chain.name.id != *id)) {
+        return Err(Error::NoSuchChain(id));
+    }
     require_one_cluster(&chains)?;
     let mut notices = Vec::new();
     let mut chain = choose(store, &chains, &request, &mut notices).await?;
     let mut state = restore_chain(store, &mut chain, &request, scratch).await?;
     notices.extend(chain.has(Marker::Forked).then_some(Notice::Doubt(Doubt::Forked(chain.name.id))));
     if let Some(time) = request.target.time().filter(|time| *time > state.end.time) {
+        let is_missed = |copy: &Point| copy.index > chain.end().index && copy.time <= time;
+        if let Some(copy) = chain.lost_copies().find(is_missed) {
+            let why = format!("{} and the entries before it are missing", chain.name.manifest(copy));
+            return Err(Error::Broken { why, last: Some(state.point) });
+        }
         if request.target != Target::Newest {
             let beginnings = chains.iter().filter_map(|chain| Some(chain.copies.first()?.time));
             let next = beginnings.filter(|beginning| *beginning > time).min();
@@ -167,13 +178,14 @@ async fn choose(
     request: &Request,
     notices: &mut Vec<Notice>,
 ) -> Result<Chain, Error> {
-    let mut fitting = Vec::new();
-    for chain in chains {
-        let is_wanted = request.chain.is_none_or(|id| id == chain.name.id);
-        let Some(copy) = request.copies(chain).first().copied().filter(|_| is_wanted) else { continue };
-        let mut chain = chain.clone();
-        chain.list_files_while(store, copy.index, |end| request.target.includes(end)).await?;
-        fitting.extend(request.target.is_within(chain.end()).then_some(chain));
+    let (mut fitting, mut others) = (Vec::new(), Vec::new());
+    for chain in chains.iter().filter(|chain| request.chain.is_none_or(|id| id == chain.name.id)) {
+        let (copy, mut chain) = (request.copies(chain).first().copied(), chain.clone());
+        if let Some(copy) = copy {
+            chain.list_files_while(store, copy.index, |end| request.target.includes(end)).await?;
+        }
+        let fits = copy.is_some() && request.target.is_within(chain.end());
+        if fits { &mut fitting } else { &mut others }.push(chain);
     }
     if request.target.time().is_none() && fitting.len() > 1 {
         return Err(Error::SeveralChains(fitting.iter().map(|chain| chain.name.id).collect()));
@@ -183,7 +195,15 @@ async fn choose(
     let best = fitting.pop().ok_or(Error::Outside)?;
     let time = time.min(best.end().time);
     // An idle cluster uploads only daily, so its chain may be live long after its last object.
-    fitting.retain(|other| other.alive_until() + STALE_AFTER_MS > time);
+    others.extend(fitting.extract_if(.., |other| other.alive_until() + STALE_AFTER_MS <= time));
+    // The original lacks the target, so the state may be its clone's.
+    for senior in
+        others.iter().filter(|other| other.name < best.name && other.name.cluster == best.name.cluster)
+    {
+        if fork::are_rivals(store, senior, &best).await? {
+            notices.push(Notice::Doubt(Doubt::rivals([senior, &best])));
+        }
+    }
     let mut predecessor = None;
     for other in &fitting {
         let pair = if other.name < best.name { [other, &best] } else { [&best, other] };
@@ -202,52 +222,104 @@ async fn choose(
     Ok(best)
 }
 
-/// Restores from the newest full copy that is intact and precedes any fork.
+/// Restores the target if it precedes any fork, and otherwise follows the requested branch.
 async fn restore_chain(
     store: &dyn Store,
     chain: &mut Chain,
     request: &Request,
     scratch: &mut dyn Scratch,
 ) -> Result<Restored, Error> {
+    if request.branch.is_none() && !chain.has(Marker::Forked) {
+        let result = restore_intact(store, chain, u64::MAX, request, scratch).await;
+        let Some(index) = reached(&result) else { return result };
+        // The other branch may end at the full copy, or its next entry may precede the target time.
+        let mut has_fork = false;
+        for index in
+            BTreeSet::from([result.as_ref().map_or(index, |state| state.copy.index), index, index + 1])
+        {
+            has_fork |= fork::at(store, chain, index).await?.is_some();
+        }
+        if !has_fork {
+            return result;
+        }
+    }
+    let Some(fork) = find_fork(store, chain, request).await? else {
+        return restore_intact(store, chain, u64::MAX, request, scratch).await;
+    };
+    let mut branches = [fork.branch(store, chain, 0).await?, fork.branch(store, chain, 1).await?];
+    if let Some(branch) = request.branch.and_then(|number| branches.get_mut(number)) {
+        return restore_intact(store, branch, fork.index, request, scratch).await;
+    }
+    let forked = Error::Forked { chain: chain.name.id, ends: branches.each_ref().map(Chain::end) };
+    let mut result = Err(Error::Outside);
+    for branch in &mut branches {
+        if request.target.includes(branch.end()) {
+            return Err(forked);
+        }
+        // Two states may not fit into memory.
+        drop(result);
+        result = restore_intact(store, branch, fork.index, request, scratch).await;
+        match reached(&result) {
+            Some(index) if index < fork.index => {}
+            None if !matches!(result, Err(Error::Outside)) => break,
+            _ => return Err(forked),
+        }
+    }
+    result
+}
+
+/// The index at which a replay stopped.
+fn reached(result: &Result<Restored, Error>) -> Option<u64> {
+    match result {
+        Ok(Restored { point, .. }) | Err(Error::Broken { last: Some(point), .. }) => Some(point.index),
+        Err(_) => None,
+    }
+}
+
+/// Lists files back to a full copy that is on no branch, so that every target sees the same two branches.
+async fn find_fork(store: &dyn Store, chain: &mut Chain, request: &Request) -> Result<Option<Fork>, Error> {
+    let (best, end) = (request.copies(chain).first().copied(), chain.end());
+    let (mut found, mut newer) = (None, None);
+    for copy in chain.copies.clone().into_iter().rev().filter(|copy| Some(*copy) <= best) {
+        if newer.is_some() {
+            chain.list_files(store, copy.index, newer).await?;
+        }
+        found = fork::first(store, chain, newer.unwrap_or(u64::MAX)).await?.or(found);
+        let is_old = request.branch.is_none() && copy.time + FORK_LIFETIME_MS < end.time;
+        if found.as_ref().map_or(is_old, |fork| copy.index < fork.index) {
+            break;
+        }
+        newer = Some(copy.index);
+    }
+    Ok(found)
+}
+
+/// Restores from the newest intact full copy. Lists no further files from `fork_index` on.
+async fn restore_intact(
+    store: &dyn Store,
+    chain: &mut Chain,
+    fork_index: u64,
+    request: &Request,
+    scratch: &mut dyn Scratch,
+) -> Result<Restored, Error> {
+    if !request.target.is_within(chain.end()) {
+        return Err(Error::Outside);
+    }
     let (copies, mut skipped) = (request.copies(chain), Vec::new());
     for (at, &copy) in copies.iter().enumerate() {
         if let Some(newer) = copies[..at].last() {
-            chain.list_files(store, copy.index, Some(newer.index)).await?;
+            chain.list_files(store, copy.index, Some(newer.index.min(fork_index))).await?;
         }
-        let has_older_copy = at + 1 < copies.len();
-        let result = restore_from(store, chain, copy, request, scratch).await;
-        let reached = match &result {
-            Ok(Restored { point, .. }) | Err(Error::Broken { last: Some(point), .. }) => point.index,
-            Err(Error::Broken { why, .. }) if has_older_copy => {
-                skipped.push(Notice::Skipped(why.clone()));
-                continue;
+        match restore_from(store, chain, copy, request, scratch).await {
+            Err(Error::Broken { why, last: None }) if at + 1 < copies.len() => {
+                skipped.push(Notice::Skipped(why))
             }
-            Err(_) => return result,
-        };
-        let mut state = match fork::at(store, chain, reached).await? {
-            None => result?,
-            // The copy may itself be on a branch.
-            Some(_) if reached == copy.index && has_older_copy => continue,
-            Some(files) => {
-                drop(result);
-                let branches = [
-                    fork::branch(store, chain, files[0]).await?,
-                    fork::branch(store, chain, files[1]).await?,
-                ];
-                let Some(branch) = request.branch.and_then(|number| branches.get(number)) else {
-                    return Err(Error::Forked {
-                        chain: chain.name.id,
-                        ends: branches.map(|branch| branch.end()),
-                    });
-                };
-                if !request.target.is_within(branch.end()) {
-                    return Err(Error::Outside);
-                }
-                restore_from(store, branch, copy, request, scratch).await?
+            result => {
+                let mut state = result?;
+                state.notices.splice(..0, skipped);
+                return Ok(state);
             }
-        };
-        state.notices.splice(..0, skipped);
-        return Ok(state);
+        }
     }
     Err(Error::Outside)
 }

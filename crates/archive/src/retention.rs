@@ -50,6 +50,7 @@ pub async fn expired(
 ) -> Result<Vec<Removal>, Error> {
     let chains = all_chains(store, Some(current.cluster)).await?;
     let times = copy_times(&chains);
+    let periods: Vec<_> = chains.iter().map(|chain| (chain.owner(), chain.keep())).collect();
     // A block-level clone can inherit the owner. The original then marks its own chain.
     let is_contested = chains.iter().any(|chain| {
         chain.owner() == Some(owner)
@@ -64,7 +65,9 @@ pub async fn expired(
     });
     let mut removals = expired_of_owner(store, own, now, policy).await?;
     for mut chain in foreign {
-        let policy = Policy { keep: policy.keep.max(chain.keep()), ..policy };
+        // The owner may have raised its period in a later chain. A chain without claims may be any owner's.
+        let claimed = periods.iter().filter(|(other, _)| chain.owner().is_none() || *other == chain.owner());
+        let policy = Policy { keep: claimed.map(|(_, keep)| *keep).fold(policy.keep, u64::max), ..policy };
         if let Some(limit) = policy.oldest_kept(&times, now)
             && ends_before(store, &mut chain, limit).await?
         {
@@ -111,8 +114,10 @@ pub struct Removal {
     pub chain: ChainName,
     /// The oldest full copy that stays. `None` if the whole chain goes.
     pub base: Option<Point>,
-    /// In this order, so that a copy stops counting before its entries go.
-    objects: VecDeque<String>,
+    /// Completion markers, manifests, entry files and parts. In this order, a copy stops counting before its entries go.
+    objects: [VecDeque<String>; 4],
+    /// The objects that were skipped after the last refusal.
+    skipped: Vec<String>,
     /// They describe the objects, so they go last, and only if all objects have gone.
     markers: Vec<String>,
     /// The point for a [`Marker::Expired`], unless the chain has that marker.
@@ -140,7 +145,9 @@ impl Removal {
         let files = chain.files.iter().filter(|file| base.is_none_or(|base| file.last.index <= base.index));
         let parts = chain.parts.iter().filter(|(copy, _)| is_older(copy)).map(|(_, part)| part.name.clone());
         let (mut markers, mut claimants) = (Vec::new(), BTreeSet::new());
-        for &(point, marker) in chain.markers.iter().rev() {
+        let mut listed = chain.markers.clone();
+        listed.sort_by_key(|(_, marker)| *marker == Marker::Expired);
+        for (point, marker) in listed.into_iter().rev() {
             let is_last_claim = matches!(marker, Marker::Claim(claim) if claimants.insert(claim.writer));
             if marker != Marker::Complete && is_older(&point) && !(is_last_claim && base.is_some()) {
                 markers.push(name.marker(point, marker));
@@ -150,7 +157,13 @@ impl Removal {
         Removal {
             chain: name,
             base,
-            objects: seals.chain(manifests).chain(files.map(|file| name.file(*file))).chain(parts).collect(),
+            objects: [
+                seals.collect(),
+                manifests.collect(),
+                files.map(|file| name.file(*file)).collect(),
+                parts.collect(),
+            ],
+            skipped: Vec::new(),
             markers,
             unmarked: Some(first_kept).filter(|point| chain.expired_before() < Some(*point)),
             is_thinned: !is_whole(chain, base),
@@ -163,13 +176,14 @@ impl Removal {
 
     /// The objects that are still to be deleted.
     pub fn names(&self) -> impl Iterator<Item = &String> {
-        self.objects.iter().chain(self.markers.iter().rev())
+        self.objects.iter().flatten().chain(self.markers.iter().rev())
     }
 
     /// Deletes the next object. False when the removal is over.
     pub async fn step(&mut self, store: &dyn Store) -> bool {
-        let Some(name) = self.objects.pop_front().or_else(|| self.markers.pop().filter(|_| self.left == 0))
-        else {
+        let kind = self.objects.iter().position(|queue| !queue.is_empty()).unwrap_or(0);
+        let queue = &mut self.objects[kind];
+        let Some(name) = queue.pop_front().or_else(|| self.markers.pop().filter(|_| self.left == 0)) else {
             // Without the marker, `verify` would take the remnants for damage. A fully locked chain is still whole.
             if let Some(point) = self.unmarked.take().filter(|_| self.left > 0 && self.is_thinned) {
                 // The next removal tries again.
@@ -178,15 +192,20 @@ impl Removal {
             return false;
         };
         match store.delete(&name).await {
-            Ok(()) => (self.deleted, self.refusals_in_a_row, self.is_thinned) = (self.deleted + 1, 0, true),
+            Ok(()) => {
+                (self.deleted, self.refusals_in_a_row, self.is_thinned) = (self.deleted + 1, 0, true);
+                // The locked objects end among the skipped objects, so go back.
+                self.left -= self.skipped.len() as u64;
+                self.skipped.drain(..).for_each(|name| queue.push_front(name));
+            }
             Err(error) => {
                 self.first_error.get_or_insert(error);
-                // A month of locked objects costs a thousand requests, not half a million.
-                let skipped =
-                    self.refusals_in_a_row.saturating_sub(REFUSALS_BEFORE_SKIPPING).min(self.objects.len());
-                self.objects.drain(..skipped);
-                self.refusals_in_a_row += 1;
-                self.left += 1 + skipped as u64;
+                // A month of locked objects costs a thousand requests, not half a million. The first and the last
+                // object of each kind are always tried.
+                let count = self.refusals_in_a_row.saturating_sub(REFUSALS_BEFORE_SKIPPING);
+                self.skipped = queue.drain(..count.min(queue.len().saturating_sub(1))).collect();
+                self.refusals_in_a_row = if queue.is_empty() { 0 } else { self.refusals_in_a_row + 1 };
+                self.left += 1 + self.skipped.len() as u64;
             }
         }
         true

@@ -1,8 +1,10 @@
 //! Archives that are damaged, forked or wrong. The simulator covers those that members write.
+mod scale;
+
 use crate::{
     ChainId, ChainName, EntryFile, Error, Link, Memory, Packing, Timed, chains,
     restore::{Notice, Request, Restored, Target, restore},
-    retention::{Policy, expired},
+    retention::{Policy, expired_of_owner},
     verify::verify,
 };
 use detcd_core::{
@@ -198,8 +200,8 @@ fn two_histories_in_one_chain_are_never_mixed() {
     let mut uploader = Uploader::new(&store, 0);
     let mut clone = uploader.clone();
     let names = [uploader.file("a"), clone.file("x y")];
-    let (why, _) = broken(index(&store, Target::Newest));
-    assert_eq!(why, format!("{} and {} are of different histories at entry 2", names[0], names[1]));
+    assert!(matches!(index(&store, Target::Newest), Err(Error::Forked { .. })));
+    let why = format!("{} and {} are of different histories at entry 2", names[0], names[1]);
     assert_eq!(problems(&store), [why]);
 }
 
@@ -254,8 +256,10 @@ fn retention_keeps_what_the_limit_needs_two_copies_and_other_objects() {
     }
     let left = |now, keep| {
         let policy = Policy { keep, copy_interval: 2000, bugs: SeededBugs::NONE };
-        for name in done(expired(&store, ClusterId(1), now, policy)).unwrap() {
-            assert!(store.objects().remove(&name).is_some(), "{name}");
+        for mut removal in
+            done(expired_of_owner(&store, done(chains(&store, None)).unwrap(), now, policy)).unwrap()
+        {
+            while done(removal.step(&store)) {}
         }
         let chains = done(chains(&store, None)).unwrap();
         let files = store.objects().keys().filter(|name| name.starts_with("log/")).count();

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::Level;
 use detcd_archive::{
-    Error, Store, all_chains,
+    Chain, Error, Store, all_chains, chains,
     coverage::Doubt,
     probe::{Failure, probe},
     restore::{Notice, Request, Restored, restore},
@@ -135,9 +135,14 @@ async fn restore_newest(
                 Line::new("skipping a newer chain whose first full copy is unfinished")
                     .with_text("chain", chain)
             }
-            Notice::Doubt(Doubt::Rivals([_, (chain, _)])) => {
-                Line::new("skipping a chain that a clone wrote beside this cluster").with_text("chain", chain)
+            Notice::Doubt(Doubt::Rivals([(senior, _), (junior, _)])) => {
+                Line::new("skipping an overlapping chain; one of the two chains is a clone's")
+                    .with_text("chain", if *senior == state.chain.id { junior } else { senior })
             }
+            Notice::Succeeds { chain, .. } => {
+                Line::new("skipping an earlier chain of another data directory").with_text("chain", chain)
+            }
+            Notice::Skipped(why) => Line::new("skipping a damaged object").with_text("error", why),
             _ => continue,
         };
         fs.log(Level::Warn, line);
@@ -160,13 +165,14 @@ async fn require_unused(
     me: &Member,
     now: u64,
 ) -> Result<(), String> {
-    for chain in all_chains(&*archive.store, None).await.map_err(|error| error.to_string())? {
+    for mut chain in all_chains(&*archive.store, None).await.map_err(|error| error.to_string())? {
         if chain.name.cluster != cluster {
             let other = chain.name.cluster;
             return Err(format!(
                 "it has cluster {other}, and these peer URLs and this token make cluster {cluster}"
             ));
         }
+        chain.list_files(&*archive.store, 0, None).await.map_err(|error| error.to_string())?;
         // A new member may have died during the first full copy of its empty keyspace.
         if !chain.is_unfinished() || chain.reached().revision > 1 {
             return Err(format!("its chain {} has objects, but no full copy", chain.name.id));
@@ -181,6 +187,13 @@ async fn require_unused(
     }
 }
 
+async fn newer_unfinished_chains(archive: &ArchiveRestore, state: &Restored) -> Result<Vec<Chain>, String> {
+    let mut chains =
+        chains(&*archive.store, Some(state.chain.cluster)).await.map_err(|error| error.to_string())?;
+    chains.retain(|chain| chain.is_unfinished() && chain.reached().time > state.end.time);
+    Ok(chains)
+}
+
 /// Fails if the archive is still growing: this member then runs elsewhere, for example on a partitioned node.
 async fn require_no_active_uploader(
     fs: Files<'_>,
@@ -189,7 +202,10 @@ async fn require_no_active_uploader(
     state: &Restored,
 ) -> Result<(), String> {
     let quiet_ms = 2 * archive.interval.as_millis() + UPLOAD_MS;
-    let wait_ms = (state.end.time + quiet_ms).saturating_sub(host.wall_ms()).min(quiet_ms);
+    let unfinished = newer_unfinished_chains(archive, state).await?;
+    // The names of parts do not tell when they were uploaded.
+    let written_at = if unfinished.is_empty() { state.end.time } else { host.wall_ms() };
+    let wait_ms = (written_at + quiet_ms).saturating_sub(host.wall_ms()).min(quiet_ms);
     if wait_ms > 0 {
         let line = Line::new("the archive was written just now; waiting to see that its writer has ended");
         fs.log(Level::Info, line.with("wait", format!("{wait_ms}ms")));
@@ -199,7 +215,10 @@ async fn require_no_active_uploader(
         survey(&*archive.store, state.chain.cluster, None).await.map_err(|error| error.to_string())?;
     let has_grown =
         survey.tails.iter().any(|tail| tail.chain == state.chain && tail.last.index > state.end.index);
-    if has_grown || survey.chains.iter().any(|chain| chain.end().time > state.end.time) {
+    if has_grown
+        || survey.chains.iter().any(|chain| chain.end().time > state.end.time)
+        || newer_unfinished_chains(archive, state).await? != unfinished
+    {
         return Err("it still grows, so this member runs on another machine".to_owned());
     }
     Ok(())

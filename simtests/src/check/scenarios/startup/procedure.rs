@@ -168,6 +168,7 @@ impl Setup {
             store: Arc::new(store),
             location: "/archive".into(),
             interval: Span::secs(1),
+            must_exist: false,
             members: Ok(self.new_members()),
         }
     }

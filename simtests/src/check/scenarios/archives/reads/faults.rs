@@ -11,7 +11,7 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_archive::{
-    Answer, Error, Listing, Memory, Object, Point, Scratch, Store, StoreError, changes,
+    Answer, Error, Listing, Memory, Object, Owner, Point, Scratch, Store, StoreError, changes,
     restore::{Request, restore},
     retention::{Policy, expired},
     takeover::survey,
@@ -47,6 +47,8 @@ pub struct FaultyStore {
     pub memory: Memory,
     /// Objects that are listed, and gone when they are read.
     pub vanished: Vec<String>,
+    /// Objects that cannot be deleted.
+    pub locked: Vec<String>,
     calls: Shared<Calls>,
 }
 
@@ -79,6 +81,9 @@ impl Store for FaultyStore {
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
+        if self.locked.iter().any(|locked| locked == name) {
+            return Box::pin(ready(Err(StoreError::Failed(INJECTED.into()))));
+        }
         self.memory.delete(name)
     }
 }
@@ -133,16 +138,21 @@ fn longest_restore(archive: &Archive) -> Request {
 pub fn check(archive: &Archive, rng: &mut Rng) -> Result<(), String> {
     let (store, history) = (&archive.store, &archive.histories[0]);
     let vanished = Vec::from_iter(history.copies.keys().max().map(|copy| history.name.manifest(*copy)));
-    let damaged = FaultyStore { memory: store.memory.clone(), vanished, calls: store.calls.clone() };
+    let damaged = FaultyStore {
+        memory: store.memory.clone(),
+        vanished,
+        locked: Vec::new(),
+        calls: store.calls.clone(),
+    };
     let newest = Request { copy: None, ..longest_restore(archive) };
     let policy = Policy { keep: 1, copy_interval: 1, bugs: SeededBugs::NONE };
-    let everything = changes::Request { cluster: None, prefix: Vec::new(), times: 0..=u64::MAX };
+    let everything = changes::Request { cluster: None, chain: None, prefix: Vec::new(), times: 0..=u64::MAX };
     for reader in ["a takeover", "retention", *rng.pick(&["restore", "a fallback", "verify", "changes"])] {
         let run = |failing| {
             *store.calls.lock() = Calls { failing, ..Calls::default() };
             let error = match reader {
-                "a takeover" => at_once(survey(store, CLUSTER)).err(),
-                "retention" => at_once(expired(store, CLUSTER, u64::MAX, policy)).err(),
+                "a takeover" => at_once(survey(store, CLUSTER, None)).err(),
+                "retention" => at_once(expired(store, (history.name, Owner(0)), u64::MAX, policy)).err(),
                 "restore" => at_once(restore(store, longest_restore(archive), &mut store.scratch())).err(),
                 "a fallback" => at_once(restore(&damaged, newest, &mut store.scratch())).err(),
                 "verify" => scans::verified(store, history).err(),
@@ -192,7 +202,8 @@ pub fn check_memory_limit(archive: &Archive, rng: &mut Rng) -> Result<(), String
 pub fn check_work(archive: &Archive) -> Result<(), String> {
     let store = &archive.copy().store;
     let calls = |method| store.calls.lock().counts.get(method).copied().unwrap_or(0);
-    let future = changes::Request { cluster: None, prefix: Vec::new(), times: 1 << 40..=u64::MAX };
+    let future =
+        changes::Request { cluster: None, chain: None, prefix: Vec::new(), times: 1 << 40..=u64::MAX };
     same(
         "changes and downloads after the end",
         (scans::found(store, &future, 1), calls("get")),

@@ -24,7 +24,7 @@ use std::{
 
 pub const CLUSTER: ClusterId = ClusterId(0xc1);
 pub const LEASE_TTL_MIN: i64 = 2;
-const ENTRIES: u64 = 20;
+pub const ENTRIES: u64 = 20;
 
 #[derive(Clone)]
 pub struct History {
@@ -50,6 +50,16 @@ pub struct Step {
 impl History {
     /// A chain with a higher `number` is later.
     pub fn draw(rng: &mut Rng, number: u64) -> History {
+        History::draw_after(rng, number, &[])
+    }
+
+    /// A clone that shares the entries before `index`, and has no objects yet.
+    pub fn fork(&self, rng: &mut Rng, index: u64) -> History {
+        let clone = History::draw_after(rng, 0, &self.steps[..index as usize - 1]);
+        History { name: self.name, copies: BTreeMap::new(), ..clone }
+    }
+
+    fn draw_after(rng: &mut Rng, number: u64, shared: &[Step]) -> History {
         let config = detcd_core::Config { max_learners: 0, ..Stage::config(0, 1) };
         let (mut state, mut steps) = (State::new(&config), Vec::new());
         let (mut time, mut link) = (number * 100, Link::default());
@@ -57,7 +67,12 @@ impl History {
         let copies = BTreeSet::from([rng.between(2, 4), rng.between(7, 12), rng.between(10, ENTRIES)]);
         for index in 1..=ENTRIES {
             let request = request(rng, index, state.revision());
+            let original = shared.get(index as usize - 1).map(|step| &step.timed);
             let entry = match (index, rng.below(10)) {
+                // Only requests have IDs that differ between the branches.
+                _ if !shared.is_empty() => {
+                    original.map_or_else(|| entries::of_request(index, &request), |timed| timed.entry.clone())
+                }
                 (1, _) => bootstrap_entries(&[founder(0)]).remove(0),
                 (3.., 0) => Entry { index, term: entries::TERM, ..Entry::default() },
                 // Only the uploader's limit of learners makes a replay reject it.
@@ -70,6 +85,7 @@ impl History {
             state.apply(&entry, &mut changes);
             state.store.compact_step(usize::MAX);
             time += rng.below(3) + u64::from(copies.contains(&index));
+            time = original.map_or(time, |timed| timed.time);
             link = link.after([&entry].into_iter());
             steps.push(Step {
                 timed: Timed { entry, time, is_late: rng.permille(300) },

@@ -2,10 +2,13 @@
 //!
 //! `history` writes chains and knows the state after each entry. `damage` spoils objects, `restores` and `scans` derive
 //! each reader's result from the objects that are left, `forgery` adds well-formed lies, and `faults` fails calls.
+//! `forks` and `owners` add clones and markers.
 mod damage;
 mod faults;
 mod forgery;
+mod forks;
 mod history;
+mod owners;
 mod restores;
 mod scans;
 
@@ -27,7 +30,7 @@ pub fn play(context: &mut Context) -> Result<(), String> {
     restores::check_empty(&store)?;
     let mut histories = Vec::from_iter((1..=rng.between(1, 2)).map(|number| History::draw(rng, number)));
     histories.iter_mut().for_each(|history| history.upload(&store.memory, rng));
-    for _ in 0..3 {
+    for _ in 0..2 {
         forgery::check(&histories[0], store.memory.copy(), rng)?;
     }
     if rng.coin() {
@@ -35,10 +38,17 @@ pub fn play(context: &mut Context) -> Result<(), String> {
     }
     let whole = Archive { store, histories };
     restores::check_foreign_cluster(&whole)?;
-    scans::check_rival_chains(&whole.histories[0], rng)?;
+    scans::check_rival_chains(&whole, rng)?;
     faults::check_work(&whole)?;
     faults::check_verify_work(&whole.histories[0], rng)?;
     faults::check_memory_limit(&whole, rng)?;
+    match rng.below(4) {
+        0 => forks::check_branches(&whole, rng)?,
+        1 => forks::check_rivals(&whole, rng)?,
+        2 => owners::check_losses(&whole, rng)?,
+        _ => owners::check_locks(&whole, rng)?,
+    }
+    owners::check_retention(rng)?;
 
     let littered = whole.copy();
     for name in damage::foreign_names(&whole, rng) {

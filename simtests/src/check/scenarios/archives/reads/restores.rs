@@ -10,7 +10,8 @@ use crate::check::{
     scenarios::{Context, archives::same},
 };
 use detcd_archive::{
-    ChainName, Error, Point, Scratch as _, chains_of_one_cluster,
+    ChainName, Error, Point, Scratch as _, all_chains,
+    coverage::Doubt,
     restore::{Notice, Request, Restored, Target, restore},
 };
 use detcd_core::ClusterId;
@@ -28,8 +29,8 @@ pub fn check_foreign_cluster(archive: &Archive) -> Result<(), String> {
     store.objects().insert(foreign.manifest(history.start()), "{}".into());
     let several = Error::SeveralClusters(vec![CLUSTER, foreign.cluster]);
     refuses(at_once(restore(&store, Request::default(), &mut Vec::new())), &several)?;
-    let ours = at_once(chains_of_one_cluster(&store, Some(CLUSTER)));
-    same("the chains of a named cluster", ours, at_once(chains_of_one_cluster(&archive.store, None)))
+    let ours = at_once(all_chains(&store, Some(CLUSTER)));
+    same("the chains of a named cluster", ours, at_once(all_chains(&archive.store, None)))
 }
 
 pub fn check(archive: &Archive, context: &mut Context) -> Result<(), String> {
@@ -87,7 +88,7 @@ fn expect<'a>(archive: &'a Archive, request: &Request) -> Result<Expected<'a>, E
     };
     let is_by_time = matches!(request.target, Target::Newest | Target::Time(_));
     let is_base = |copy: &Point| order(*copy).is_le() && request.copy.is_none_or(|index| index == copy.index);
-    archive.listed().next().ok_or(Error::Empty)?;
+    archive.listed().next().ok_or(Error::NoCopy)?;
     let fitting = Vec::from_iter(archive.listed().filter(|history| {
         request.chain.is_none_or(|id| id == history.name.id)
             && history.copies.keys().any(is_base)
@@ -145,12 +146,11 @@ fn judge(
         point == copy || hot_bytes < archive.store.scratch().hot_bytes(),
         "{hot_bytes} bytes are not spilled"
     );
+    let written = archive.histories.iter().flat_map(History::steps).map(|step| step.point.revision).max();
     let copies = archive.listed().flat_map(|history| history.copies.keys());
-    same(
-        "the highest revision",
-        state.highest_revision,
-        copies.map(|copy| copy.revision).fold(end.revision, i64::max),
-    )?;
+    let listed = copies.map(|copy| copy.revision).fold(end.revision, i64::max);
+    let highest = state.highest_revision;
+    ensure!(listed <= highest && Some(highest) <= written, "the highest revision is {highest}");
 
     let (skips, others): (Vec<_>, Vec<_>) = state.notices.into_iter().partition(is_skip);
     ensure!(
@@ -168,6 +168,14 @@ fn judge(
         }
         _ => None,
     };
+    let is_missed = |other: &&History| match request.target {
+        Target::Time(time) => other.name.id.time <= time,
+        target => target == Target::Newest,
+    };
+    let lost = archive.histories.iter().filter(|other| other.copies.is_empty() && other.name > history.name);
+    let (doubts, others): (Vec<_>, Vec<_>) =
+        others.into_iter().partition(|notice| matches!(notice, Notice::Doubt(Doubt::NoCopy { .. })));
+    same("the newer chains without a copy", doubts.len(), lost.filter(is_missed).count())?;
     same("the notices", others, Vec::from_iter(notice))
 }
 
@@ -176,7 +184,7 @@ fn is_skip(notice: &Notice) -> bool {
 }
 
 /// The reason in an expected [`Error::Broken`] is a part of the message.
-fn refuses(result: Result<Restored, Error>, expected: &Error) -> Result<(), String> {
+pub fn refuses(result: Result<Restored, Error>, expected: &Error) -> Result<(), String> {
     let error = result.err().ok_or_else(|| format!("a restore succeeds instead of {expected:?}"))?;
     match (&error, expected) {
         (Error::Broken { last, .. }, Error::Broken { last: expected, .. }) => {
@@ -185,10 +193,11 @@ fn refuses(result: Result<Restored, Error>, expected: &Error) -> Result<(), Stri
         _ => same("the error", &error, expected)?,
     }
     let words = match expected {
-        Error::Broken { why, .. } | Error::Io(why) => why.clone(),
+        Error::Broken { why, .. } | Error::Io(why) | Error::WrongKey(why) => why.clone(),
         Error::SeveralChains(ids) => format!("{}, {}", ids[0], ids[1]),
         Error::SeveralClusters(ids) => format!("{}, {}", ids[0], ids[1]),
-        Error::Empty => "no full copy".into(),
+        Error::Forked { chain, .. } | Error::NoSuchChain(chain) => chain.to_string(),
+        Error::Empty | Error::NoCopy => "no full copy".into(),
         Error::Outside => "does not have".into(),
     };
     ensure!(error.to_string().contains(&words), "the message \"{error}\" lacks \"{words}\"");

@@ -9,9 +9,9 @@ use crate::check::{
     scenarios::{Context, archives::same},
 };
 use detcd_archive::{
-    Chain, ChainId, ChainName, Error, FileName, Memory, Point, Stretch, chains, chains_of_one_cluster,
+    Chain, ChainId, ChainName, Error, FileName, Manifest, Memory, Owner, Point, Stretch, chains,
     changes::{Found, Request, changes},
-    retention::{Policy, expired},
+    retention::{Policy, Removal, expired_of_owner},
     takeover::{Tail, survey},
     verify::{Verified, verify},
 };
@@ -113,7 +113,12 @@ fn check_changes(archive: &Archive, rng: &mut Rng) -> Result<(), String> {
     });
     times.sort_unstable();
     let [since, until] = times;
-    let request = Request { cluster: None, prefix: Vec::from(*rng.pick(&["", "a"])), times: since..=until };
+    let request = Request {
+        cluster: None,
+        chain: None,
+        prefix: Vec::from(*rng.pick(&["", "a"])),
+        times: since..=until,
+    };
     let (mut expected, mut has_loss, mut covered) = (Vec::new(), false, None);
     for history in archive.listed() {
         let (start, end) = (history.start(), history.end());
@@ -152,7 +157,7 @@ fn check_changes(archive: &Archive, rng: &mut Rng) -> Result<(), String> {
 }
 
 fn check_survey(archive: &Archive) -> Result<(), String> {
-    let survey = at_once(survey(&archive.store, CLUSTER)).map_err(|error| error.to_string())?;
+    let survey = at_once(survey(&archive.store, CLUSTER, None)).map_err(|error| error.to_string())?;
     let latest = archive.listed().map(|history| history.end().time).max();
     same("the latest time", survey.time, latest)?;
     ensure!(Some(survey.floor(None)) > latest, "a new chain would not be the latest");
@@ -166,7 +171,18 @@ fn check_survey(archive: &Archive) -> Result<(), String> {
         let copy = history.copies.keys().copied().max().unwrap_or_default();
         let step = history.step(history.reach(copy.index, false));
         let (last, bytes_since_copy) = (step.point, if step.point == copy { 0 } else { step.point.index });
-        same("the tail", *tail, Tail { chain: history.name, last, link: step.link, bytes_since_copy, copy })?;
+        same(
+            "the tail",
+            *tail,
+            Tail {
+                chain: history.name,
+                owner: Owner(history.name.id.salt),
+                last,
+                link: step.link,
+                bytes_since_copy,
+                copy,
+            },
+        )?;
         let floor = latest.map(|latest| latest + u64::from(last.time < latest));
         same("the time of the next entry", Some(survey.floor(Some(tail))), floor)?;
     }
@@ -175,7 +191,10 @@ fn check_survey(archive: &Archive) -> Result<(), String> {
 
 /// Chains of rival uploaders overlap in time, and one lacks its first manifest. A takeover examines the three with the
 /// newest full copies, and prefers the chain that was written last.
-pub fn check_rival_chains(history: &History, rng: &mut Rng) -> Result<(), String> {
+pub fn check_rival_chains(archive: &Archive, rng: &mut Rng) -> Result<(), String> {
+    let history = &archive.histories[0];
+    let manifest = at_once(Manifest::get(&archive.store, history.name, history.start()))
+        .map_err(|error| error.to_string())?;
     ensure!(
         !history.step(1).link.is_known(),
         "a founding entry, which rival histories share, proves a history"
@@ -187,20 +206,22 @@ pub fn check_rival_chains(history: &History, rng: &mut Rng) -> Result<(), String
         let (copy, end) = (Point { time, ..history.start() }, rng.below(9) * count + time);
         let mut file = history.file(copy.index + 1, copy.index + 1);
         file.entries[0].time = end;
+        let manifest = Manifest { time, ..manifest.clone() };
+        let json = serde_json::to_vec(&manifest).map_err(|error| error.to_string())?;
         store
             .objects()
-            .extend([(chain.manifest(copy), "".into()), (chain.file(file.name()), file.encode(chain))]);
+            .extend([(chain.manifest(copy), json.into()), (chain.file(file.name()), file.encode(chain))]);
         rivals.insert(0, (end, chain));
     }
-    same(
-        "the restorable chains",
-        at_once(chains_of_one_cluster(&store, None)).map(|all| all.len()),
-        Ok(rivals.len()),
-    )?;
     rivals.truncate(3);
     rivals.sort_unstable();
-    let tails = at_once(survey(&store, CLUSTER)).map_err(|error| error.to_string())?.tails;
+    let tails = at_once(survey(&store, CLUSTER, None)).map_err(|error| error.to_string())?.tails;
     same("the tails", tails.iter().rev().map(|tail| (tail.last.time, tail.chain)).collect(), rivals)
+}
+
+fn expired_names(store: &Memory, now: u64, policy: Policy) -> Result<Vec<String>, Error> {
+    let removals = at_once(expired_of_owner(store, at_once(chains(store, Some(CLUSTER)))?, now, policy))?;
+    Ok(removals.iter().flat_map(Removal::names).cloned().collect())
 }
 
 /// Everything before the newest copy that is old enough expires, in the order manifests, entries, parts.
@@ -233,7 +254,7 @@ pub fn check_retention(archive: Archive, context: &mut Context) -> Result<(), St
         }
         same(
             format_args!("the objects before {base:?}"),
-            at_once(expired(&archive.store, CLUSTER, now, policy)),
+            expired_names(&archive.store.memory, now, policy),
             Ok(names),
         )?;
     }
@@ -257,7 +278,7 @@ pub fn check_skewed_retention(Context { rng, bugs, .. }: &mut Context) -> Result
         chains.push(objects);
     }
     let policy = Policy { keep: 16, copy_interval: 8, bugs: *bugs };
-    let removed = at_once(expired(&store, CLUSTER, now, policy)).map_err(|error| error.to_string())?;
+    let removed = expired_names(&store, now, policy).map_err(|error| error.to_string())?;
     let is_kept_copy = |(name, _): &(String, u64)| name.ends_with(".json") && !removed.contains(name);
     for objects in &chains {
         for (name, _) in objects.iter().skip_while(|(_, time)| time + policy.keep <= now) {

@@ -7,7 +7,10 @@ use super::super::{
 };
 use crate::world::shared::Shared;
 use bytes::Bytes;
-use detcd_archive::{Answer, Listing, Memory, Object, Store, StoreError};
+use detcd_archive::{
+    Answer, ChainId, ChainName, Claim, FileName, Listing, Marker, Memory, Object, Owner, Point, Store,
+    StoreError,
+};
 use detcd_core::wal::Writer;
 use detcd_driver::startup::{Files, Flags, ForceMode, ForceNewCluster, restored};
 use detcd_proto::{etcdserverpb::Metadata, raftpb::Entry, walpb};
@@ -80,7 +83,15 @@ pub fn check_archive_restore(setup: &mut Setup, rng: &mut Rng) -> Result<(), Str
     }
     Arc::make_mut(&mut setup.view.members).push(founder(1));
     Arc::make_mut(&mut setup.view.members).sort_by_key(|member| member.id);
-    for case in rng.subset(9, 4) {
+    let chain_at = |time| ChainName { cluster: setup.config.cluster_id, id: ChainId { time, salt: 0 } };
+    let (next, start) = (chain_at(WALL_MS - 5), Point { index: 3, revision: 1, time: WALL_MS - 5 });
+    let file = |revision| next.file(FileName { last: Point { index: 4, revision, ..start }, first: 4 });
+    // The uploads of a new member before its first manifest.
+    let uploads = [next.marker(start, claim()), next.part(start, 0), file(1), next.part(start, 1)];
+    let add = |store: &Memory, names: &[String]| {
+        store.objects().extend(names.iter().map(|name| (name.clone(), Bytes::new())))
+    };
+    for case in rng.subset(18, 5) {
         let (system, host, log) = (MemoryFileSystem::new(FEATURES), SimHost::default(), Log::default());
         let (sink, objects, later) = (log.sink(), own.copy(), Memory::default());
         let (fs, calls_left) = (Files { log: &sink, ..files(&system) }, Shared::new(i64::MAX));
@@ -91,9 +102,12 @@ pub fn check_archive_restore(setup: &mut Setup, rng: &mut Rng) -> Result<(), Str
             calls_left: calls_left.clone(),
         };
         let mut archive = setup.restore_from(store);
-        let mut refusal = None;
+        let (mut refusal, is_empty) = (None, matches!(case, 0 | 8..=11));
+        if is_empty {
+            objects.objects().clear();
+        }
         match case {
-            0 => objects.objects().clear(),
+            0 => {}
             1 => (archive.members, refusal) = (Err("bad flags".into()), Some("bad flags")),
             2 => (archive.members, refusal) = (Ok(vec![founder(1)]), Some("this token make cluster")),
             3 => (archive.store, refusal) = (Arc::new(setup.full_copy(WALL_MS)), Some("has another member")),
@@ -109,10 +123,48 @@ pub fn check_archive_restore(setup: &mut Setup, rng: &mut Rng) -> Result<(), Str
                 later.objects().clone_from(&newer.objects());
                 refusal = (age_ms < QUIET_MS).then_some("it still grows");
             }
-            7 => *calls_left.lock() = rng.below(10) as i64,
+            7 => *calls_left.lock() = rng.below(14) as i64,
+            // Four listings, and a probe up to its deletion.
+            8 => *calls_left.lock() = rng.below(7) as i64,
+            9 => (archive.must_exist, refusal) = (true, Some("--archive-must-exist")),
+            10 => add(&objects, &uploads[..=rng.index(4)]),
+            11 => {
+                add(&objects, &uploads[..rng.index(5)]);
+                let traces = [
+                    file(2),
+                    next.marker(start, Marker::Complete),
+                    next.part(Point { revision: 2, ..start }, 0),
+                ];
+                add(&objects, std::slice::from_ref(rng.pick(&traces)));
+                refusal = Some("has objects, but no full copy");
+            }
+            12 => add(&objects, &uploads[..=rng.index(4)]),
+            13 => {
+                add(&objects, &uploads[..=rng.index(3)]);
+                add(&later, &uploads);
+                refusal = Some("it still grows");
+            }
+            14 => {
+                let sealed = [uploads[0].clone(), next.marker(start, Marker::Complete)];
+                add(&objects, if rng.coin() { &sealed } else { &uploads[2..3] });
+                refusal = Some("has lost its full copy");
+            }
+            15 => {
+                add(&objects, &[chain_at(WALL_MS - age_ms).marker(Marker::FORKED_AT, Marker::Forked)]);
+                refusal = Some("a clone has written");
+            }
+            16 => {
+                add(
+                    &objects,
+                    &[chain_at(WALL_MS - age_ms).marker(start, Marker::Alive), next.manifest(start)],
+                );
+                refusal = Some("several chains");
+            }
+            // The member was killed between its first manifest and the completion marker.
             _ => {
-                objects.objects().clear();
-                *calls_left.lock() = rng.below(2) as i64;
+                let time = WALL_MS - age_ms;
+                add(&objects, &[chain_at(time).marker(Point { time, ..start }, claim())]);
+                archive.must_exist = true;
             }
         }
         let flags = Flags { archive_restore: Some(&archive), ..server::flags(DATA_DIR, None) };
@@ -120,22 +172,36 @@ pub fn check_archive_restore(setup: &mut Setup, rng: &mut Rng) -> Result<(), Str
         let refusal = refusal.or((*calls_left.lock() < 0).then_some("the store is down"));
         let is_admitted =
             refused_if(result, refusal).map_err(|why| format!("--archive-restore: {why}"))?.is_some();
-        let is_empty = objects.objects().is_empty();
         same(
             "--archive-restore writes a WAL",
             fs.has_wal(&flags.data_dir.join("member/wal"))?,
             is_admitted && !is_empty,
         )?;
         if is_admitted {
-            let wait_ms = if is_empty { 0 } else { QUIET_MS.saturating_sub(age_ms) };
+            let wait_ms = if is_empty {
+                0
+            } else if case == 12 {
+                QUIET_MS
+            } else {
+                QUIET_MS.saturating_sub(age_ms)
+            };
             same("the wait for another uploader", host.elapsed_ms(), wait_ms)?;
-            log.require(&[("the archive is empty", is_empty), ("written just now", wait_ms > 0)])?;
+            log.require(&[
+                ("the archive is empty", is_empty),
+                ("written just now", wait_ms > 0),
+                ("is unfinished", case == 12),
+            ])?;
         }
     }
     Ok(())
 }
 
-/// A read-only object store that goes down, or that another member writes.
+fn claim() -> Marker {
+    let writer = detcd_archive::Writer { member: founder(0).id, directory: 1 };
+    Marker::Claim(Claim { owner: Owner(1), writer, keep: 1, audit_period: 1 })
+}
+
+/// An object store that goes down, or that another member writes.
 struct Remote {
     objects: Memory,
     /// These objects appear as soon as time passes.
@@ -164,11 +230,13 @@ impl Store for Remote {
         Box::pin(async move { Ok(self.connect()?.listed(listing)) })
     }
 
-    fn put<'a>(&'a self, name: &'a str, _: Bytes) -> Answer<'a, ()> {
-        panic!("a restore writes {name}")
+    fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Answer<'a, ()> {
+        assert!(name.starts_with("probes/"), "a restore writes {name}");
+        Box::pin(async move { self.connect()?.put(name, bytes).await })
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
-        panic!("a restore deletes {name}")
+        assert!(name.starts_with("probes/"), "a restore deletes {name}");
+        Box::pin(async { Err(StoreError::Failed("the bucket is locked".into())) })
     }
 }
