@@ -56,11 +56,16 @@ impl ChangesArgs {
             times,
         };
         let (mut written, mut shown, mut is_whole) = (Ok(()), 0_u64, true);
+        let mut chain = None;
         let mut show = |found: Found<'_>| {
             match found {
                 Found::Change(change) if self.deletes && !change.change.is_delete() => {}
                 Found::Change(change) => {
                     shown += 1;
+                    if let Some(before) = chain.replace(change.chain).filter(|before| *before != change.chain)
+                    {
+                        error_line!("Chain {before} ends here, and chain {} follows.", change.chain);
+                    }
                     written = write_out(if is_json { json_of(&change) } else { line_of(&change) }.as_bytes());
                 }
                 Found::Gap { since, until } => {

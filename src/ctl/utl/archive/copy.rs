@@ -31,6 +31,9 @@ impl CopyArgs {
         let (store, explain) = (self.source.open()?, |error| self.source.explain(error));
         let mut listed = chains(&*store, self.source.cluster).await.map_err(explain)?;
         listed.retain(|chain| !chain.copies.is_empty() && self.chain.is_none_or(|id| id == chain.name.id));
+        if let Some(id) = self.chain.filter(|_| listed.is_empty()) {
+            return Err(explain(Error::NoSuchChain(id)));
+        }
         for chain in &mut listed {
             chain.list_since(&*store, u64::MAX).await.map_err(explain)?;
         }
@@ -67,6 +70,9 @@ fn live_chain(mut chains: Vec<Chain>) -> Result<Chain, Error> {
     chains.retain(|chain| chain.alive_until() + STALE_AFTER_MS > latest);
     chains.sort_by_key(|chain| chain.name.id);
     let newest = chains.pop().ok_or(Error::Empty)?;
+    if let Some(other) = chains.iter().find(|other| other.name.cluster != newest.name.cluster) {
+        return Err(Error::SeveralClusters(vec![other.name.cluster, newest.name.cluster]));
+    }
     match chains
         .iter()
         .find(|other| other.owner() != newest.owner() && other.alive_until() >= newest.name.id.time)

@@ -8,12 +8,13 @@ mod restore;
 mod time;
 mod verify;
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::{Args, Subcommand};
-use detcd_archive::coverage::Coverage;
+use detcd_archive::coverage::{Coverage, Doubt};
 use detcd_archive::{Chain, Error, Point, Store, all_chains};
 use detcd_archive_stores::{Location, Options};
 use detcd_core::ClusterId;
@@ -29,7 +30,7 @@ variables, such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and AWS_
 Example:
   etcdutl archive changes s3://backups/prod --prefix /registry/ --deletes --since 02:30
   etcdutl archive restore s3://backups/prod saved.db --revision 81234
-  etcdutl snapshot restore saved.db --data-dir new.etcd";
+  etcdutl snapshot restore saved.db --bump-revision N --mark-compacted --data-dir new.etcd    # N as printed";
 
 /// Reads and maintains the continuous backup that `etcd --archive` writes
 #[derive(Debug, Subcommand)]
@@ -98,14 +99,24 @@ impl Source {
         for chain in &mut chains {
             chain.list_since(store, since).await?;
         }
-        // The last chain that ends before `since` stays: it may hold the state of that time.
-        let begun = chains.iter().filter(|chain| chain.copies.first().is_some_and(|copy| copy.time <= since));
-        let limit = begun.map(|chain| chain.end().time).max().unwrap_or(0).min(since);
-        chains.retain(|chain| chain.reached().time >= limit);
         if chains.iter().all(|chain| chain.copies.is_empty()) {
             return Err(Error::without_copy(&chains));
         }
-        let coverage = Coverage::of(store, &chains).await?;
+        let mut coverage = Coverage::of(store, &chains).await?;
+        // Each cluster's last chain before `since` stays: it may hold the state of that time.
+        let mut limits = BTreeMap::new();
+        for chain in chains.iter().filter(|chain| chain.copies.first().is_some_and(|copy| copy.time <= since))
+        {
+            let limit = limits.entry(chain.name.cluster).or_insert(0);
+            *limit = chain.end().time.min(since).max(*limit);
+        }
+        chains.retain(|chain| Some(&chain.reached().time) >= limits.get(&chain.name.cluster));
+        coverage.since =
+            chains.iter().filter_map(|chain| Some(chain.copies.first()?.time)).min().unwrap_or(0);
+        coverage.doubts.retain(|doubt| {
+            let (Doubt::Rivals([_, (id, _)]) | Doubt::Forked(id) | Doubt::NoCopy { chain: id, .. }) = doubt;
+            chains.iter().any(|chain| chain.name.id == *id)
+        });
         Ok((chains, coverage))
     }
 

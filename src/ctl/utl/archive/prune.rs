@@ -93,7 +93,7 @@ impl PruneArgs {
         if clusters.len() > 1 {
             return Err(Error::SeveralClusters(clusters));
         }
-        let mut removals = Vec::new();
+        let mut removals: Vec<Removal> = Vec::new();
         let Some(keep) = self.keep else {
             for chain in chains {
                 removals.push(Removal::of_chain(store, chain).await?);
@@ -107,7 +107,12 @@ impl PruneArgs {
         };
         chains.sort_by_key(detcd_archive::Chain::owner);
         for own in chains.chunk_by(|one, next| one.owner() == next.owner()) {
-            removals.extend(expired_of_owner(store, own.to_vec(), coverage::now(), policy).await?);
+            let expired = expired_of_owner(store, own.to_vec(), coverage::now(), policy).await?;
+            // A period that is meant for a clone must not cut the original's history.
+            if let Some((one, other)) = removals.last().zip(expired.last()).filter(|_| self.yes) {
+                return Err(Error::SeveralChains(vec![one.chain.id, other.chain.id]));
+            }
+            removals.extend(expired);
         }
         Ok(removals)
     }

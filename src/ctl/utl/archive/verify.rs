@@ -88,11 +88,18 @@ impl VerifyArgs {
     /// The problems and the warnings that the names of the objects show.
     fn judge(&self, chains: &[Chain], covered: &Coverage) -> (Vec<String>, Vec<String>) {
         let (mut problems, mut warnings) = (Vec::new(), coverage::shortfalls(covered, self.since, None));
-        for doubt in &covered.doubts {
-            let is_newest = matches!(doubt, Doubt::NoCopy { until, .. } if *until > covered.until);
-            if is_newest { &mut problems } else { &mut warnings }.push(coverage::describe(doubt));
-        }
         let max_age = self.max_age.unwrap_or(STALE_AFTER_MS);
+        for doubt in &covered.doubts {
+            let is_problem = match *doubt {
+                Doubt::NoCopy { until, .. } => until > covered.until,
+                // A live clone must not hide a dead original.
+                Doubt::Rivals([(_, original), (_, clone)]) => {
+                    clone == covered.until && max_age > 0 && coverage::stale(original, max_age).is_some()
+                }
+                Doubt::Forked(_) => false,
+            };
+            if is_problem { &mut problems } else { &mut warnings }.push(coverage::describe(doubt));
+        }
         if max_age > 0 {
             // Jobs that check a retired archive of format 1 keep their exit code.
             let is_strict = self.max_age.is_some() || chains.iter().any(|chain| chain.owner().is_some());
@@ -126,7 +133,9 @@ async fn verify_live(
         let (name, oldest) = (chain.name, chain.copies[0]);
         let now = chains(store, Some(name.cluster)).await?.into_iter().find(|now| now.name == name);
         match now.filter(|now| !now.copies.is_empty()) {
-            Some(now) if now.copies[0] <= oldest => return Ok(verified),
+            Some(now) if now.copies[0] <= oldest && now.expired_before() <= Some(oldest) => {
+                return Ok(verified);
+            }
             Some(now) => *chain = now,
             None if is_newest => return Ok(verified),
             None => {
