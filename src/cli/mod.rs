@@ -10,4 +10,4 @@ pub use detcd_driver::startup::text::shell_quote;
 pub use exit::Exit;
 pub use order::names_first;
 pub(crate) use output::error_line;
-pub use output::{write_err, write_out};
+pub use output::{clear_status, show_status, write_err, write_out};

@@ -1,16 +1,17 @@
 //! The flags of the archive, `--archive*`.
-use super::{Settings, Values, span};
+use super::{KeyFile, Settings, Values, span};
 use detcd_archive::Store;
 use detcd_archive_stores::{Location, Options};
 use detcd_driver::ArchiveSettings;
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 /// The flags that need `--archive`.
-const DETAILS: [&str; 7] = [
+const DETAILS: [&str; 8] = [
     "archive-interval",
     "archive-keep",
     "archive-buffer-bytes",
     "archive-cacert",
+    "archive-key-file",
     "archive-always",
     "archive-restore",
     "archive-must-exist",
@@ -24,6 +25,7 @@ const BUFFER_BYTES_MIN: u64 = 1 << 20;
 pub struct Archive {
     pub location: Location,
     pub cacert: Option<PathBuf>,
+    pub keys: Option<Arc<KeyFile>>,
     pub settings: ArchiveSettings,
     pub must_exist: bool,
 }
@@ -69,7 +71,9 @@ impl Archive {
         if must_exist && !settings.stays_alone {
             return Err("--archive-must-exist needs --archive-restore".to_owned());
         }
-        Ok(Some(Archive { location, cacert, settings, must_exist }))
+        let keys = KeyFile::open(values.text("archive-key-file").as_ref())
+            .map_err(|why| format!("--archive-key-file: {why}"))?;
+        Ok(Some(Archive { location, cacert, keys, settings, must_exist }))
     }
 
     /// Whether the member restores itself if it has no data.
@@ -89,7 +93,8 @@ impl Archive {
 
     /// Sends no request. `is_patient`: see [`Options`].
     pub fn store(&self, is_patient: bool) -> Result<Arc<dyn Store>, String> {
-        detcd_archive_stores::open(&self.location, &Options { cacert: self.cacert.clone(), is_patient })
+        let keys = self.keys.clone().map(|keys| keys as _);
+        detcd_archive_stores::open(&self.location, &Options { cacert: self.cacert.clone(), is_patient, keys })
             .map_err(|why| format!("--archive {}: {why}", self.location))
     }
 }
@@ -117,6 +122,9 @@ mod tests {
     fn the_flags_reach_the_uploader() {
         assert_eq!(archive(&["--archive-restore=false"]), Ok(None));
         assert_eq!(archive(&["--archive=s3://b"]), Ok(Some(ArchiveSettings::default())));
+        for flag in ["--archive-keep=30d", "--archive-keep=30 days", "--archive-interval=5 seconds"] {
+            assert_eq!(archive(&["--archive=/b", flag]), Ok(Some(ArchiveSettings::default())));
+        }
         let flags = "--archive=/b --archive-interval=1s --archive-keep=0 --archive-buffer-bytes=2000000 --archive-always";
         let given = ArchiveSettings {
             interval: Span::secs(1),
@@ -133,6 +141,7 @@ mod tests {
         let two = "--initial-cluster=default=http://localhost:2380,b=http://localhost:2381";
         for (args, says) in [
             (&["--archive-restore"][..], "--archive-restore needs --archive"),
+            (&["--archive-key-file=k"], "--archive-key-file needs --archive"),
             (&["--archive=file://b"], "three slashes"),
             (&["--archive=/b", "--archive-keep=30m"], "at least 1h"),
             (&["--archive=/b", "--archive-interval=0"], "at least 10ms"),

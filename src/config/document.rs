@@ -53,7 +53,7 @@ pub fn read(bytes: &[u8]) -> Result<Vec<Entry>, Problem> {
 }
 
 /// Accepts UTF-8 and UTF-16, with and without a byte order mark.
-fn decode(bytes: &[u8]) -> Result<String, Problem> {
+pub fn decode(bytes: &[u8]) -> Result<String, Problem> {
     let text = match bytes {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),

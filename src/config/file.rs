@@ -218,7 +218,7 @@ fn text(row: &Flag, value: &Content) -> Result<Option<String>, String> {
     Ok(match row.kind {
         Kind::Text if !is_list => Some(text),
         Kind::Switch => Some(truth(&text).to_string()),
-        Kind::Duration => Some(duration(&text)),
+        Kind::Duration | Kind::Span => Some(duration(&text)),
         Kind::Unsigned | Kind::Small | Kind::Signed => Some(whole(&text)),
         _ => Some(text).filter(|text| !text.is_empty()),
     })

@@ -33,6 +33,8 @@ pub enum Kind {
     Small,
     Signed,
     Duration,
+    /// Like `Duration`, or with days, weeks and words. Not for flags of etcd, which would reject these forms.
+    Span,
     /// Comma-separated URLs; empty for the default.
     Urls,
     /// Like `Urls`, or this word.
@@ -205,7 +207,7 @@ impl Values {
 
     /// A negative duration counts as zero.
     pub fn duration(&self, name: &str) -> Duration {
-        parse_duration(self.text(name)).expect("the value was validated")
+        span(self.text(name)).expect("the value was validated")
     }
 
     pub fn signed(&self, name: &str) -> i64 {
@@ -240,6 +242,10 @@ pub enum EnvironmentError {
     Value(String),
 }
 
+fn span(text: &str) -> Result<Duration, String> {
+    parse_duration(text).or_else(|_| super::span::parse_span(text))
+}
+
 pub fn check(flag: &Flag, value: &str) -> Result<(), String> {
     // Go's flag package shortens these errors.
     let short = |why: String| match why.ends_with("value out of range") {
@@ -254,6 +260,7 @@ pub fn check(flag: &Flag, value: &str) -> Result<(), String> {
         Kind::Unsigned => parse_uint(value, 0).map(|_| ()).map_err(short),
         Kind::Small => small(value).map(|_| ()),
         Kind::Duration => parse_duration(value).map(|_| ()).map_err(short),
+        Kind::Span => span(value).map(|_| ()),
         Kind::Signed => parse_int(value, 0).map(|_| ()).map_err(short),
         Kind::Urls | Kind::UrlsOr(_) => crate::urls::parse(value).map(|_| ()),
         Kind::OneOf(choices) => match choices.contains(&value) {

@@ -185,6 +185,8 @@ pub async fn start(
     let marking = Arc::new((forcing, machine, OnceCell::new()));
 
     let mut reloads = certificates.reloads();
+    reloads
+        .extend(settings.archive.as_ref().and_then(|archive| Some(archive.keys.clone()? as Arc<dyn Reload>)));
     reloads.extend(signer.map(|signer| signer as Arc<dyn Reload>));
     opener.open(net.clone(), node.clone());
     let serve = |(address, serving)| {

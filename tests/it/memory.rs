@@ -1,6 +1,8 @@
 //! A member with more data than its memory limit. The limit is given by the flag, so no control group is needed.
 
-use crate::support::{Member, TempDir, alone, error_of, hash_kv, in_time, json, put, started, stdout_of};
+use crate::support::{
+    Member, TempDir, alone, error_of, hash_kv, in_time, json, put, retry, started, stdout_of,
+};
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
 use detcd_runtime_tokio::api::grpc::clients::WatchClient;
 use tonic::codegen::tokio_stream::{self as stream, StreamExt as _};
@@ -111,27 +113,20 @@ async fn a_range_of_many_slices_is_one_json_object() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_names_the_limit_that_its_data_needs() {
     let folder = TempDir::new("memory-lowered");
-    let mut member = started(&folder, &["--snapshot-count=5"]);
-    for first in (0..4_000).step_by(100) {
-        let op = |number| pb::RequestOp {
-            request: Some(Request::RequestPut(put(&key(number).repeat(2_000), "v"))),
-        };
-        let success = (first..first + 100).map(op).collect();
-        member.kv().txn(pb::TxnRequest { success, ..Default::default() }).await.unwrap();
-    }
-    // A start counts the checkpoint, so that must have most of the 40 entries.
-    let is_late = |line: &str| {
-        line.ends_with('}')
-            && line.contains("saved snapshot to disk")
-            && json(line)["snapshot-index"].as_u64() >= Some(30)
-    };
-    in_time(async {
-        while !member.log_text().lines().any(is_late) {
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    let fill = async |member: &Member, keys: std::ops::Range<usize>| {
+        for first in keys.step_by(100) {
+            let op = |number| pb::RequestOp {
+                request: Some(Request::RequestPut(put(&key(number).repeat(2_000), "v"))),
+            };
+            let success = (first..first + 100).map(op).collect();
+            member.kv().txn(pb::TxnRequest { success, ..Default::default() }).await.unwrap();
         }
-    })
-    .await;
-    member.kv().put(put("after", "the mark")).await.unwrap();
+    };
+    // The only checkpoint exceeds the limit below, and a third of the keys are in the WAL after it.
+    let mut member = started(&folder, &["--snapshot-count=32"]);
+    fill(&member, 0..3_200).await;
+    member.wait_for_line("saved snapshot to disk");
+    fill(&member, 3_200..4_500).await;
     let hash = hash_kv(&member);
     member.terminate();
     member.flag(&format!("--memory-limit-bytes={}", 32 << 20));
@@ -142,6 +137,7 @@ async fn a_start_names_the_limit_that_its_data_needs() {
     member.flag(&format!("--memory-limit-bytes={}", mib << 20));
     member.start_healthy();
     assert_eq!(hash_kv(&member), hash);
+    retry(&member, &["put", "still", "writable"]);
 }
 
 #[test]

@@ -49,6 +49,11 @@ refuses 'set --peer-cert-file by tls.secret' --set 'extraArgs={--peer-cert-file=
 lacks 'envFrom'
 has 'archive: s3://backups/prod' --set archive.url=s3://backups/prod,archive.secret=cloud
 has 'envFrom: - secretRef: { name: "cloud" }' --set archive.url=s3://backups/prod,archive.secret=cloud
+lacks 'archive-key' --set archive.url=s3://backups/prod
+has 'archive-key-file: /etc/etcd/archive/key' --set archive.url=s3://backups/prod,archive.keySecret=age
+has 'secretName: "age"' --set archive.url=s3://backups/prod,archive.keySecret=age
+has 'archive-key-file: /x' --set 'archive.url=s3://backups/prod,extraArgs={--archive-key-file=/x}'
+refuses 'archive.keySecret needs archive.url' --set archive.keySecret=age
 
 # Memory: a quota of 2 GiB unless there is another one
 has 'memory: 6400Mi'
@@ -56,8 +61,8 @@ has 'memory: 24832Mi' --set config.quota-backend-bytes=8589934592
 has 'memory: 24832Mi' --set 'extraArgs={--quota-backend-bytes=8589934592}'
 lacks WARNING
 has 'limits: memory: 2Gi' --set resources.limits.memory=2Gi
-has 'a member takes up to 6400Mi, is killed at 2Gi' --set resources.limits.memory=2Gi
-refuses 'cannot hold a quota' --set resources.limits.memory=500M
+has 'needs a memory limit of 6400Mi. With 2Gi, NOSPACE' --set resources.limits.memory=2Gi
+has 'With 500M, NOSPACE' --set resources.limits.memory=500M
 has 'limits: cpu: 2 memory: 6400Mi' --set resources.limits.cpu=2
 has 'resources: requests' --set resources.limits=null
 lacks 'limits:'

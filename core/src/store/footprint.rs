@@ -3,6 +3,12 @@
 //! The estimate depends on which values this member keeps on the heap, so nothing replicated or replayed may depend on
 //! it. `core/tests/footprint.rs` checks the constants against the allocator's count.
 use super::{Keyspace, Record, header::RecordMeta, version_run::VersionRun};
+use alloc::vec::Vec;
+use detcd_proto::{
+    Message as _,
+    etcdserverpb::{InternalRaftRequest, request_op::Request},
+    raftpb::Entry,
+};
 
 /// Heap bytes per change log entry, including its share of the tree's nodes, which are full.
 const LOG_ENTRY_BYTES: u64 = 21;
@@ -171,6 +177,43 @@ pub struct HeapUsage {
 }
 
 impl HeapUsage {
+    /// Adds an estimate for the keys and leases that `entries` create. Without the state, the outcome of a request is
+    /// unknown, so every put in either branch of a transaction counts as a new key.
+    pub fn with_entries<'a>(self, entries: impl Iterator<Item = &'a Entry>) -> HeapUsage {
+        let (mut footprint, mut puts, mut leases) = (Footprint::default(), 0, 0);
+        for request in
+            entries.flat_map(|entry| InternalRaftRequest::decode(entry.data.clone().unwrap_or_default()))
+        {
+            leases += usize::from(request.lease_grant.is_some());
+            let mut ops =
+                Vec::from_iter(request.put.map(Request::RequestPut).or(request.txn.map(Request::RequestTxn)));
+            while let Some(op) = ops.pop() {
+                if let Request::RequestTxn(txn) = op {
+                    ops.extend(txn.success.into_iter().chain(txn.failure).filter_map(|op| op.request));
+                } else if let Request::RequestPut(put) = op {
+                    let meta = RecordMeta { version: 1, lease: put.lease, ..RecordMeta::default() };
+                    let shape = RecordShape {
+                        key_len: put.key.len(),
+                        meta,
+                        value_len: 0,
+                        is_cold: true,
+                        has_shared_key: false,
+                    };
+                    footprint.count_record(ADD, &shape);
+                    footprint.count_live(ADD, &shape);
+                    puts += 1;
+                }
+            }
+        }
+        let added = footprint.heap_usage(puts, puts, puts).with_leases(leases);
+        HeapUsage {
+            index_bytes: self.index_bytes + added.index_bytes,
+            tree_bytes: self.tree_bytes + added.tree_bytes,
+            delete_all_bytes: self.delete_all_bytes + added.delete_all_bytes,
+            ..self
+        }
+    }
+
     /// Adds the memory of `leases` leases, including the expiry deadlines that a leader tracks.
     pub fn with_leases(self, leases: usize) -> HeapUsage {
         const LEASE_BYTES: u64 = 440;

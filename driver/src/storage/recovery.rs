@@ -369,6 +369,8 @@ async fn load<R: Runtime>(
     let (excess, LoadedState { view, mut log_position, .. }) =
         image.load(bytes, config, config.memory.map(|budget| budget.loading_bytes_max())).await?;
     if let (Some(heap), Some(budget)) = (excess, config.memory) {
+        // The advised limit must also hold the WAL after the checkpoint, which can double the state.
+        let heap = heap.with_entries(wal.entries.iter().filter(|entry| entry.index > start.index));
         return Err(ImageError::TooLarge(budget.over_limit_message(heap, &view)));
     }
     // This also rejects a `db` that etcd has written to since: its state is ahead of the WAL's snapshot record, and has

@@ -41,6 +41,8 @@ archive:
   url: ""
   # A Secret with cloud credentials, such as AWS_ACCESS_KEY_ID. Empty if the service account has access.
   secret: ""
+  # A Secret whose entry `key` is a file from `etcdutl archive keygen`. Empty: no encryption.
+  keySecret: ""
 
 # Scheduled, verified snapshots on a dedicated volume: see README.md.
 snapshots:

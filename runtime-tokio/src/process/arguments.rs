@@ -15,6 +15,8 @@ pub fn redacted<'a>(name: &str, value: &'a str) -> &'a str {
         "discovery-password" => REDACTED,
         // The value can be `user:password`.
         "discovery-user" => value.split(':').next().unwrap_or_default(),
+        // The key itself, given by mistake for its file.
+        "archive-key-file" if value.contains("AGE-SECRET-KEY-") => REDACTED,
         _ => value,
     }
 }

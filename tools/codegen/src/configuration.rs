@@ -181,6 +181,7 @@ const TOPICS: &[(&str, &[&str])] = &[
             "archive-keep",
             "archive-buffer-bytes",
             "archive-cacert",
+            "archive-key-file",
             "archive-always",
             "archive-restore",
         ],
@@ -275,7 +276,7 @@ impl Flag {
         let value = match self.kind.as_str() {
             "Switch" => "`true`, `false`".to_owned(),
             "Unsigned" | "Small" | "Signed" => "number".to_owned(),
-            "Duration" => "duration".to_owned(),
+            "Duration" | "Span" => "duration".to_owned(),
             "Urls" => "URLs".to_owned(),
             "OneOf" | "SomeOf" => {
                 self.choices.iter().map(|choice| code(choice)).collect::<Vec<_>>().join(", ")

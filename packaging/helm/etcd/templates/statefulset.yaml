@@ -48,6 +48,9 @@ spec:
             # `etcdutl archive` needs room for a full copy.
             - { name: TMPDIR, value: /var/lib/etcd }
             {{- end }}
+            {{- if (.Values.archive).keySecret }}
+            - { name: ETCD_ARCHIVE_KEY_FILE, value: /etc/etcd/archive/key }
+            {{- end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           {{- with (.Values.archive).secret }}
           envFrom:
@@ -80,11 +83,18 @@ spec:
             - { name: data, mountPath: /var/lib/etcd }
             - { name: config, mountPath: /etc/etcd/config }
             {{- include "etcd.tlsMount" . | nindent 12 }}
+            {{- if (.Values.archive).keySecret }}
+            - { name: archive-key, mountPath: /etc/etcd/archive, readOnly: true }
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: config
           configMap: { name: {{ $name }} }
         {{- include "etcd.tlsVolume" . | nindent 8 }}
+        {{- with (.Values.archive).keySecret }}
+        - name: archive-key
+          secret: { secretName: {{ . | quote }}, items: [{ key: key, path: key }] }
+        {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata:

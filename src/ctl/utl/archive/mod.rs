@@ -2,13 +2,17 @@
 mod changes;
 mod copy;
 mod coverage;
+mod keygen;
 mod list;
+mod list;
+mod progress;
 mod prune;
 mod restore;
 mod time;
 mod verify;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,6 +24,7 @@ use detcd_archive_stores::{Location, Options};
 use detcd_core::ClusterId;
 
 use crate::cli::{Exit, shell_quote};
+use crate::config::KeyFile;
 use crate::ctl::print::Format;
 use crate::go::format_time;
 
@@ -42,6 +47,7 @@ pub enum ArchiveCommand {
     Verify(verify::VerifyArgs),
     Copy(copy::CopyArgs),
     Prune(prune::PruneArgs),
+    Keygen(keygen::KeygenArgs),
 }
 
 impl ArchiveCommand {
@@ -60,6 +66,7 @@ impl ArchiveCommand {
             ArchiveCommand::Changes(args) => block_on(args.run(is_json)),
             ArchiveCommand::Restore(args) => block_on(args.run(is_json)),
             ArchiveCommand::Verify(args) => block_on(args.run(is_json)),
+            ArchiveCommand::Keygen(args) => args.run(is_json),
         }
     }
 }
@@ -80,6 +87,15 @@ struct Source {
     /// Additional CAs to verify the object store's certificate
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
+    /// The keys of an encrypted archive, as given to `etcd --archive-key-file`
+    #[arg(
+        long,
+        value_name = "FILE",
+        alias = "archive-key-file",
+        env = "ETCD_ARCHIVE_KEY_FILE",
+        hide_env_values = true
+    )]
+    key_file: Option<OsString>,
 }
 
 fn parse_cluster(text: &str) -> Result<ClusterId, &'static str> {
@@ -89,8 +105,15 @@ fn parse_cluster(text: &str) -> Result<ClusterId, &'static str> {
 impl Source {
     fn open(&self) -> Result<Arc<dyn Store>, Exit> {
         let location: Location = self.url.parse().map_err(Exit::bad_args)?;
-        detcd_archive_stores::open(&location, &Options { cacert: self.cacert.clone(), is_patient: true })
-            .map_err(Exit::error)
+        let keys = KeyFile::open(self.key_file.as_deref().unwrap_or_default().as_ref())
+            .map_err(|why| Exit::error(format!("--key-file (ETCD_ARCHIVE_KEY_FILE): {why}")))?
+            .map(|keys| keys as _);
+        detcd_archive_stores::open(
+            &location,
+            &Options { cacert: self.cacert.clone(), is_patient: true, keys },
+        )
+        .map(progress::reporting)
+        .map_err(Exit::error)
     }
 
     /// The chains with their files from `since` on, and the time that they cover. At least one chain has a full copy.

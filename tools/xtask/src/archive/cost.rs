@@ -31,7 +31,7 @@ pub fn run(bench: &Bench, load: PathBuf) -> Result<(), String> {
     let mut members = Vec::new();
     for (name, health) in STORES {
         let cluster = match health {
-            Some(health) => start(bench, name, &Proxy::start(&bench.s3.address, health)?)?,
+            Some(health) => start(bench, name, &Proxy::start(&bench.s3()?.address, health)?)?,
             None => Cluster::start(&bench.etcd, &bench.folder.0.join(name), 1, &bench.stop)?,
         };
         members.push((name, cluster, Vec::new()));
@@ -60,7 +60,7 @@ fn start(bench: &Bench, name: &str, proxy: &Proxy) -> Result<Cluster, String> {
 
 /// Prints the requests and bytes that reach the store, under a light load and without one.
 fn traffic(bench: &Bench, generator: &Generator) -> Result<(), String> {
-    let proxy = Proxy::start(&bench.s3.address, Health::Healthy)?;
+    let proxy = Proxy::start(&bench.s3()?.address, Health::Healthy)?;
     let cluster = start(bench, "traffic", &proxy)?;
     // The first full copy and the entries of the start are uploaded by then.
     let rest = || bench.stop.sleep(Duration::from_secs(7));

@@ -8,9 +8,9 @@ use std::time::Duration;
 use super::{Bench, now_us, output, rfc3339, s3};
 use detcd_test_cluster::Process;
 
-pub fn run(bench: &Bench, source: &Path, tools: &Path) -> Result<(), String> {
+pub fn run(bench: &Bench, source: &Path) -> Result<(), String> {
     let (program, url, server) =
-        (tools.join("informer"), format!("s3://{}/informer", s3::BUCKET), &bench.s3.address);
+        (bench.tools.join("informer"), format!("s3://{}/informer", s3::BUCKET), &bench.s3()?.address);
     output(Command::new("go").current_dir(source).args(["build", "-o"]).arg(&program).arg("."))?;
     let mut cluster = bench.cluster("informer", 1, &url, server, &[])?;
     while bench.archive(server, &["list", &url]).is_err() {

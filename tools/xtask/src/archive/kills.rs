@@ -28,7 +28,7 @@ pub fn random(bound: u64) -> u64 {
 
 pub fn run(bench: &Bench, minutes: u64) -> Result<(), String> {
     let (proxy, url) =
-        (Proxy::start(&bench.s3.address, Health::Failing)?, format!("s3://{}/kills", s3::BUCKET));
+        (Proxy::start(&bench.s3()?.address, Health::Failing)?, format!("s3://{}/kills", s3::BUCKET));
     let mut cluster = bench.cluster("kills", 3, &url, &proxy.address, &["--auto-compaction-retention=1m"])?;
     while bench.archive(&proxy.address, &["list", &url]).is_err() {
         bench.stop.sleep(Duration::from_millis(500))?;

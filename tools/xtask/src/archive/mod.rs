@@ -3,15 +3,19 @@
 mod cost;
 mod informer;
 mod kills;
+mod month;
 mod proxy;
 mod s3;
+mod walk;
 mod writers;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::OnceLock;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
+use detcd_test_cluster::Server;
 
 use crate::Failure;
 use crate::bench::{Folder, Stop, cluster::Cluster};
@@ -20,12 +24,15 @@ pub use kills::random;
 use s3::S3;
 
 pub const HELP: &str = "\
-Needs Linux and Go, which builds the S3 server versitygw and a program with the Kubernetes storage layer. All traffic \
-stays on loopback.
+Needs Linux and Go, which builds the S3 server versitygw and a program with the Kubernetes storage layer. The walk \
+needs minio, weed, age and curl in PATH (conda-forge: minio-server, seaweedfs, age). All traffic stays on loopback.
 
 Examples:
-  cargo xtask archive --against /usr/bin/etcd     everything, in about 15 minutes
-  cargo xtask archive --only kills --minutes 1";
+  cargo xtask archive --against /usr/bin/etcd     everything, in about 20 minutes
+  cargo xtask archive --only kills --minutes 1
+  cargo xtask archive --only month --etcdutl old/etcdutl --etcdutl target/release/etcdutl";
+
+const WAIT_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Part {
@@ -36,6 +43,10 @@ enum Part {
     Informer,
     /// CPU time, latency and memory with a healthy, slow or dead object store, and without an archive
     Cost,
+    /// The manual's point-in-time recovery on MinIO and SeaweedFS, with and without encryption
+    Walk,
+    /// Requests and seconds of list, restore and verify on a month of objects, served by a mock
+    Month,
 }
 
 #[derive(Args, Default)]
@@ -49,9 +60,11 @@ pub struct Options {
     /// A real etcd, which then serves the restored states
     #[arg(long, value_name = "ETCD")]
     against: Option<PathBuf>,
-    /// Test etcd and etcdutl from this directory instead of a release build
+    /// Take etcd, etcdutl and, if it is there, archive-mock from this directory instead of a release build
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
+    #[command(flatten)]
+    month: month::Month,
 }
 
 /// The programs and the store that all parts use.
@@ -60,7 +73,9 @@ struct Bench {
     etcdutl: PathBuf,
     /// The server for restored states.
     reader: PathBuf,
-    s3: S3,
+    /// The directory for programs that Go builds.
+    tools: PathBuf,
+    s3: OnceLock<Result<S3, String>>,
     folder: Folder,
     stop: Stop,
 }
@@ -73,25 +88,40 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     let (etcd, etcdutl) = (program("etcd")?, program("etcdutl")?);
     let (tools, stop) = (target_dir(root).join("archive-tools"), Stop::by_signal()?);
     let folder = Folder::create(target_dir(root).join("archive")).map_err(Failure::new)?;
-    let s3 = S3::start(&tools, &folder.0.join("s3"), &stop).map_err(Failure::new)?;
     let reader = options.against.clone().unwrap_or_else(|| etcd.clone());
-    let bench = Bench { etcd, etcdutl, reader, s3, folder, stop };
+    let bench = Bench { etcd, etcdutl, reader, tools, s3: OnceLock::new(), folder, stop };
     let is_chosen = |part| options.only.is_empty() || options.only.contains(&part);
     if is_chosen(Part::Kills) {
         kills::run(&bench, options.minutes.unwrap_or(10)).map_err(Failure::new)?;
     }
     if is_chosen(Part::Informer) {
-        informer::run(&bench, &root.join("tests/kubernetes"), &tools).map_err(Failure::new)?;
+        informer::run(&bench, &root.join("tests/kubernetes")).map_err(Failure::new)?;
     }
     if is_chosen(Part::Cost) {
         cost::run(&bench, release(root, "detcd-loadgen", "load")?).map_err(Failure::new)?;
+    }
+    if is_chosen(Part::Walk) {
+        walk::run(&bench).map_err(Failure::new)?;
+    }
+    if is_chosen(Part::Month) {
+        let given =
+            options.binaries.as_ref().map(|dir| dir.join("archive-mock")).filter(|path| path.exists());
+        let mock = given.map_or_else(|| release(root, "detcd-archive-mock", "archive-mock"), Ok)?;
+        month::run(&bench, &mock, &options.month).map_err(Failure::new)?;
     }
     Ok(())
 }
 
 /// The parts that can fail, for `soak`.
 pub fn soak(root: &Path) -> Result<(), Failure> {
-    run(root, &Options { only: vec![Part::Kills, Part::Informer], minutes: Some(2), ..Options::default() })
+    run(
+        root,
+        &Options {
+            only: vec![Part::Kills, Part::Informer, Part::Walk],
+            minutes: Some(2),
+            ..Options::default()
+        },
+    )
 }
 
 /// Microseconds since 1970.
@@ -108,7 +138,32 @@ fn output(command: &mut Command) -> Result<(String, String), String> {
     if output.status.success() { Ok((out, errors)) } else { Err(format!("{program}: {out}{errors}")) }
 }
 
+fn archive(etcdutl: &Path, server: &str, args: &[&str]) -> Result<(String, String), String> {
+    output(Command::new(etcdutl).env_clear().envs(s3::variables(server)).arg("archive").args(args))
+}
+
+fn json(text: &str) -> Result<serde_json::Value, String> {
+    serde_json::from_str(text).map_err(|error| format!("{error}: {text}"))
+}
+
+/// Repeats `attempt` until it succeeds. Returns its last error after [`WAIT_MAX`].
+fn eventually(stop: &Stop, attempt: impl Fn() -> Result<(), String>) -> Result<(), String> {
+    let begun = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if begun.elapsed() < WAIT_MAX => stop.sleep(Duration::from_millis(500))?,
+            result => return result,
+        }
+    }
+}
+
 impl Bench {
+    /// Starts versitygw on first use, so that the other parts run without Go.
+    fn s3(&self) -> Result<&S3, String> {
+        let start = || S3::versitygw(&self.tools, &self.folder.0.join("s3"), &self.stop);
+        self.s3.get_or_init(start).as_ref().map_err(String::clone)
+    }
+
     /// Starts members that archive to `url` through the server at this address.
     fn cluster(
         &self,
@@ -132,17 +187,28 @@ impl Bench {
 
     /// Runs `etcdutl archive` against the server at this address.
     fn archive(&self, server: &str, args: &[&str]) -> Result<(String, String), String> {
-        output(Command::new(&self.etcdutl).env_clear().envs(s3::variables(server)).arg("archive").args(args))
+        archive(&self.etcdutl, server, args)
     }
 
     /// Replaces the data of a cluster's only member, which has ended, by a snapshot, and starts the reader on it.
     fn serve(&self, cluster: &mut Cluster, snapshot: &Path, flags: &[&str]) -> Result<(), String> {
-        std::fs::remove_dir_all(cluster.data()).map_err(|error| error.to_string())?;
-        let mut restore = Command::new(&self.etcdutl);
-        output(
-            restore.args(["snapshot", "restore"]).arg(snapshot).args(cluster.restore_flags()).args(flags),
-        )?;
+        self.restore_member(&cluster.members()[0], snapshot, flags)?;
         cluster.start_as(&self.reader)
+    }
+
+    /// Replaces the data of a stopped member by a snapshot.
+    fn restore_member(&self, member: &Server, snapshot: &Path, flags: &[&str]) -> Result<(), String> {
+        std::fs::remove_dir_all(member.data_dir()).map_err(|error| error.to_string())?;
+        let identity = ["name", "data-dir", "initial-cluster", "initial-advertise-peer-urls"]
+            .map(|name| format!("--{name}={}", member.setting(name)));
+        output(
+            Command::new(&self.etcdutl)
+                .args(["snapshot", "restore"])
+                .arg(snapshot)
+                .args(identity)
+                .args(flags),
+        )
+        .map(drop)
     }
 }
 

@@ -151,14 +151,8 @@ impl Cluster {
         self.wait_healthy()
     }
 
-    /// The flags with which `etcdutl snapshot restore` makes the data of the first member.
-    pub fn restore_flags(&self) -> impl Iterator<Item = &String> {
-        let is_wanted = |arg: &&String| {
-            ["--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-"]
-                .iter()
-                .any(|start| arg.starts_with(start))
-        };
-        self.members[0].args.iter().filter(is_wanted)
+    pub fn members(&self) -> &[Server] {
+        &self.members
     }
 
     /// The addresses for clients.
