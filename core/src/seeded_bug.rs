@@ -341,6 +341,12 @@ bugs! {
         "the events of unread watch streams have no shared limit";
     LogWaitsForSlowFollower = "log_waits_for_slow_follower", "own", "":
         "a leader keeps unbounded entries in memory for a follower that responds";
+    ArchiveIgnoresClaims = "archive_ignores_claims", "own", "":
+        "a copy of a data directory continues the archive chain of its original";
+    AuditIgnoresHoles = "audit_ignores_holes", "own", "":
+        "an audit of the archive passes although entry files are missing";
+    ArchiveRetryOverwrites = "archive_retry_overwrites", "own", "":
+        "an upload whose response was lost is retried forever in a write-once bucket";
 }
 
 /// The seeded bug that a member runs with, if any.

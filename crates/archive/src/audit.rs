@@ -1,6 +1,7 @@
 //! The uploader's regular check that its newest full copy and the entries after it are still in the store, and that no
 //! other cluster writes to its chain.
 use crate::{Chain, ChainId, ChainName, Error, Manifest, Marker, Point, Store, catalog, fork, gzip};
+use detcd_core::{SeededBug, SeededBugs};
 
 /// One in so many audits lists all files since the full copy. The other audits list only the new files.
 const FULL_LISTING_EVERY: u64 = 10;
@@ -11,6 +12,9 @@ const SCRUB_BYTES: u64 = 64 << 10;
 #[derive(Clone, Debug)]
 pub struct Audit {
     chain: ChainName,
+    /// The uploader's retention period.
+    keep: u64,
+    bugs: SeededBugs,
     rounds: u64,
     /// Listings have shown the entries up to this index.
     listed_index: u64,
@@ -52,9 +56,19 @@ pub struct Report {
 }
 
 impl Audit {
-    pub fn new(chain: ChainName) -> Audit {
+    pub fn new(chain: ChainName, keep: u64, bugs: SeededBugs) -> Audit {
         let (parts, files) = Default::default();
-        Audit { chain, rounds: 0, listed_index: 0, due_index: 0, agreed_index: None, parts, files }
+        Audit {
+            chain,
+            keep,
+            bugs,
+            rounds: 0,
+            listed_index: 0,
+            due_index: 0,
+            agreed_index: None,
+            parts,
+            files,
+        }
     }
 
     /// `copy` is the uploader's newest full copy. Fails only if the store does.
@@ -65,7 +79,10 @@ impl Audit {
         uploaded_index: u64,
     ) -> Result<Report, Error> {
         let chains = catalog::chains_in(store, &self.chain.copies_from(copy.index)).await?;
-        let junior = chains.last().map(|last| last.name.id).filter(|id| *id > self.chain.id);
+        // A deposed leader may leave an unfinished chain. It restores nothing, so only its retention can do harm.
+        let matters =
+            |chain: &&Chain| !chain.copies.is_empty() || chain.claims().any(|claim| claim.keep < self.keep);
+        let junior = chains.iter().rfind(matters).map(|last| last.name.id).filter(|id| *id > self.chain.id);
         let mine = chains.into_iter().find(|chain| chain.name == self.chain);
         let mut chain = mine.unwrap_or_else(|| Chain::new(self.chain));
         // A second uploader may have made a newer copy, and expired this uploader's copy.
@@ -81,8 +98,11 @@ impl Audit {
             Err(Error::Broken { why, .. } | Error::WrongKey(why)) => Some(Fault::Damaged(why)),
             found => found?,
         };
-        self.listed_index = self.due_index.max(from);
-        (self.rounds, self.due_index) = (self.rounds + 1, uploaded_index);
+        // If the caller cannot act on a fault, the next audit must find the fault again.
+        if fault.is_none() {
+            self.listed_index = self.due_index.max(from);
+            (self.rounds, self.due_index) = (self.rounds + 1, uploaded_index);
+        }
         let requests = chain.marked(Marker::CopyRequest).map(|request| request.time);
         let copy_request = requests.max().filter(|time| *time > copy.time);
         Ok(Report { fault, end_index: chain.end().index, copy_request, junior })
@@ -107,7 +127,7 @@ impl Audit {
         }
         self.check_copy(store, chain, copy).await?;
         let reached = chain.last_file_from(from).map_or(from, |file| file.last.index);
-        if reached < self.due_index {
+        if reached < self.due_index && !self.bugs.has(SeededBug::AuditIgnoresHoles) {
             return Ok(Some(Fault::Hole(reached)));
         }
         if is_full {

@@ -28,6 +28,8 @@ pub struct Survey {
     pub time: Option<u64>,
     /// The same without the chains that exclude the member: a clone's clock must not affect its times.
     own_time: u64,
+    /// The chains that have forked, even if no audit has marked the fork yet. Each with the end of its longer branch.
+    pub forked: Vec<Tail>,
     /// All chains of the cluster, the chain with the newest full copy first.
     pub chains: Vec<Chain>,
 }
@@ -36,10 +38,13 @@ pub struct Survey {
 pub async fn survey(store: &dyn Store, cluster: ClusterId, me: Option<Writer>) -> Result<Survey, Error> {
     let mut chains = chains(store, Some(cluster)).await?;
     chains.sort_by_key(|chain| Reverse(chain.copies.last().map(|copy| copy.time)));
+    // A follower may not have claimed the owner's newest chain yet.
+    let excluding = chains.iter().filter(|chain| me.is_some_and(|me| chain.excludes(me)));
+    let foreign_owners: Vec<Owner> = excluding.filter_map(Chain::owner).collect();
     let (mut survey, mut examined) = (Survey::default(), 0);
     for (rank, chain) in chains.iter_mut().enumerate() {
         let Some(&copy) = chain.copies.last().filter(|_| examined < CHAINS_EXAMINED) else { break };
-        let is_excluded = me.is_some_and(|me| chain.excludes(me));
+        let is_excluded = chain.owner().is_some_and(|owner| foreign_owners.contains(&owner));
         if is_excluded && rank >= CHAINS_EXAMINED {
             continue;
         }
@@ -50,8 +55,10 @@ pub async fn survey(store: &dyn Store, cluster: ClusterId, me: Option<Writer>) -
         }
         examined += 1;
         survey.own_time = survey.own_time.max(chain.end().time);
-        match tail(store, chain, copy).await {
-            Ok(tail) => survey.tails.extend(tail),
+        let examine = async { Ok((tail(store, chain, copy).await?, has_forked(store, chain).await?)) };
+        match examine.await {
+            Ok((tail, true)) => survey.forked.push(tail),
+            Ok((tail, false)) => survey.tails.push(tail),
             // A lost key must not stop the backup. A member without any key fails, or it would upload plaintext.
             Err(Error::Broken { .. } | Error::WrongKey(_)) => {}
             Err(error) => return Err(error),
@@ -61,17 +68,16 @@ pub async fn survey(store: &dyn Store, cluster: ClusterId, me: Option<Writer>) -
     Ok(Survey { chains, ..survey })
 }
 
-/// `None` if the chain has forked.
-async fn tail(store: &dyn Store, chain: &Chain, copy: Point) -> Result<Option<Tail>, Error> {
+async fn has_forked(store: &dyn Store, chain: &Chain) -> Result<bool, Error> {
+    match fork::last_overlap(chain) {
+        _ if chain.has(Marker::Forked) => Ok(true),
+        Some(index) => Ok(fork::at(store, chain, index).await?.is_some()),
+        None => Ok(false),
+    }
+}
+
+async fn tail(store: &dyn Store, chain: &Chain, copy: Point) -> Result<Tail, Error> {
     let link = Manifest::get(store, chain.name, copy).await?.link();
-    if chain.has(Marker::Forked) {
-        return Ok(None);
-    }
-    if let Some(index) = fork::last_overlap(chain)
-        && fork::at(store, chain, index).await?.is_some()
-    {
-        return Ok(None);
-    }
     // All members that claim a chain of format 1 must choose the same owner.
     let owner = chain.owner().unwrap_or(Owner(chain.name.id.salt));
     let mut tail = Tail { chain: chain.name, owner, last: copy, link, bytes_since_copy: 0, copy };
@@ -83,7 +89,7 @@ async fn tail(store: &dyn Store, chain: &Chain, copy: Point) -> Result<Option<Ta
         (tail.last, tail.link) = (name.last, file.link_at(name.last.index));
         tail.bytes_since_copy = if behind.is_some() { file.bytes_since_copy } else { 0 };
     }
-    Ok(Some(tail))
+    Ok(tail)
 }
 
 impl Survey {
@@ -98,6 +104,11 @@ impl Survey {
         }
     }
 
+    /// Whether no chain that the member may continue ends later than this chain.
+    pub fn ends_last(&self, name: ChainName) -> bool {
+        self.chain(name).is_some_and(|chain| chain.end().time >= self.own_time)
+    }
+
     pub fn chain(&self, name: ChainName) -> Option<&Chain> {
         self.chains.iter().find(|chain| chain.name == name)
     }
@@ -108,8 +119,8 @@ impl Survey {
         let claims = self.chains.iter().flat_map(Chain::claims);
         let mut owners = claims.filter(|claim| claim.writer == me).map(|claim| claim.owner);
         let owner = owners.next().filter(|first| owners.all(|other| other == *first))?;
-        let has_forked =
-            self.chains.iter().any(|chain| chain.owner() == Some(owner) && chain.has(Marker::Forked));
+        let has_forked = self.forked.iter().any(|tail| tail.owner == owner)
+            || self.chains.iter().any(|chain| chain.owner() == Some(owner) && chain.has(Marker::Forked));
         (!has_forked && !self.tails.iter().any(|tail| tail.owner == owner && is_foreign(tail)))
             .then_some(owner)
     }

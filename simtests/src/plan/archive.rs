@@ -69,6 +69,7 @@ impl Archive {
             copy_bytes: self.copy_bytes,
             slice_entries: self.slice_entries,
             stop_timeout: Span::millis(self.interval_ms),
+            ..ArchiveSettings::default()
         }
     }
 }

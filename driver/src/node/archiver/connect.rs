@@ -11,6 +11,7 @@ use detcd_archive::{
     takeover::{self, Survey, Tail},
 };
 use detcd_core::{Line, Moment, SeededBug, Span, StateUpdate};
+use std::cmp::Reverse;
 
 /// A shorter retention period takes effect after so many audits of the previous writer, which may still be running.
 const GRACE_AUDITS: u64 = 3;
@@ -19,19 +20,26 @@ impl<R: Runtime> Uploader<'_, R> {
     /// Continues an existing chain if it provably matches this member's history. Otherwise starts a new chain.
     pub(super) async fn connect(&mut self) -> Result<UploadSession, SessionEnded> {
         let (config, feed) = (self.node.config(), &self.archiver.feed);
-        let survey = takeover::survey(self.store, config.cluster_id, Some(self.upkeep.writer())).await;
+        let me = Some(self.upkeep.writer()).filter(|_| !config.bugs.has(SeededBug::ArchiveIgnoresClaims));
+        let survey = takeover::survey(self.store, config.cluster_id, me).await;
         let survey = survey.map_err(|error| self.record_failure("cannot read the archive", error))?;
         // Read the state after the listing, so that a chain that is ahead of the state must belong to a different
         // history.
         let state = self.linearizable_state().await?;
+        let is_in_log = |tail: &Tail| tail.link.proves(feed.link_at(tail.last.index));
+        // The new chain of an idle original is still a prefix of its clone's history. But this cluster would have begun
+        // its next chain after its own branch of the fork.
+        let branch_end =
+            survey.forked.iter().filter(|tail| is_in_log(tail)).map(|tail| tail.last.index).max();
         let is_ours = |tail: &&Tail| {
             let is_trusted = config.bugs.has(SeededBug::ArchiveTrustsIndex);
             self.may_continue()
                 && self.damaged_chain.is_none_or(|damaged| tail.chain > damaged)
                 && feed.backlog_after(tail.last.index) != UploadBacklog::Evicted
-                && (is_trusted || tail.link.proves(feed.link_at(tail.last.index)))
+                && Some(tail.last.index) >= branch_end
+                && (is_trusted || is_in_log(tail))
         };
-        let tail = survey.tails.iter().find(is_ours);
+        let tail = survey.tails.iter().filter(is_ours).min_by_key(|tail| Reverse(tail.last.index));
         let ahead = survey.floor(tail).saturating_sub(wall_ms(self.rt()));
         if ahead > config.limits.archive_clock_tolerance_ms as u64 {
             let line =
@@ -51,6 +59,7 @@ impl<R: Runtime> Uploader<'_, R> {
 
     async fn continue_chain(&mut self, survey: &Survey, tail: &Tail) -> Result<UploadSession, SessionEnded> {
         self.archiver.meters.last_copy_ms.set(tail.copy.time);
+        self.last_copy_time = self.last_copy_time.max(tail.copy.time);
         self.claim(survey, tail.chain, tail.owner, tail.last).await?;
         let line = Line::new("continuing the archive").with_text("chain", tail.chain.id);
         self.rt().log(Level::Info, line.with("archived-index", tail.last.index));
@@ -59,7 +68,12 @@ impl<R: Runtime> Uploader<'_, R> {
             chain: tail.chain,
             uploaded: tail.last,
             link: tail.link,
-            timestamp_min: survey.floor(Some(tail)),
+            // Entries that fill a hole keep their times, although the files after the hole are newer.
+            timestamp_min: if survey.ends_last(tail.chain) {
+                tail.last.time
+            } else {
+                survey.floor(Some(tail))
+            },
             copy: Some(tail.copy),
             follows_gap: false,
             bytes_since_copy: tail.bytes_since_copy,
@@ -80,10 +94,11 @@ impl<R: Runtime> Uploader<'_, R> {
             return Err(SessionEnded);
         }
         let (index, revision) = (state.log_position.index, state.view.keyspace.revision());
-        let point = Point { index, revision, time: wall_ms(self.rt()).max(survey.floor(None)) };
+        let point = Point { index, revision, time: self.next_copy_time(survey.floor(None)) };
         // A first copy that keeps failing must not leave a chain behind at each attempt.
-        let is_newest =
-            |(chain, _): &(ChainName, Owner)| survey.chains.iter().all(|other| other.name <= *chain);
+        let is_newest = |(chain, _): &(ChainName, Owner)| {
+            survey.chains.iter().all(|other| other.name <= *chain || other.copies.is_empty())
+        };
         let (chain, owner) =
             self.unfinished.filter(is_newest).unwrap_or_else(|| self.new_chain(survey, point));
         self.unfinished = Some((chain, owner));

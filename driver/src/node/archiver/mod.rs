@@ -78,9 +78,8 @@ pub(crate) fn start<R: Runtime>(node: &Node<R>) {
     node.inner.rt.clone().spawn_pinned("archiver", async move {
         let upkeep = upkeep::Upkeep::new(&node, &archiver);
         let work = async {
-            archiver.closing.run_until_open(upkeep.probe()).await;
             let uploads = pin!(uploader::run(&node, &archiver, &upkeep, seed));
-            futures_util::future::select(uploads, pin!(upkeep.run())).await;
+            futures_util::future::select(pin!(upkeep.run()), uploads).await;
         };
         node.inner.stopping.run_until_open(work).await;
         archiver.closed.open();

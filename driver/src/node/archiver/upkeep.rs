@@ -38,7 +38,7 @@ pub struct Shared {
     pub fault: Option<Fault>,
     /// The time that a requested full copy must have at least.
     pub copy_request: Option<u64>,
-    /// The parts of the last abandoned full copy.
+    /// The parts of abandoned full copies.
     pub abandoned_parts: Vec<String>,
 }
 
@@ -78,8 +78,12 @@ impl<'a, R: Runtime> Upkeep<'a, R> {
         Writer { member: self.node.config().me.id, directory: self.archiver.archiving.directory }
     }
 
+    fn keep_ms(&self) -> u64 {
+        self.settings.keep.map_or(u64::MAX, Span::as_millis)
+    }
+
     pub fn claim(&self, owner: Owner) -> Claim {
-        let keep = self.settings.keep.map_or(u64::MAX, Span::as_millis);
+        let keep = self.keep_ms();
         Claim { owner, writer: self.writer(), keep, audit_period: self.settings.audit_period().as_millis() }
     }
 
@@ -97,7 +101,7 @@ impl<'a, R: Runtime> Upkeep<'a, R> {
         self.retention_wakeup.push(()).ok();
     }
 
-    /// Never returns. Call [`Upkeep::probe`] first.
+    /// Never returns.
     pub async fn run(&self) {
         futures_util::future::join3(self.repeat_probes(), self.repeat_audits(), self.repeat_retention())
             .await;
@@ -117,7 +121,7 @@ impl<'a, R: Runtime> Upkeep<'a, R> {
     }
 
     /// A failed probe never stops the member: an outage of the store must not become an outage of the cluster.
-    pub async fn probe(&self) {
+    async fn probe(&self) {
         let config = self.node.config();
         let result = probe(self.store, config.cluster_id, config.me.id, wall_ms(self.rt())).await;
         self.archiver.meters.probe_failed.set(u64::from(matches!(result, Err(Failure::Unusable(..)))));
@@ -136,6 +140,7 @@ impl<'a, R: Runtime> Upkeep<'a, R> {
     }
 
     async fn repeat_probes(&self) {
+        self.probe().await;
         let (mut periods, mut probe_at) = (1, self.after_periods(SLOW_PERIODS));
         loop {
             self.rt().sleep_until(self.after_periods(periods).min(probe_at)).await;
@@ -175,7 +180,9 @@ impl<'a, R: Runtime> Upkeep<'a, R> {
                 continue;
             };
             current.take_if(|(audited, _)| *audited != session);
-            let (_, audit) = current.get_or_insert_with(|| (session, Audit::new(progress.chain)));
+            let (_, audit) = current.get_or_insert_with(|| {
+                (session, Audit::new(progress.chain, self.keep_ms(), self.node.config().bugs))
+            });
             if let Err(error) = self.audit(audit, progress, session, &mut known_junior).await {
                 self.record_failure(Line::new("cannot audit the archive"), error);
             }

@@ -10,7 +10,7 @@ use super::{
 use crate::{Level, Node, Runtime};
 use bytes::Bytes;
 use detcd_archive::{
-    ChainName, EntryFile, Link, Marker, Owner, Packing, Point, Store, audit::Fault, put_again,
+    ChainName, EntryFile, Link, Marker, Owner, Packing, Point, Store, StoreError, audit::Fault,
 };
 use detcd_core::{Input, Line, Moment, Rng, SeededBug, Span, StateUpdate};
 use detcd_proto::{Message as _, etcdserverpb::AlarmType};
@@ -32,6 +32,8 @@ pub struct Uploader<'a, R: Runtime> {
     pub unfinished: Option<(ChainName, Owner)>,
     /// The last chain that failed an audit beyond repair.
     pub damaged_chain: Option<ChainName>,
+    /// The latest timestamp of a full copy that this member has begun or continued from.
+    pub last_copy_time: u64,
     /// The number of failed requests since the last successful upload.
     consecutive_failures: u32,
     /// The full copies in a row that were abandoned.
@@ -72,6 +74,7 @@ pub async fn run<R: Runtime>(node: &Node<R>, archiver: &Archiver, upkeep: &Upkee
         has_completed_copy: false,
         unfinished: None,
         damaged_chain: None,
+        last_copy_time: 0,
         consecutive_failures: 0,
         abandoned_copies: 0,
         copy_not_before: Moment(0),
@@ -167,16 +170,21 @@ impl<R: Runtime> Uploader<'_, R> {
             }
         }
         if let Some(copy) = session.copy_in_progress {
-            shared.abandoned_parts = copy.part_names();
+            shared.abandoned_parts.extend(copy.part_names());
             self.upkeep.wake_retention();
-            if self.consecutive_failures >= self.node.config().limits.full_copy_attempts as u32 {
-                // A chain without a copy restores nothing, so its first retry is immediate.
-                let factor =
-                    (self.abandoned_copies + u64::from(session.copy.is_some())).min(COPY_BACKOFF_FACTOR_MAX);
-                let intervals = factor * self.node.config().limits.full_copy_backoff_intervals as u64;
-                self.copy_not_before = self.rt().now() + self.settings.interval.times(intervals);
-                self.abandoned_copies += 1;
-            }
+            self.postpone_copy(session.copy.is_some());
+        }
+    }
+
+    /// Backs off if a full copy was abandoned because of the store.
+    fn postpone_copy(&mut self, has_copy: bool) {
+        let limits = &self.node.config().limits;
+        if self.consecutive_failures >= limits.full_copy_attempts as u32 {
+            // A chain without a copy restores nothing, so its first retry is immediate.
+            let factor = (self.abandoned_copies + u64::from(has_copy)).min(COPY_BACKOFF_FACTOR_MAX);
+            let intervals = factor * limits.full_copy_backoff_intervals as u64;
+            self.copy_not_before = self.rt().now() + self.settings.interval.times(intervals);
+            self.abandoned_copies += 1;
         }
     }
 
@@ -274,11 +282,17 @@ impl<R: Runtime> Uploader<'_, R> {
         match self.linearizable_state().await {
             Ok(state) if !is_corrupt(&state) => {
                 let requested = self.upkeep.shared().copy_request.unwrap_or(0);
-                let time = wall_ms(self.rt()).max(session.timestamp_min).max(requested);
+                let time = self.next_copy_time(session.timestamp_min.max(requested));
                 self.begin_copy(session, &state, time);
             }
             _ => self.copy_not_before = self.rt().now() + self.settings.interval,
         }
+    }
+
+    /// Unique even while timestamps are frozen, or deleting an abandoned copy would delete another copy's parts.
+    pub fn next_copy_time(&mut self, time_min: u64) -> u64 {
+        self.last_copy_time = wall_ms(self.rt()).max(time_min).max(self.last_copy_time + 1);
+        self.last_copy_time
     }
 
     pub fn begin_copy(&self, session: &mut UploadSession, state: &StateUpdate, time: u64) {
@@ -301,35 +315,36 @@ impl<R: Runtime> Uploader<'_, R> {
         };
         // Even a failed request may store the manifest, so the parts must stay from here on.
         self.unfinished = None;
-        self.put_with_retries(&name, bytes, false).await?;
+        // Entries that an earlier copy makes restorable must not wait for this manifest.
+        let has_copy = session.copy.is_some();
+        self.put_with_retries(&name, bytes, has_copy).await.inspect_err(|_| self.postpone_copy(has_copy))?;
         self.has_completed_copy = true;
         self.upkeep.wake_retention();
         let meters = &self.archiver.meters;
         meters.last_copy_ms.set(copy.time);
         meters.gaps.add(u64::from(std::mem::take(&mut session.follows_gap)));
-        self.put_with_retries(&session.chain.marker(copy, Marker::Complete), Bytes::new(), false).await?;
         let line =
             Line::new("archived a full copy").with_text("chain", session.chain.id).with("index", copy.index);
         self.rt().log(Level::Info, line.with("revision", copy.revision));
         (session.copy, session.bytes_since_copy, self.abandoned_copies) = (Some(copy), 0, 0);
         self.upkeep.shared().copy_request.take_if(|time| *time <= copy.time);
         self.publish(session);
-        Ok(())
+        self.put_with_retries(&session.chain.marker(copy, Marker::Complete), Bytes::new(), true).await
     }
 
-    /// Retries an upload with the same name and bytes until the object store acknowledges it. While the uploader
-    /// `holds_view`, it gives up after a few attempts.
+    /// Retries an upload with the same name and bytes until the object store acknowledges it. An upload that
+    /// `is_limited` gives up after a few attempts, because it pins a view or delays entries.
     pub async fn put_with_retries(
         &mut self,
         name: &str,
         bytes: Bytes,
-        holds_view: bool,
+        is_limited: bool,
     ) -> Result<(), SessionEnded> {
         let (mut attempts, mut result) = (0, self.store.put(name, bytes.clone()).await);
         while let Err(error) = result {
             let ended = self.record_failure("cannot upload to the archive", error);
             attempts += 1;
-            if holds_view && attempts >= self.node.config().limits.full_copy_attempts as u32 {
+            if is_limited && attempts >= self.node.config().limits.full_copy_attempts as u32 {
                 return Err(ended);
             }
             if (self.should_stop() && attempts > 1)
@@ -338,7 +353,18 @@ impl<R: Runtime> Uploader<'_, R> {
                 return Err(ended);
             }
             self.back_off().await;
-            result = put_again(self.store, name, bytes.clone()).await;
+            result = self.store.put(name, bytes.clone()).await;
+            if let Err(error) = &result
+                && !self.node.config().bugs.has(SeededBug::ArchiveRetryOverwrites)
+            {
+                // A write-once bucket refuses to replace an object, which an earlier attempt may have stored.
+                match self.store.get(name).await {
+                    Ok(stored) if stored == bytes => break,
+                    Err(StoreError::NotFound | StoreError::Failed(_)) => {}
+                    // Another uploader has used the name. The next survey shows whether it wrote the same history.
+                    _ => return Err(self.record_failure("cannot upload to the archive", error)),
+                }
+            }
         }
         if self.consecutive_failures > 0 {
             let line = Line::new("the archive takes uploads again");

@@ -24,6 +24,8 @@ pub struct Gaps {
     cluster: ClusterId,
     /// Buffers never overflow, and listings show every object.
     is_judged: bool,
+    /// A member may delete objects that a slow or deposed uploader relies on.
+    may_lose_objects: bool,
     seen: Shared<Seen>,
 }
 
@@ -33,6 +35,8 @@ struct Seen {
     has_from: BTreeMap<Slot, u64>,
     chains: BTreeSet<String>,
     beginnings: Vec<Beginning>,
+    /// The log line of an audit that found damage.
+    damage: Option<String>,
 }
 
 /// A member began a chain although the archive had one.
@@ -51,6 +55,7 @@ impl Gaps {
             store: store.clone(),
             cluster: cluster.config(0).cluster_id,
             is_judged,
+            may_lose_objects: plan.keep_ms.is_some() || plan.second_uploader.is_some(),
             seen: Shared::default(),
         }
     }
@@ -69,11 +74,11 @@ impl Gaps {
             );
         }
         let mut seen = self.seen.lock();
-        if !seen.chains.insert(chain.to_owned()) || !self.is_judged {
+        if !seen.chains.insert(chain.to_owned()) || !self.is_judged || seen.damage.is_some() {
             return;
         }
         let Some(objects) = self.store.history.lock().surveyed.get(&member).cloned() else { return };
-        let tails = at_once(survey(&objects, self.cluster)).unwrap_or_default().tails;
+        let tails = at_once(survey(&objects, self.cluster, None)).unwrap_or_default().tails;
         let latest =
             tails.first().filter(|tail| tail.link.is_known() && Some(tail.chain) != self.store.predecessor);
         if let (Some(tail), Some(&has_from)) = (latest, seen.has_from.get(&member)) {
@@ -93,6 +98,9 @@ impl Gaps {
     /// Returns the number of new chains that were necessary.
     pub fn judge(&self, log: &BTreeMap<u64, Entry>) -> Result<u64, String> {
         let seen = self.seen.lock();
+        if let Some(line) = seen.damage.as_ref().filter(|_| !self.may_lose_objects) {
+            return Err(format!("an audit of an intact archive fails: {line}"));
+        }
         for &Beginning { member, has_from, archived } in &seen.beginnings {
             let proof = log.range(..=archived).rev().find(|(_, entry)| Link::begins_at(entry));
             if proof.is_some_and(|(index, _)| *index > has_from) {
@@ -109,6 +117,9 @@ impl Gaps {
 
 observer! {
     impl Observer for Gaps (&mut self, _) {
+        Noted { line, .. } if line.starts_with("Warn the archive cannot be restored") => {
+            self.seen.lock().damage = Some(line.to_string());
+        }
         Booting { member } => { self.seen.lock().has_from.remove(&member); }
         Reached { member, milestone, replica } if matches!(milestone, Milestone::MembershipApplied) => {
             self.configured(member, replica)

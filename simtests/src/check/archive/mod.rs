@@ -9,7 +9,7 @@ use crate::{
     plan::archive::Archive,
     world::{archive::SimStore, cluster::Cluster, shared::Shared},
 };
-use detcd_archive::{Chain, Memory, chains, verify::verify};
+use detcd_archive::{Chain, Marker, Memory, chains, verify::verify};
 use detcd_core::Span;
 use detcd_proto::raftpb::Entry;
 use detcd_runtime_sim::{Concern, Rng, Slot, World};
@@ -120,8 +120,10 @@ impl ArchiveCheck {
         let applied = cluster.updates().map(|(_, update)| update.log_position.index).max()?;
         let interval_ns = Span::millis(self.plan.interval_ms).as_nanos();
         // A request from the storm may be on its way, and a read index may have to time out.
+        // A first full copy that kept failing waits for up to ten backoffs.
+        let backoff_intervals = 10 * cluster.config(0).limits.full_copy_backoff_intervals as u64;
         let deadline = cluster.handle().now()
-            + 4 * interval_ns
+            + (4 + backoff_intervals) * interval_ns
             + cluster.config(0).request_timeout().as_nanos()
             + 2_000_000_000;
         loop {
@@ -173,6 +175,9 @@ impl ArchiveCheck {
             if let Some(problem) = verified.problems.first() {
                 return Err(format!("the archive does not verify: {problem}"));
             }
+            if log.is_some() && chain.has(Marker::Forked) {
+                return Err(format!("chain {} has one history, and is marked as forked", chain.name.id));
+            }
             count("judged: full copies by a replay", verified.copies_compared);
             let overlaps = chain.files.windows(2).filter(|pair| pair[1].first <= pair[0].last.index);
             count("archive: files overlap", overlaps.count() as u64);
@@ -184,7 +189,7 @@ impl ArchiveCheck {
         restores.at_random(ever, &chains, 3)?;
         restores.newest(ever)?;
         if let Some(keep_ms) = self.plan.keep_ms.filter(|_| !self.has_overtaken_copy()) {
-            let limit = self.store.history.lock().surveyed_ms - keep_ms;
+            let limit = self.store.history.lock().retention_ms.saturating_sub(keep_ms);
             count("judged: moments that retention keeps", restores.kept(ever, &self.store.live, limit)?);
         }
         let Some(log) = log else { return Ok(()) };

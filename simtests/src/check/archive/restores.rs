@@ -38,7 +38,14 @@ impl Restores {
             bugs: self.bugs,
             ..Request::default()
         };
-        at_once(restore(objects, request, &mut Vec::new()))
+        match at_once(restore(objects, request, &mut Vec::new())) {
+            // Skewed clocks, second uploaders and forced clusters make chains overlap in time, perhaps without a common
+            // entry that proves one history. The scenario `archive-upkeep` allows no such question.
+            Err(Error::SeveralChains(ids)) if chain.is_none() => {
+                at_once(restore(objects, Request { chain: ids.last().copied(), ..request }, &mut Vec::new()))
+            }
+            result => result,
+        }
     }
 
     pub fn newest(&mut self, objects: &Memory) -> Result<(), String> {
@@ -94,7 +101,10 @@ impl Restores {
     /// Checks that the oldest moment that retention must keep is the same with and without the removed objects. Returns 1
     /// if any were removed.
     pub fn kept(&mut self, ever: &Memory, live: &Memory, limit: u64) -> Result<u64, String> {
-        if ever.objects().len() == live.objects().len() {
+        // The parts of abandoned copies and the objects of probes go at any age.
+        let is_history = |name: &&String| name.starts_with("log/") || name.ends_with(".json");
+        let count = |store: &Memory| store.objects().keys().filter(is_history).count();
+        if count(ever) == count(live) {
             return Ok(0);
         }
         let Ok(whole) = self.restore(ever, Target::Time(limit), None) else {

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc};
 #[derive(Clone)]
 pub struct SimStore {
     pub live: Memory,
-    /// Also the objects that were removed.
+    /// The archive as if nothing had been removed.
     pub ever: Memory,
     /// The chain of an earlier cluster.
     pub predecessor: Option<ChainName>,
@@ -28,15 +28,17 @@ pub struct SimStore {
 pub struct History {
     /// When each object appeared.
     appeared: BTreeMap<String, u64>,
-    /// The objects at the last time that each member listed the full copies.
+    /// The objects at the last time that each member looked for a chain to continue.
     pub surveyed: BTreeMap<Slot, Memory>,
-    /// The latest wall clock of any member at such a time, in milliseconds. Retention counts back from it.
-    pub surveyed_ms: u64,
+    /// When each member's retention last received its listing of entry files. It lists the full copies next.
+    retention_listed: BTreeMap<Slot, u64>,
+    /// The latest wall clock of any member at the start of a retention run, in milliseconds.
+    pub retention_ms: u64,
     /// A full copy took so long that retention removed a part of it before its manifest came.
     pub has_overtaken_copy: bool,
 }
 
-/// Sees the name of each upload before it begins.
+/// Sees the name of each upload to a chain before it begins.
 pub type OnUpload = Arc<dyn Fn(Slot, &str, &mut World) + Send + Sync>;
 
 /// One member's access to the store.
@@ -51,6 +53,11 @@ struct Fate {
     acts_ns: Option<u64>,
     answered_ns: u64,
     fault: Option<&'static str>,
+}
+
+/// Only retention lists the entry files of a whole cluster.
+pub fn begins_retention(directory: &str) -> bool {
+    directory.strip_prefix("log/").is_some_and(|cluster| !cluster.contains('/'))
 }
 
 impl SimStore {
@@ -73,6 +80,7 @@ impl SimStore {
         let store = self.clone();
         world.archive = Some(Arc::new(move |member| ArchiveTarget {
             settings: store.plan.settings(member),
+            directory: 0,
             store: Arc::new(Access { store: store.clone(), member, on_upload: on_upload.clone() }),
         }));
     }
@@ -106,12 +114,14 @@ impl SimStore {
             history.has_overtaken_copy |=
                 ever.keys().any(|part| part.starts_with(copy) && !live.contains_key(part));
         }
-        self.ever.objects().insert(name.clone(), bytes.clone());
+        if !name.ends_with(".expired") {
+            self.ever.objects().insert(name.clone(), bytes.clone());
+        }
         self.live.objects().insert(name, bytes);
     }
 
     fn listed(&self, listing: &Listing, world: &mut World) -> Vec<Object> {
-        let mut objects = self.live.listed(listing);
+        let mut objects = self.live.listed(&Listing { limit: None, ..listing.clone() });
         let (history, rng, all) = (self.history.lock(), &mut *self.rng.lock(), objects.len());
         let lag_ns = if world.is_calm { 0 } else { self.plan.store.list_lag_ms * 1_000_000 };
         let is_young =
@@ -120,6 +130,8 @@ impl SimStore {
         if objects.len() < all {
             world.count("store: listing lacks new objects");
         }
+        // A short page means that no object follows, so hidden objects must not count.
+        objects.truncate(listing.limit.unwrap_or(usize::MAX));
         objects.reverse();
         objects
     }
@@ -150,7 +162,9 @@ impl Access {
 
 impl Store for Access {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Answer<'a, ()> {
-        self.store.handle.enter(|world| (self.on_upload)(self.member, name, world));
+        if !name.starts_with("probes/") {
+            self.store.handle.enter(|world| (self.on_upload)(self.member, name, world));
+        }
         let owned = name.to_owned();
         Box::pin(self.request("put", name, move |store, now| store.insert(owned, bytes, now)))
     }
@@ -163,20 +177,30 @@ impl Store for Access {
     }
 
     fn list<'a>(&'a self, listing: &'a Listing) -> Answer<'a, Vec<Object>> {
-        if listing.folder.starts_with("full") {
-            let wall_ms = self.store.handle.enter(|world| wall_nanos(world, self.member)).div_ceil(1_000_000);
-            let mut history = self.store.history.lock();
+        let (now, wall_ns) = self.store.handle.enter(|world| (world.now(), wall_nanos(world, self.member)));
+        let mut history = self.store.history.lock();
+        if begins_retention(&listing.folder) {
+            history.retention_ms = history.retention_ms.max(wall_ns.div_ceil(1_000_000));
+        } else if listing.folder.starts_with("full")
+            && listing.after.is_none()
+            && history.retention_listed.remove(&self.member) != Some(now)
+        {
             history.surveyed.insert(self.member, self.store.live.copy());
-            history.surveyed_ms = history.surveyed_ms.max(wall_ms);
         }
         Box::pin(async move {
             self.request("list", &listing.folder, |_, _| ()).await?;
+            if begins_retention(&listing.folder) {
+                let now = self.store.handle.now();
+                self.store.history.lock().retention_listed.insert(self.member, now);
+            }
             Ok(self.store.handle.enter(|world| self.store.listed(listing, world)))
         })
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
-        self.store.handle.enter(|world| world.count("store: object removed"));
+        if !name.starts_with("probes/") {
+            self.store.handle.enter(|world| world.count("store: object removed"));
+        }
         let owned = name.to_owned();
         Box::pin(self.request("delete", name, move |store, _| drop(store.live.objects().remove(&owned))))
     }

@@ -271,3 +271,9 @@ impl StoppedMember {
         reader.finish().expect("a log of our own")
     }
 }
+
+/// The data directory of a single-member cluster that is restored from this state.
+pub fn restored_alone(view: View, position: &LogPosition, me: Member) -> Vec<(String, Vec<u8>)> {
+    let (snapshot, id) = (load(&image(view, position)), me.id);
+    directory(new_cluster(snapshot, vec![me], id, None).expect("no revisions are skipped"))
+}

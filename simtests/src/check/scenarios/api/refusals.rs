@@ -89,7 +89,11 @@ async fn check_no_space(rig: &Rig, config: Config, budget: MemoryBudget, rng: &m
     let (is_quota, stays_alone) = (rng.coin(), rng.permille(200));
     if stays_alone {
         let settings = ArchiveSettings { stays_alone, ..Default::default() };
-        let target = move |_| ArchiveTarget { store: Arc::new(detcd_archive::Memory::default()), settings };
+        let target = move |_| ArchiveTarget {
+            store: Arc::new(detcd_archive::Memory::default()),
+            settings,
+            directory: 0,
+        };
         rig.enter(|world| world.archive = Some(Arc::new(target)));
     }
     let memory = (!is_quota).then_some(MemoryBudget { state: 1, ..budget });

@@ -51,6 +51,20 @@ pub const SCENARIOS: &[Scenario] = &[
         play: life::play_copies,
     },
     Scenario {
+        name: "archive-clones",
+        rule: "a second writer neither spoils nor expires the original's archive, and is never restored silently",
+        share: 20,
+        expected: &[],
+        play: life::play_clones,
+    },
+    Scenario {
+        name: "archive-upkeep",
+        rule: "audits heal a damaged archive and raise no false alarm, and uploads survive locked and full buckets",
+        share: 16,
+        expected: &[],
+        play: life::play_upkeep,
+    },
+    Scenario {
         name: "archive-feed",
         rule: "the uploader gets each applied entry with its time of arrival, and is woken exactly when it has work",
         share: 25,

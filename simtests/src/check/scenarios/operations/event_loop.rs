@@ -81,7 +81,7 @@ async fn serve(rig: &Rig, rng: &mut Rng) -> Check {
     let limits = Limits { inputs_per_turn: 1 + rng.index(3), ..Limits::default() };
     let config = Config { limits, lease_checkpoint_interval: Span::secs(1), ..rig.config(2) };
     let (turns, polls, store) = (Turns::default(), Shared::new(0), Arc::new(Memory::default()));
-    let target = ArchiveTarget { store: store.clone(), settings: ArchiveSettings::default() };
+    let target = ArchiveTarget { store: store.clone(), settings: ArchiveSettings::default(), directory: 0 };
     rig.enter(|world| {
         (0..2).for_each(|slot| world.set_work_cost(slot, 0));
         world.traces_raft = true;

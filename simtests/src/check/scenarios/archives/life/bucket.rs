@@ -1,5 +1,5 @@
 //! An object store with lasting faults of single methods, and a log of its requests.
-use crate::world::shared::Shared;
+use crate::world::{archive::begins_retention, shared::Shared};
 use bytes::Bytes;
 use detcd_archive::{Answer, Listing, Memory, Object, Store, StoreError};
 use detcd_runtime_sim::{Event, Slot, WorldHandle};
@@ -11,6 +11,10 @@ pub enum Method {
     PutFile,
     PutPart,
     PutManifest,
+    /// A claim, or the marker of a complete copy.
+    PutMarker,
+    /// An upload of a probe, an audit or retention.
+    PutOther,
     Get,
     List,
     Delete,
@@ -18,7 +22,7 @@ pub enum Method {
 
 impl Method {
     pub fn is_put(self) -> bool {
-        matches!(self, Method::PutFile | Method::PutPart | Method::PutManifest)
+        matches!(self, Method::PutFile | Method::PutPart | Method::PutManifest | Method::PutMarker)
     }
 }
 
@@ -38,14 +42,14 @@ const REMOVED: &str = "archive-life: an object is removed";
 
 fn counter(method: Method, error: &StoreError) -> &'static str {
     let row = match method {
-        Method::PutFile | Method::PutPart | Method::PutManifest => 0,
+        Method::PutFile | Method::PutPart | Method::PutManifest | Method::PutMarker | Method::PutOther => 0,
         Method::Get => 1,
         Method::List => 2,
         Method::Delete => 3,
     };
     match error {
         StoreError::NotFound => COUNTERS[2 * row],
-        StoreError::Failed(_) => COUNTERS[2 * row + 1],
+        _ => COUNTERS[2 * row + 1],
     }
 }
 
@@ -64,15 +68,23 @@ pub struct Request {
     pub by: (Slot, u64),
     pub method: Method,
     pub name: String,
-    pub bytes: u64,
+    pub body: Bytes,
     /// From the call to the response, in nanoseconds.
     pub time: Range<u64>,
     pub error: Option<StoreError>,
+    /// It directly follows the first listing of a retention run.
+    pub continues_retention: bool,
 }
+
+/// Decides whether the bucket refuses a member's request for a name.
+type Policy = Box<dyn Fn(Slot, Method, &str) -> Option<StoreError> + Send>;
 
 #[derive(Clone, Default)]
 pub struct Bucket {
     pub objects: Memory,
+    /// The objects of probes. Only the policy applies to them, and their requests are not logged.
+    pub probes: Memory,
+    pub policy: Shared<Option<Policy>>,
     pub fault: Shared<Option<Fault>>,
     /// The first attempt of each upload fails.
     pub is_flaky: Shared<bool>,
@@ -81,6 +93,20 @@ pub struct Bucket {
 }
 
 impl Bucket {
+    pub fn set_policy(&self, policy: impl Fn(Slot, Method, &str) -> Option<StoreError> + Send + 'static) {
+        *self.policy.lock() = Some(Box::new(policy));
+    }
+
+    pub fn deny(&self, is_denied: impl Fn(Slot, Method, &str) -> bool + Send + 'static) {
+        self.set_policy(move |member, method, name| {
+            is_denied(member, method, name).then(|| StoreError::Failed("denied".into()))
+        });
+    }
+
+    pub fn names(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
+        self.objects.objects().keys().filter(|name| is_wanted(name)).cloned().collect()
+    }
+
     pub fn manifests(&self) -> usize {
         self.objects.objects().keys().filter(|name| name.ends_with(".json")).count()
     }
@@ -94,19 +120,53 @@ pub struct Access {
 }
 
 impl Access {
+    fn has_just_received(&self, request: &Request, now: u64) -> bool {
+        (request.by.0, request.time.end) == (self.member, now)
+    }
+
+    /// The read that directly follows a failed upload is logged as a part of the upload, which it may confirm.
+    fn read_back(&self, name: &str) -> Option<Result<Bytes, StoreError>> {
+        let (now, mut requests) = (self.handle.now(), self.bucket.requests.lock());
+        let put = requests
+            .last_mut()
+            .filter(|it| it.method.is_put() && it.name == name && self.has_just_received(it, now))?;
+        if let Some(fault) =
+            self.bucket.fault.lock().as_ref().filter(|fault| fault.methods.contains(&Method::Get))
+        {
+            return Some(Err(fault.error.clone()));
+        }
+        let stored = self.bucket.objects.objects().get(name).cloned();
+        put.error.take_if(|_| stored.as_ref() == Some(&put.body));
+        Some(stored.ok_or(StoreError::NotFound))
+    }
+
     fn request<'a, T: Send + 'a>(
         &'a self,
-        (method, name, bytes): (Method, &'a str, u64),
+        (method, name, body): (Method, &'a str, Bytes),
         act: impl FnOnce(&'a Memory) -> Answer<'a, T> + Send + 'a,
     ) -> Answer<'a, T> {
         let &Access { ref bucket, ref handle, member } = self;
         Box::pin(async move {
+            let refusal = || bucket.policy.lock().as_ref().and_then(|policy| policy(member, method, name));
+            if name.starts_with("probes/") {
+                refusal().map_or(Ok(()), Err)?;
+                return act(&bucket.probes).await;
+            }
             let start = handle.now();
+            let continues_retention = bucket.requests.lock().last().is_some_and(|last| {
+                self.has_just_received(last, start) && last.error.is_none() && begins_retention(&last.name)
+            });
             handle.sleep(bucket.latency_ms.with(|ms| *ms) * 1_000_000).await;
             let fault =
                 bucket.fault.with(|fault| fault.clone()).filter(|fault| fault.methods.contains(&method));
-            let is_retry = bucket.requests.lock().last().is_some_and(|last| last.name == name);
-            let is_dropped = *bucket.is_flaky.lock() && bytes > 0 && !is_retry;
+            let fault = refusal().map(|error| Fault { methods: &[], error, takes_effect: false }).or(fault);
+            let is_retry = bucket
+                .requests
+                .lock()
+                .iter()
+                .rfind(|it| it.method.is_put())
+                .is_some_and(|last| last.name == name);
+            let is_dropped = *bucket.is_flaky.lock() && !body.is_empty() && !is_retry;
             let result = match fault {
                 None if is_dropped => Err(StoreError::Failed("reset".into())),
                 None => act(&bucket.objects).await,
@@ -123,7 +183,7 @@ impl Access {
                     world.count(counter(method, error));
                 } else if method == Method::Delete {
                     world.count(REMOVED);
-                    if bucket.manifests() < 2 {
+                    if name.ends_with(".json") && bucket.manifests() < 2 {
                         world.report_violation(
                             "archive-life",
                             format!("retention leaves fewer than two full copies: {name}"),
@@ -135,9 +195,10 @@ impl Access {
                     by,
                     method,
                     name: name.to_owned(),
-                    bytes,
+                    body,
                     time,
                     error,
+                    continues_retention,
                 });
             });
             result
@@ -147,23 +208,28 @@ impl Access {
 
 impl Store for Access {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Answer<'a, ()> {
-        let method = match (name.starts_with("log/"), name.ends_with(".json")) {
-            (true, _) => Method::PutFile,
-            (_, true) => Method::PutManifest,
-            _ => Method::PutPart,
+        let method = match name.rsplit('.').next() {
+            _ if name.starts_with("log/") => Method::PutFile,
+            Some("json") => Method::PutManifest,
+            Some("gz") => Method::PutPart,
+            Some("claim" | "complete") => Method::PutMarker,
+            _ => Method::PutOther,
         };
-        self.request((method, name, bytes.len() as u64), move |objects| objects.put(name, bytes))
+        self.request((method, name, bytes.clone()), move |objects| objects.put(name, bytes))
     }
 
     fn get<'a>(&'a self, name: &'a str) -> Answer<'a, Bytes> {
-        self.request((Method::Get, name, 0), move |objects| objects.get(name))
+        if let Some(result) = self.read_back(name) {
+            return Box::pin(std::future::ready(result));
+        }
+        self.request((Method::Get, name, Bytes::new()), move |objects| objects.get(name))
     }
 
     fn list<'a>(&'a self, listing: &'a Listing) -> Answer<'a, Vec<Object>> {
-        self.request((Method::List, &listing.folder, 0), move |objects| objects.list(listing))
+        self.request((Method::List, &listing.folder, Bytes::new()), move |objects| objects.list(listing))
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
-        self.request((Method::Delete, name, 0), move |objects| objects.delete(name))
+        self.request((Method::Delete, name, Bytes::new()), move |objects| objects.delete(name))
     }
 }

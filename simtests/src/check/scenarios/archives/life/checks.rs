@@ -29,17 +29,26 @@ impl Request {
     }
 
     pub fn is_survey(&self) -> bool {
-        self.method == Method::List && self.name.starts_with("full")
+        self.method == Method::List && self.name.starts_with("full") && !self.continues_retention
+    }
+
+    /// The uploader makes these requests one at a time. Retention runs beside them.
+    pub fn is_sequential(&self) -> bool {
+        self.method.is_put() || self.is_survey()
     }
 
     pub fn chain(&self) -> Option<&str> {
-        self.name.split('/').nth(2)
+        chain_in(&self.name)
     }
 
     /// A missing object is a fact about the archive, and no failure of the store.
     pub fn is_failure(&self) -> bool {
         self.error.as_ref().is_some_and(|error| (self.method, error) != (Method::Get, &StoreError::NotFound))
     }
+}
+
+pub fn chain_in(name: &str) -> Option<&str> {
+    name.split('/').nth(2)
 }
 
 fn time_in(name: &str) -> Option<u64> {
@@ -101,17 +110,20 @@ impl Life {
         let (failures, copies) = (self.count(since, Request::is_failure), done(Method::PutManifest));
         let refused_deletes =
             self.count(since, |request| request.is_failure() && request.method == Method::Delete);
+        // Each run of retention may try every object.
+        let (failures, objects) =
+            (failures - refused_deletes, self.count(&Mark::default(), |it| it.method.is_put()));
         let is_of_copy = |request: &Request| matches!(request.method, Method::PutPart | Method::PutManifest);
         let refused_copies =
             self.count(since, |request| !may_gap && request.is_failure() && is_of_copy(request));
         for (what, count, bound) in [
             // A copy is given up after six attempts, for twelve intervals.
             ("failed uploads of full copies", refused_copies, 6 * (intervals / 12 + 1)),
-            ("failed requests", failures, intervals + 20),
-            ("failed deletes", refused_deletes, periods),
+            ("failed requests", failures, intervals + periods + 20),
+            ("failed deletes", refused_deletes, periods * objects),
             ("entry files", done(Method::PutFile), intervals + periods),
             ("full copies", copies, periods),
-            ("listings", done(Method::List), 4 * (failures + periods)),
+            ("listings", done(Method::List), 6 * (failures + periods)),
         ] {
             ensure!(count <= uploaders * bound, "{count} {what} in {elapsed_ms} ms");
         }
@@ -148,14 +160,16 @@ impl Life {
             let own = || all.iter().filter(|request| request.by == by);
             let uploads = || own().filter(|request| request.is_upload());
             same(
-                "the metrics of uploads, bytes and failures",
-                [&meters.uploads, &meters.uploaded_bytes, &meters.failures].map(|meter| meter.get()),
-                [
-                    uploads().count() as u64,
-                    uploads().map(|request| request.bytes).sum(),
-                    own().filter(|request| request.is_failure()).count() as u64,
-                ],
+                "the metrics of uploads and bytes",
+                [meters.uploads.get(), meters.uploaded_bytes.get()],
+                [uploads().count() as u64, uploads().map(|request| request.body.len() as u64).sum()],
             )?;
+            // The refused deletions of a retention run count once.
+            let failed = || own().filter(|request| request.is_failure());
+            let failures =
+                failed().filter(|request| request.method != Method::Delete).count()..=failed().count();
+            let counted = meters.failures.get() as usize;
+            ensure!(failures.contains(&counted), "member {slot} counts {counted} of {failures:?} failures");
             let mut chains = BTreeSet::new();
             let copies =
                 all.iter().filter(|request| request.method == Method::PutManifest && request.is_upload());
@@ -185,7 +199,7 @@ impl Life {
     pub fn chains(&self) -> Result<Vec<Chain>, String> {
         let mut chains = at_once(chains(&self.bucket.objects, None)).map_err(|error| error.to_string())?;
         for chain in &mut chains {
-            at_once(chain.list_files(&self.bucket.objects, 0, None)).map_err(|error| error.to_string())?;
+            at_once(chain.list_since(&self.bucket.objects, 0)).map_err(|error| error.to_string())?;
         }
         Ok(chains)
     }
@@ -201,7 +215,7 @@ impl Life {
             .unwrap_or(0))
     }
 
-    fn restore(&self, target: Target) -> Result<Restored, String> {
+    pub fn restore(&self, target: Target) -> Result<Restored, String> {
         let request = restore::Request { target, ..Default::default() };
         at_once(restore::restore(&self.bucket.objects, request, &mut Vec::new()))
             .map_err(|error| format!("a restore to {target:?} fails: {error}"))
@@ -229,22 +243,27 @@ impl Life {
     /// The archive verifies, and its uploaders kept the order on which readers and retention rely.
     pub fn check_integrity(&self) -> Result<(), String> {
         let all = self.bucket.requests.lock();
-        for (at, request) in all.iter().enumerate() {
+        for (at, request) in all.iter().enumerate().filter(|(_, request)| request.is_sequential()) {
             let (Request { name, by, method, .. }, earlier) = (request, &all[..at]);
-            let is_first_part = |it: &Request| {
-                it.method == Method::PutPart && it.is_upload() && it.chain() == request.chain()
-            };
+            let is_claim =
+                |it: &Request| it.name.ends_with(".claim") && it.is_upload() && it.chain() == request.chain();
             ensure!(
-                *method != Method::PutFile || earlier.iter().any(is_first_part),
-                "retention cannot find {name}"
+                !matches!(method, Method::PutFile | Method::PutPart) || earlier.iter().any(is_claim),
+                "{name} has no owner"
             );
-            let failed =
-                earlier.iter().rfind(|it| it.by == *by).filter(|it| it.method.is_put() && it.is_failure());
+            let failed = earlier
+                .iter()
+                .rfind(|it| it.by == *by && it.is_sequential())
+                .filter(|it| it.method.is_put() && it.is_failure());
             ensure!(
                 failed.is_none_or(|failed| failed.name == *name || request.is_survey()),
                 "an uploader skips a failed upload, and goes on with {name}"
             );
         }
+        self.verify()
+    }
+
+    pub fn verify(&self) -> Result<(), String> {
         for chain in self.chains()? {
             let verified = at_once(verify(&self.bucket.objects, &chain, &mut Vec::new()));
             same("the archive's problems", verified.map(|verified| verified.problems), Ok(Vec::new()))?;
@@ -260,7 +279,12 @@ impl Life {
         }
         let idle = self.mark();
         let is_renewed = || {
-            self.bucket.objects.objects().keys().all(|name| time_in(name) >= Some(idle.ms - COPY_INTERVAL_MS))
+            let is_new = |name: &str| time_in(name) >= Some(idle.ms - COPY_INTERVAL_MS);
+            let new = self.bucket.names(is_new);
+            // A claim stays as long as its chain. If its deletion loses the response, a marker stays without an owner.
+            let is_in_use = |old: &str| new.iter().any(|name| chain_in(name) == chain_in(old));
+            let may_stay = |name: &str| name.ends_with(if is_in_use(name) { ".claim" } else { ".expired" });
+            self.bucket.names(|name| !is_new(name) && !may_stay(name)).is_empty()
         };
         self.wait_until("the expiry of old objects", 4 * KEEP_MS, is_renewed).await?;
         self.check_requests(&idle, false)

@@ -6,6 +6,7 @@ use super::{
         Method::{PutFile, PutManifest, PutPart},
         Request,
     },
+    settings,
     troubles::Handover,
 };
 use crate::check::scenarios::{Context, same};
@@ -19,7 +20,7 @@ const SLOW_LATENCY_MS: u64 = INTERVAL_MS + 20;
 pub fn play(context: &mut Context) -> Result<(), String> {
     let (members, bugs) = (*context.rng.pick(&[1, 1, 1, 1, 1, 2]), context.bugs);
     context.in_world(members, false, async move |stage, rng| {
-        let mut life = Life::start(stage, members, bugs, 4 << 10, rng);
+        let mut life = Life::start(stage, members, bugs, settings(4 << 10, rng));
         let has_chain = rng.permille(700) && members == 1;
         if has_chain {
             life.write(0).await?;
@@ -81,6 +82,7 @@ impl Life {
 
 /// The pauses of a lone uploader double up to the interval, and it abandons a full copy after its last attempt.
 fn check_retries(requests: &[Request]) -> Result<(), String> {
+    let requests = Vec::from_iter(requests.iter().filter(|request| request.is_sequential()));
     let (mut pause_ns, mut is_copying) = (INTERVAL_MS * 1_000_000 / 64, false);
     let (first_pause_ns, mut attempts) = (pause_ns, 0);
     for (request, next) in requests.iter().zip(&requests[1..]).filter(|(it, _)| it.method.is_put()) {
@@ -91,18 +93,20 @@ fn check_retries(requests: &[Request]) -> Result<(), String> {
             continue;
         }
         (pause_ns, attempts) = ((2 * pause_ns).min(INTERVAL_MS * 1_000_000), attempts + 1);
-        let (name, is_last) = (&request.name, attempts >= Limits::default().full_copy_attempts);
+        // Without its first manifest a chain restores nothing, so that upload is never abandoned.
+        let has_copy = requests
+            .iter()
+            .any(|it| it.is_upload() && it.method == PutManifest && it.chain() == request.chain());
+        let is_limited = has_copy || request.method != PutManifest;
+        let (name, is_last) = (&request.name, is_limited && attempts >= Limits::default().full_copy_attempts);
         ensure!(
             !is_copying || next.is_survey() == is_last,
             "attempt {attempts} of {name} is followed by {}",
             next.name
         );
-        // After a chain has begun, its entries must not wait for an abandoned copy.
-        let has_begun = requests.iter().any(|it| it.is_upload() && it.chain() == request.chain());
         let paused_ns = next.time.start - request.time.end;
         ensure!(
-            next.is_survey() && has_begun
-                || (pause_ns..pause_ns + INTERVAL_MS * 100_000).contains(&paused_ns),
+            next.is_survey() || (pause_ns..pause_ns + INTERVAL_MS * 100_000).contains(&paused_ns),
             "attempt {attempts} of {name} is followed by a pause of {paused_ns} ns"
         );
         if next.is_survey() {

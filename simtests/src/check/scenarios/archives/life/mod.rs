@@ -1,12 +1,17 @@
 //! A cluster that archives for several retention periods, through a sequence of lasting troubles under load.
 mod bucket;
 mod checks;
+mod clones;
 mod copies;
+mod damage;
 mod endings;
 mod troubles;
+mod upkeep;
 
 pub use bucket::COUNTERS;
+pub use clones::play as play_clones;
 pub use copies::play as play_copies;
+pub use upkeep::play as play_upkeep;
 
 use crate::{
     check::scenarios::{Context, Stage},
@@ -22,6 +27,7 @@ use std::sync::Arc;
 const INTERVAL_MS: u64 = 100;
 const COPY_INTERVAL_MS: u64 = 600;
 const KEEP_MS: u64 = 2 * COPY_INTERVAL_MS;
+const AUDIT_MS: u64 = 2 * INTERVAL_MS;
 const LATENCY_MS: u64 = 1;
 /// It holds the entries of a few upload intervals.
 const SMALL_BUFFER_BYTES: u64 = 3_000;
@@ -67,7 +73,7 @@ observer! {
 pub fn play(context: &mut Context) -> Result<(), String> {
     let (members, bugs) = (*context.rng.pick(&[1, 1, 2, 2, 3]), context.bugs);
     context.in_world(members, false, async move |stage, rng| {
-        let mut life = Life::start(stage, members, bugs, 16 << 10, rng);
+        let mut life = Life::start(stage, members, bugs, settings(16 << 10, rng));
         life.begin(rng).await?;
         for _ in 0..3 {
             life.suffer(rng).await?;
@@ -78,20 +84,35 @@ pub fn play(context: &mut Context) -> Result<(), String> {
     })
 }
 
+/// No audit falls due, so that every request can be accounted for.
+fn settings(part_bytes: usize, rng: &mut Rng) -> ArchiveSettings {
+    ArchiveSettings {
+        interval: Span::millis(INTERVAL_MS),
+        keep: Some(Span::millis(KEEP_MS)),
+        // Half the retention period caps the longer interval.
+        copy_interval: Span::millis(*rng.pick(&[COPY_INTERVAL_MS, 1_000_000])),
+        buffer_bytes: *rng.pick(&[SMALL_BUFFER_BYTES, 1 << 20, 1 << 20]),
+        part_bytes,
+        audit_intervals: 10_000,
+        file_bytes: BURST_BYTES,
+        copy_bytes: BURST_BYTES,
+        slice_entries: *rng.pick(&[1, 256]),
+        ..ArchiveSettings::default()
+    }
+}
+
+/// Frequent audits, a buffer that never overflows, and no full copy without a cause.
+fn audited_settings() -> ArchiveSettings {
+    ArchiveSettings {
+        interval: Span::millis(INTERVAL_MS),
+        audit_intervals: AUDIT_MS / INTERVAL_MS,
+        part_bytes: 4 << 10,
+        ..ArchiveSettings::default()
+    }
+}
+
 impl Life {
-    fn start(stage: &Stage, members: usize, bugs: SeededBugs, part_bytes: usize, rng: &mut Rng) -> Life {
-        let settings = ArchiveSettings {
-            interval: Span::millis(INTERVAL_MS),
-            keep: Some(Span::millis(KEEP_MS)),
-            // Half the retention period caps the longer interval.
-            copy_interval: Span::millis(*rng.pick(&[COPY_INTERVAL_MS, 1_000_000])),
-            buffer_bytes: *rng.pick(&[SMALL_BUFFER_BYTES, 1 << 20, 1 << 20]),
-            part_bytes,
-            file_bytes: BURST_BYTES,
-            copy_bytes: BURST_BYTES,
-            slice_entries: *rng.pick(&[1, 256]),
-            ..ArchiveSettings::default()
-        };
+    fn start(stage: &Stage, members: usize, bugs: SeededBugs, settings: ArchiveSettings) -> Life {
         let life = Life {
             stage: stage.clone(),
             members,
@@ -112,15 +133,17 @@ impl Life {
             world.archive = Some(Arc::new(move |member| ArchiveTarget {
                 store: Arc::new(Access { bucket: bucket.clone(), handle: handle.clone(), member }),
                 settings: ArchiveSettings { always: *second.lock() == Some(member), ..settings },
+                directory: 0,
             }));
         });
         let (forces_new_cluster, max_learners) = (life.forces_new_cluster.clone(), life.max_learners.clone());
         stage.start(move |slot| Config {
-            force_new_cluster: *forces_new_cluster.lock(),
+            // A machine after the members holds a copy of the first member, which runs without its peers.
+            force_new_cluster: *forces_new_cluster.lock() || (slot == members && members > 1),
             max_learners: *max_learners.lock(),
             heartbeat_interval: Span::millis(200),
             bugs,
-            ..Stage::config(slot, members)
+            ..Stage::config(slot % members, members)
         });
         life
     }

@@ -3,7 +3,7 @@ use super::{
     BURST_BYTES, COPY_INTERVAL_MS, INTERVAL_MS, KEEP_MS, LATENCY_MS, Life, PATIENCE_MS, SMALL_BUFFER_BYTES,
     bucket::{
         Fault,
-        Method::{self, Delete, Get, List, PutFile, PutManifest, PutPart},
+        Method::{self, Delete, Get, List, PutFile, PutManifest, PutMarker, PutPart},
     },
 };
 use detcd_archive::StoreError;
@@ -107,7 +107,7 @@ impl Life {
                     &[PutManifest],
                     &[List],
                     &[Delete],
-                    &[PutFile, PutPart, PutManifest, Get, List, Delete],
+                    &[PutFile, PutPart, PutManifest, PutMarker, Get, List, Delete],
                 ],
             )),
             6 => Trouble::SlowStore,
@@ -128,6 +128,10 @@ impl Life {
             Trouble::Store(fault) => {
                 *self.bucket.fault.lock() = Some(fault.clone());
                 may_gap = has_small_buffer && !matches!(fault.methods, [List | Delete]);
+                if may_gap {
+                    // The first copy of the next chain backs off.
+                    patience_ms = PATIENCE_MS;
+                }
                 let lag_ms_max = match fault.methods {
                     [List | Delete] => HEALTHY_LAG_MS,
                     [PutPart | PutManifest] if !may_gap => RETRYING_LAG_MS,
