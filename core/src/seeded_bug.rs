@@ -347,6 +347,8 @@ bugs! {
         "an audit of the archive passes although entry files are missing";
     ArchiveRetryOverwrites = "archive_retry_overwrites", "own", "":
         "an upload whose response was lost is retried forever in a write-once bucket";
+    UndoRetriesUnguarded = "undo_retries_unguarded", "own", "":
+        "after a lost response, an undo writes a key again that another client has deleted meanwhile";
 }
 
 /// The seeded bug that a member runs with, if any.

@@ -76,3 +76,18 @@ calls! {
             range_end: span.end.clone(),
         };
 }
+
+impl Client {
+    /// Unlike [`Client::txn`], is not repeated after a deadline or a cancellation on the server.
+    pub async fn txn_once(&mut self, request: pb::TxnRequest) -> Result<pb::TxnResponse, CallError> {
+        self.unary(Retry::Never, request, async |link, request| link.kv().txn(request).await).await
+    }
+
+    /// A repeated attempt may find that the lease exists.
+    pub async fn lease_grant_with_id(
+        &mut self,
+        request: pb::LeaseGrantRequest,
+    ) -> Result<pb::LeaseGrantResponse, CallError> {
+        self.unary(Retry::Read, request, async |link, request| link.lease().lease_grant(request).await).await
+    }
+}

@@ -12,8 +12,8 @@ use super::context::{Context, Words};
 use super::globals::GlobalArgs;
 use super::{
     alarm, auth, check, compaction, completion, defrag, del, diagnose, downgrade, elect, endpoint, get,
-    lease, lock, make_mirror, member, move_leader, options, put, role, snapshot, space, txn, user, version,
-    watch,
+    lease, lock, make_mirror, member, move_leader, options, put, role, snapshot, space, txn, undo, user,
+    version, watch,
 };
 use crate::cli::{Exit, finish, follow_cobra, names_first, refuse, write_out};
 
@@ -68,7 +68,8 @@ enum Command {
     Downgrade(downgrade::DowngradeCommand),
     #[command(subcommand)]
     Auth(auth::AuthCommand),
-    #[command(subcommand)]
+    // Likewise for `undo`.
+    #[command(subcommand, alias = "u")]
     User(user::UserCommand),
     #[command(subcommand)]
     Role(role::RoleCommand),
@@ -76,6 +77,7 @@ enum Command {
     Elect(elect::ElectArgs),
     MakeMirror(make_mirror::MakeMirrorArgs),
     Space(space::SpaceArgs),
+    Undo(Box<undo::UndoArgs>),
     Diagnose(diagnose::DiagnoseArgs),
     #[command(subcommand)]
     Check(check::CheckCommand),
@@ -141,6 +143,7 @@ async fn run(command: Command, context: &Context) -> Result<(), Exit> {
         Command::Elect(args) => args.run(context).await,
         Command::MakeMirror(args) => args.run(context).await,
         Command::Space(args) => args.run(context).await,
+        Command::Undo(args) => args.run(context).await,
         Command::Diagnose(args) => args.run(context).await,
         Command::Check(command) => command.run(context).await,
         Command::Completion(args) => args.run(definition()),

@@ -81,4 +81,5 @@ fn errors_have_etcdctls_texts() {
 fn an_added_command_takes_no_prefix_from_etcdctls() {
     assert!(matches!(parse("s save f").unwrap().command, Some(Command::Snapshot(_))));
     assert!(matches!(parse("sp").unwrap().command, Some(Command::Space(_))));
+    assert!(matches!(parse("u list").unwrap().command, Some(Command::User(_))));
 }

@@ -35,6 +35,7 @@ mod session;
 mod snapshot;
 mod space;
 mod txn;
+mod undo;
 mod user;
 pub mod utl;
 mod version;

@@ -50,6 +50,7 @@ mod strangers;
 mod support;
 mod tls;
 mod tools;
+mod undo;
 mod v2;
 mod wal_dir;
 mod watches_at_scale;

@@ -1,9 +1,10 @@
 //! `etcdutl`: the offline tool for the files of stopped members, of detcd or etcd.
 
-mod archive;
+pub(super) mod archive;
 mod defrag;
 mod hashkv;
 mod import;
+pub(super) mod keys;
 mod lock;
 mod migrate;
 mod restore;
@@ -54,6 +55,8 @@ enum Command {
     Hashkv(hashkv::HashKvArgs),
     #[command(subcommand)]
     Archive(archive::ArchiveCommand),
+    #[command(subcommand)]
+    Keys(keys::KeysCommand),
     Import(import::ImportArgs),
     Salvage(salvage::SalvageArgs),
     Migrate(migrate::MigrateArgs),
@@ -85,6 +88,7 @@ pub fn etcdutl(args: Vec<OsString>) -> ExitCode {
         Some(Command::Snapshot(command)) => format().and_then(|format| command.run(format)),
         Some(Command::Hashkv(args)) => format().and_then(|format| args.run(format, utl.timeout)),
         Some(Command::Archive(command)) => format().and_then(|format| command.run(format)),
+        Some(Command::Keys(command)) => format().and_then(|format| command.run(format)),
         Some(Command::Import(args)) => args.run(),
         Some(Command::Salvage(args)) => args.run(),
         Some(Command::Migrate(args)) => args.run(utl.timeout),

@@ -2,8 +2,8 @@
 mod changes;
 mod copy;
 mod coverage;
+pub mod history;
 mod keygen;
-mod list;
 mod list;
 mod progress;
 mod prune;
@@ -71,7 +71,7 @@ impl ArchiveCommand {
     }
 }
 
-fn block_on(command: impl Future<Output = Result<(), Exit>>) -> Result<(), Exit> {
+pub fn block_on(command: impl Future<Output = Result<(), Exit>>) -> Result<(), Exit> {
     tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(command)
 }
 
@@ -188,7 +188,7 @@ fn point_json(point: Point) -> serde_json::Value {
 }
 
 /// A number with its noun, which has a regular plural or is `copy` or `entry`.
-fn counted(count: u64, noun: &str) -> String {
+pub fn counted(count: u64, noun: &str) -> String {
     match (count, noun.strip_suffix('y')) {
         (1, _) => format!("1 {noun}"),
         (_, Some(stem)) if !stem.ends_with('e') => format!("{count} {stem}ies"),

@@ -19,6 +19,7 @@ pub(super) mod requests;
 pub(super) mod rig;
 mod setup;
 mod tokens;
+mod undo;
 mod versions;
 mod watch_streams;
 
@@ -38,6 +39,7 @@ pub const SCENARIOS: &[Scenario] = &[
     refusals::SCENARIO,
     renewals::SCENARIO,
     tokens::SCENARIO,
+    undo::SCENARIO,
     versions::SCENARIO,
     watch_streams::SCENARIO,
 ];

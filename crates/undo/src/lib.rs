@@ -1,0 +1,23 @@
+//! Undo: brings keys of an earlier state back into a live cluster, through etcd's API.
+//!
+//! A [`Selection`] names the keys, and [`deletions`] finds the revision before they were deleted. [`Plan`] compares that
+//! state with a [`Cluster`], and [`apply`] writes the difference. Nothing here reads a clock or opens a connection.
+//!
+//! This crate is internal to detcd: its API can change in any release.
+#![forbid(unsafe_code)]
+
+mod apply;
+mod cluster;
+pub mod deletions;
+pub mod kubernetes;
+mod order;
+mod plan;
+mod selection;
+#[cfg(test)]
+mod tests;
+mod txn;
+
+pub use apply::{Options, Outcome, Progress, Stop, apply};
+pub use cluster::{CallError, Cluster};
+pub use plan::{Plan, Policy, State, Write};
+pub use selection::{Pattern, Selection};

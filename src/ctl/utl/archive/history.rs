@@ -1,0 +1,120 @@
+//! The archive as `etcdctl undo` and `etcdutl keys` read it.
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::ops::{ControlFlow, RangeInclusive};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use detcd_archive::changes::{self, Found};
+use detcd_archive::restore::{Request, Target, restore};
+use detcd_archive::{ChainId, Error, Store};
+use detcd_core::ClusterId;
+use detcd_undo::deletions::{Deletion, Finder};
+use detcd_undo::{Selection, State};
+
+pub use super::time::parse as parse_time;
+use super::{Source, coverage, parse_cluster, restore::warnings};
+use crate::cli::Exit;
+use crate::ctl::utl::keys::Loaded;
+use crate::data_dir::files;
+use crate::go::format_time;
+
+#[derive(Args, Debug)]
+pub struct ArchiveArgs {
+    /// The cluster's ID, if the archive has several
+    #[arg(long, value_name = "ID", value_parser = parse_cluster)]
+    cluster: Option<ClusterId>,
+    /// The archive's chain, if several have the moment
+    #[arg(long, value_name = "CHAIN")]
+    chain: Option<ChainId>,
+    /// Additional CAs to verify the object store's certificate
+    #[arg(long, value_name = "FILE")]
+    archive_cacert: Option<PathBuf>,
+    /// The keys of an encrypted archive
+    #[arg(long, value_name = "FILE", env = "ETCD_ARCHIVE_KEY_FILE", hide_env_values = true)]
+    key_file: Option<OsString>,
+}
+
+pub struct History {
+    source: Source,
+    chain: Option<ChainId>,
+    store: Arc<dyn Store>,
+}
+
+impl History {
+    pub fn open(url: &str, args: &ArchiveArgs) -> Result<History, Exit> {
+        let source = Source {
+            url: url.to_owned(),
+            cluster: args.cluster,
+            cacert: args.archive_cacert.clone(),
+            key_file: args.key_file.clone(),
+        };
+        Ok(History { store: source.open()?, source, chain: args.chain })
+    }
+
+    pub async fn load(&self, target: Target) -> Result<Loaded, Exit> {
+        let request =
+            Request { target, cluster: self.source.cluster, chain: self.chain, ..Default::default() };
+        let mut scratch = files::scratch(&std::env::temp_dir()).map_err(Exit::error)?;
+        let restored = restore(&*self.store, request, &mut *scratch).await.map_err(|error| match error {
+            // The usual advice names `--entry`, which these commands lack.
+            Error::Broken { why, last: Some(last) } => {
+                Exit::error(format!("{why}; --revision {} is the last state before it", last.revision))
+            }
+            error => self.source.explain(error),
+        })?;
+        Ok(Loaded {
+            warnings: warnings(target, &restored),
+            archived: Some((restored.chain, restored.point.time)),
+            state: State { view: restored.view, revision: restored.point.revision },
+        })
+    }
+
+    /// The deletions of selected keys, oldest first. Fails if chains overlap in this period.
+    pub async fn deletions(
+        &self,
+        selection: &Selection,
+        times: RangeInclusive<u64>,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<Deletion>, Exit> {
+        let request =
+            changes::Request { cluster: self.source.cluster, chain: self.chain, prefix: Vec::new(), times };
+        let mut scratch = files::scratch(&std::env::temp_dir()).map_err(Exit::error)?;
+        // Each chain's finder, and the time of its last change.
+        let (mut chains, mut broken) = (BTreeMap::<ChainId, (Finder, u64)>::new(), None);
+        let mut visit = |found: Found<'_>| {
+            match found {
+                Found::Change(found) => {
+                    let (finder, last) = chains.entry(found.chain).or_default();
+                    *last = found.entry.time;
+                    if found.revoked.is_none() {
+                        finder.observe(selection, found.entry.time, found.change);
+                    }
+                }
+                Found::Gap { since, until } => warnings.push(format!(
+                    "the archive has a gap from {} to {}, whose deletions are unknown",
+                    format_time(since),
+                    format_time(until)
+                )),
+                Found::Broken(why) => broken = Some(why),
+            }
+            if broken.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        let covered = changes::changes(&*self.store, &request, &mut *scratch, &mut visit)
+            .await
+            .map_err(|error| self.source.explain(error))?;
+        warnings.extend(coverage::warnings(&covered, None, None));
+        if let Some(why) = broken {
+            return Err(Exit::error(format!(
+                "{why}, so deletions may be missing; give a later --since, or --time or --revision"
+            )));
+        }
+        for ((earlier, (_, last)), later) in chains.iter().zip(chains.keys().skip(1)) {
+            if *last > later.time {
+                return Err(self.source.explain(Error::SeveralChains(vec![*earlier, *later])));
+            }
+        }
+        Ok(chains.into_values().flat_map(|(finder, _)| finder.finish()).collect())
+    }
+}
