@@ -89,6 +89,7 @@ pub fn archive_target(
     let Some((archive, store)) = settings.archive.as_ref().zip(store) else { return Ok(None) };
     // A restore and a file-level copy create this directory anew. A rename and a remount keep its inode and birth time.
     let path = settings.data_dir.join("member");
+    FILES.create_dir_all(&path)?;
     let metadata = path.metadata().map_err(|error| format!("cannot stat {}: {error}", path.display()))?;
     let born = metadata.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let mut checksum = flate2::Crc::new();
