@@ -50,6 +50,10 @@ pub fn warnings(plan: &Plan, selection: &Selection) -> Vec<String> {
             "PersistentVolumeClaims come back, but volumes that were reclaimed do not",
         ),
         (plan.terminating.len(), "namespaces are terminating now"),
+        (
+            if plan.held_back == 0 { count(|path, _| path.resource == b"pods") } else { 0 },
+            "controllers may replace or duplicate restored pods, unless kube-controller-manager is stopped during the undo",
+        ),
     ];
     counts
         .iter()
