@@ -18,7 +18,8 @@ use crate::go::{format_time, quote};
 /// Lists which key changed when, and by which user if authentication is on
 ///
 /// Kubernetes runs without etcd's authentication, so only its audit log knows the user.
-/// To get the state before a change, pass the previous revision to `archive restore --revision`.
+/// To bring deleted keys back, use `etcdctl undo`. To get the whole state before a change,
+/// pass the previous revision to `archive restore --revision`.
 #[derive(Args, Debug)]
 pub struct ChangesArgs {
     #[command(flatten)]

@@ -23,7 +23,7 @@ pub struct CopyArgs {
     chain: Option<ChainId>,
     /// How long to wait
     #[arg(long, value_name = "DURATION", value_parser = time::parse_span, default_value = "15m")]
-    timeout: u64,
+    wait: u64,
 }
 
 impl CopyArgs {
@@ -44,7 +44,7 @@ impl CopyArgs {
         sent.map_err(|error| Exit::error(format!("cannot write the request: {error}")))?;
         error_line!("Asked for a full copy in chain {}; waiting for the uploader.", chain.name.id);
         let begun = Instant::now();
-        while begun.elapsed() < Duration::from_millis(self.timeout) {
+        while begun.elapsed() < Duration::from_millis(self.wait) {
             tokio::time::sleep(POLL_INTERVAL).await;
             let listed = chains(&*store, Some(chain.name.cluster)).await.map_err(explain)?;
             let own =
