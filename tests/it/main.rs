@@ -3,6 +3,7 @@
 
 mod archive;
 mod archive_encryption;
+mod archive_stores;
 mod archive_trust;
 mod auth;
 mod authorities;

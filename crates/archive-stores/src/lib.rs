@@ -8,6 +8,7 @@ mod encrypted;
 mod folder;
 mod keys;
 mod location;
+mod worker;
 
 pub use encrypted::KeySource;
 pub use keys::{Keys, NewKey};

@@ -1,6 +1,10 @@
-//! An archive in a folder, which several machines may share. Calls block their thread.
+//! An archive in a directory, which several machines may share.
 //!
-//! The folder must exist. If it were created, a disk that is not mounted would look like an empty archive.
+//! The directory must exist. If it were created, a disk that is not mounted would look like an empty archive.
+mod list;
+mod mounts;
+
+use crate::worker::{BlockingCalls, Progress};
 use bytes::Bytes;
 use detcd_archive::{Answer, Listing, Object, Store, StoreError};
 use std::{
@@ -9,7 +13,7 @@ use std::{
     io::{self, ErrorKind, Write as _},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
-    sync::Once,
+    sync::{Arc, Once},
     time::Duration,
 };
 
@@ -17,8 +21,15 @@ use std::{
 const DRAFTS: &str = "drafts";
 /// A draft of this age belongs to a member that died.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
+const RENAME_RETRIES: usize = 8;
 
 pub struct Folder {
+    tree: Arc<Tree>,
+    calls: BlockingCalls,
+}
+
+/// The blocking half of a [`Folder`].
+struct Tree {
     root: PathBuf,
     swept: Once,
 }
@@ -33,9 +44,22 @@ fn sync(folder: &Path) -> Result<(), StoreError> {
 
 impl Folder {
     pub fn new(root: PathBuf) -> Folder {
-        Folder { root, swept: Once::new() }
+        Folder { calls: BlockingCalls::new(root.clone()), tree: Arc::new(Tree { root, swept: Once::new() }) }
     }
 
+    fn run<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&Tree, &Progress) -> Result<T, StoreError> + Send + 'static,
+    ) -> Answer<'static, T> {
+        let tree = self.tree.clone();
+        self.calls.run(move |progress| {
+            mounts::require_mounted(&tree.root)?;
+            call(&tree, progress)
+        })
+    }
+}
+
+impl Tree {
     fn require_root(&self) -> Result<(), StoreError> {
         match fs::read_dir(&self.root) {
             Err(error) if error.kind() == ErrorKind::NotFound => Err(StoreError::Failed(format!(
@@ -61,16 +85,27 @@ impl Folder {
         Ok(path)
     }
 
-    fn write(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
+    fn write(&self, name: &str, bytes: &[u8], progress: &Progress) -> Result<(), StoreError> {
         let drafts = self.make(DRAFTS)?;
         self.swept.call_once(|| sweep(&drafts));
         let draft = drafts.join(format!("{:016x}", RandomState::new().hash_one(name)));
-        let folder = self.make(name.rsplit_once('/').map_or(".", |(folder, _)| folder))?;
+        let parent = name.rsplit_once('/').map_or(".", |(parent, _)| parent);
+        let folder = self.make(parent)?;
         let written = || {
             let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft)?;
+            progress.advance(bytes.len() as u64)?;
             file.write_all(bytes)?;
             file.sync_all()?;
-            fs::rename(&draft, self.root.join(name))
+            progress.advance(0)?;
+            let rename = || fs::rename(&draft, self.root.join(name));
+            // A concurrent delete of the directory's last object also removes the directory.
+            for _ in 0..RENAME_RETRIES {
+                match rename() {
+                    Err(error) if error.kind() == ErrorKind::NotFound && self.make(parent).is_ok() => {}
+                    renamed => return renamed,
+                }
+            }
+            rename()
         };
         if let Err(error) = written() {
             // The error matters more than a leftover file.
@@ -80,26 +115,28 @@ impl Folder {
         sync(&folder)
     }
 
-    fn collect(&self, folder: &str, listing: &Listing, found: &mut Vec<Object>) -> Result<(), StoreError> {
-        let path = self.root.join(folder);
-        let entries = match fs::read_dir(&path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return self.require_root(),
-            entries => entries.map_err(failed(&path))?,
+    fn read(&self, name: &str, progress: &Progress) -> Result<Bytes, StoreError> {
+        let path = self.root.join(name);
+        let read = || {
+            progress.advance(fs::metadata(&path)?.len())?;
+            fs::read(&path)
         };
-        for entry in entries {
-            let entry = entry.map_err(failed(&path))?;
-            let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
-            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                self.collect(&name, listing, found)?;
-            } else if listing.contains(&name) {
-                match entry.metadata() {
-                    Ok(metadata) => found.push(Object { name, bytes: metadata.len() }),
-                    // Retention has removed it meanwhile.
-                    Err(error) if error.kind() == ErrorKind::NotFound => {}
-                    Err(error) => return Err(failed(&entry.path())(error)),
-                }
+        match read() {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                self.require_root().and(Err(StoreError::NotFound))
             }
+            read => read.map(Bytes::from).map_err(failed(&path)),
         }
+    }
+
+    fn remove(&self, name: &str, progress: &Progress) -> Result<(), StoreError> {
+        let path = self.root.join(name);
+        match progress.advance(0).and_then(|()| fs::remove_file(&path)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => self.require_root()?,
+            removed => removed.map_err(failed(&path))?,
+        }
+        // Only an empty directory can be removed.
+        path.parent().filter(|folder| *folder != self.root).map(fs::remove_dir);
         Ok(())
     }
 }
@@ -116,49 +153,61 @@ fn sweep(drafts: &Path) {
 
 impl Store for Folder {
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Answer<'a, ()> {
-        Box::pin(async move { self.write(name, &bytes) })
+        let name = name.to_owned();
+        self.run(move |tree, progress| tree.write(&name, &bytes, progress))
     }
 
     fn get<'a>(&'a self, name: &'a str) -> Answer<'a, Bytes> {
-        Box::pin(async move {
-            let path = self.root.join(name);
-            match fs::read(&path) {
-                Err(error) if error.kind() == ErrorKind::NotFound => {
-                    self.require_root().and(Err(StoreError::NotFound))
-                }
-                read => read.map(Bytes::from).map_err(failed(&path)),
-            }
-        })
+        let name = name.to_owned();
+        self.run(move |tree, progress| tree.read(&name, progress))
     }
 
     fn list<'a>(&'a self, listing: &'a Listing) -> Answer<'a, Vec<Object>> {
-        Box::pin(async move {
+        let listing = listing.clone();
+        self.run(move |tree, progress| {
             let mut found = Vec::new();
-            self.collect(&listing.folder, listing, &mut found).map(|()| found)
+            list::Walk { root: &tree.root, listing: &listing, progress }
+                .collect(&listing.folder, &mut found)?;
+            tree.require_root().map(|()| found)
         })
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
-        Box::pin(async move {
-            let path = self.root.join(name);
-            match fs::remove_file(&path) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(&path)(error)),
-                _ => {}
-            }
-            // Only an empty folder can be removed.
-            path.parent().filter(|folder| *folder != self.root).map(fs::remove_dir);
-            Ok(())
-        })
+        let name = name.to_owned();
+        self.run(move |tree, progress| tree.remove(&name, progress))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures_util::FutureExt as _;
+    use crate::worker::block_on as done;
+    use std::os::unix::fs::symlink;
 
-    fn done<T>(answer: Answer<'_, T>) -> Result<T, StoreError> {
-        answer.now_or_never().unwrap()
+    #[test]
+    fn a_limit_keeps_the_lowest_names_among_foreign_entries() {
+        let root = std::env::temp_dir().join(format!("detcd-folder-limit-{}", std::process::id()));
+        for empty in 0..1100 {
+            fs::create_dir_all(root.join(format!("log/0-{empty}"))).unwrap();
+        }
+        let folder = Folder::new(root.clone());
+        let names = ["log/a.txt", "log/a/1", "log/a/2", "log/a0/1", "log/b/1"];
+        for name in names {
+            done(folder.put(name, Bytes::new())).unwrap();
+        }
+        for (link, target) in [("loop", "loop"), ("up", ".."), ("dangling", "nowhere")] {
+            symlink(target, root.join("log/a").join(link)).unwrap();
+        }
+        for after in ["", "log/a/1", "log/a/~", "log/b/~"] {
+            for limit in [0, 1, 3, 9] {
+                let listing =
+                    Listing { after: Some(after.into()), limit: Some(limit), ..Listing::all("log") };
+                let listed = done(folder.list(&listing)).unwrap();
+                let expected = names.iter().filter(|name| listing.contains(name)).take(limit);
+                assert!(listed.iter().map(|object| &object.name).eq(expected), "{listing:?}: {listed:?}");
+            }
+        }
+        fs::remove_dir_all(root).unwrap();
     }
 
     #[test]
