@@ -209,3 +209,16 @@ fn a_member_that_cannot_use_its_archive_says_so_and_recovers() {
     archive_in(&directory);
     until("the probe passes", || metric(&member, "probe_failed") == 0.0);
 }
+
+/// A member and a copy of its data directory wrote this encrypted archive at the same time.
+#[test]
+fn an_archive_of_format_2_opens_whole() {
+    let url = concat!(env!("CARGO_MANIFEST_DIR"), "/crates/archive/tests/data/format-2");
+    let key =
+        concat!("--key-file=", env!("CARGO_MANIFEST_DIR"), "/crates/archive-stores/tests/data/keys.txt");
+    let (code, _, warnings) = texts(etcdutl(&["archive", "verify", url, key, "--max-age=0"]));
+    assert!(code == Some(0) && warnings.contains("overlap"), "{warnings}");
+    assert_eq!(stdout_of(etcdutl(&["archive", "list", url, key])).matches("owner ").count(), 2);
+    assert_eq!(restored_keys(url, &[key]), "both original");
+    assert_eq!(restored_keys(url, &[key, "--chain=1798420953442-fe7e97de"]), "both clone");
+}

@@ -52,7 +52,7 @@ impl Deletion {
 }
 
 /// The position of the last deletion with more than half the keys of the largest. If the selection names namespaces, their
-/// deletions have priority. What has been restored since does not count, so a rerun chooses the same deletion.
+/// deletions have priority. Keys restored since do not count, so a rerun chooses the same deletion.
 pub fn choose(deletions: &[Deletion], selection: &Selection) -> Option<usize> {
     let wants_namespace = !selection.namespaces.is_empty() && deletions.iter().any(Deletion::is_namespace);
     let size =

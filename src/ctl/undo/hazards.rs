@@ -1,4 +1,4 @@
-//! What Kubernetes will do with restored objects that an operator may not expect.
+//! Reactions of Kubernetes to restored objects that an operator may not expect.
 use detcd_undo::kubernetes::{Collision, Path, collisions, is_encrypted, is_terminating};
 use detcd_undo::{CallError, Plan, Selection};
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const PAGE_NAMES_MIN: usize = 100;
 const PAGE_NAMES_MAX: usize = 1000;
 
-/// What is known in advance about a server's listings.
+/// Prior knowledge about a server's listings.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Order {
     Sorted,

@@ -45,7 +45,7 @@ fn missing_mount(root: &Path, fstab: &str, mountinfo: impl FnOnce() -> Option<St
 /// Passes if either table is unavailable, as in most containers.
 pub fn require_mounted(root: &Path) -> Result<(), StoreError> {
     let read = |path| fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    match read("/etc/fstab").and_then(|fstab| missing_mount(root, &fstab, || read("/proc/self/mountinfo"))) {
+    match read("/etc/fstab").and_then(|fstab| missing_mount(root, &fstab, detcd_platform::mount_table)) {
         Some(point) => Err(StoreError::Failed(format!(
             "{} is in /etc/fstab but is not mounted: mount it to reach the archive in {}",
             point.display(),

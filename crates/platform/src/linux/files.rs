@@ -97,6 +97,11 @@ fn reserving_for_root(mount: &str) -> Option<Dev> {
     (!options.contains("resuid=")).then_some(makedev(major.parse().ok()?, minor.parse().ok()?))
 }
 
+/// The mounts of this process, in the format of proc_pid_mountinfo(5).
+pub fn mount_table() -> Option<String> {
+    std::fs::read("/proc/self/mountinfo").ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

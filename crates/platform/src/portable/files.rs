@@ -42,3 +42,8 @@ pub fn try_ofd_lock(_: &File) -> io::Result<()> {
 pub fn usable_blocks(stats: &StatVfs, _device: u64) -> u64 {
     stats.f_bavail
 }
+
+/// POSIX has no table of mounts.
+pub fn mount_table() -> Option<String> {
+    None
+}

@@ -125,7 +125,7 @@ impl Cluster for Link<'_> {
     }
 }
 
-/// What [`selection`] means, written without it.
+/// The meaning of [`selection`], written without it.
 fn is_selected(key: &[u8]) -> bool {
     key < b"k20".as_slice() && !key.ends_with(b"7")
 }
