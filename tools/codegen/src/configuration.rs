@@ -184,6 +184,7 @@ const TOPICS: &[(&str, &[&str])] = &[
             "archive-key-file",
             "archive-always",
             "archive-restore",
+            "archive-must-exist",
         ],
     ),
     ("Recordings", &["record", "record-max-bytes", "record-max-age", "record-hashed-values"]),
