@@ -11,6 +11,7 @@ mod host;
 mod key_file;
 mod memory;
 pub mod observation;
+pub mod pods;
 pub mod recording;
 mod retention;
 pub mod span;
@@ -138,6 +139,7 @@ pub struct Settings {
     pub memory_limit: Option<u64>,
     pub observation: Observation,
     pub archive: Option<archive::Archive>,
+    pub pods_file: Option<PathBuf>,
     pub gates: Gates,
     pub unsafe_no_fsync: bool,
 }
@@ -231,6 +233,7 @@ impl Settings {
             memory_mlock: values.switch("memory-mlock"),
             memory_limit: memory::limit(values)?,
             observation: Observation::from_values(values)?,
+            pods_file: Some(values.text("pods-file")).filter(|path| !path.is_empty()).map(PathBuf::from),
             archive: archive::Archive::from_values(values)?,
             gates: Gates::parse(values.text("feature-gates"))?,
             unsafe_no_fsync: values.switch("unsafe-no-fsync"),
@@ -269,6 +272,7 @@ impl Settings {
                 "--election-timeout[{election}ms] is too long, and should be set less than {ELECTION_MS_MAX}ms"
             ));
         }
+        pods::check(self)?;
         self.archive.as_ref().map_or(Ok(()), |archive| archive.check(self))
     }
 

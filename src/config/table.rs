@@ -67,6 +67,7 @@ pub const FLAGS: &[Flag] = flags! {
     "discovery-fallback" OneOf(&["exit", "proxy"]) "exit" "the member always exits if discovery fails; proxy is rejected";
     "force-new-cluster" Switch "false" "force a new one-member cluster from the existing data; unsafe";
     "force-new-cluster-once" Switch "false" "like force-new-cluster, at the first start with this flag only: members that join later stay";
+    "pods-file" Text "" "JSON file that describes the pods of a StatefulSet; members then join, leave and replace lost volumes by themselves";
     "promote-learners" Switch "false" "promote learners automatically once they have caught up";
     "initial-cluster-token" Text "etcd-cluster" "initial cluster token";
     "advertise-client-urls" Urls "http://localhost:2379" "client URLs to advertise to the cluster";

@@ -2,6 +2,7 @@
 mod host;
 pub mod listen;
 mod notices;
+pub mod pods;
 pub mod run;
 
 use crate::{
@@ -19,7 +20,9 @@ use detcd_runtime_tokio::{
 };
 use listen::Listeners;
 use std::{
-    process::{ExitCode, exit},
+    os::unix::process::CommandExt as _,
+    pin::pin,
+    process::{Command, ExitCode, exit},
     sync::Arc,
     time::Duration,
 };
@@ -180,8 +183,16 @@ fn serve(settings: &Settings) -> Result<(), String> {
         let mut signals = Signals::listen().map_err(|error| error.to_string())?;
         let starting = first.spawn(end_blocked_start(Signals::listen().map_err(|error| error.to_string())?));
         let mut hangup = signal(SignalKind::hangup()).map_err(|error| error.to_string())?;
+        let pod = pods::Pod::new(settings, &listeners)?;
+        let start = async {
+            let (settings, start) = match &pod {
+                Some(pod) => pod.wait_for_start(&listeners, &reactors).await?,
+                None => (settings.clone(), pods::Start::default()),
+            };
+            run::start(&settings, &listeners, reactors, &notifier, start).await
+        };
         let member = tokio::select! {
-            started = run::start(settings, &listeners, reactors, &notifier) => started?,
+            started = start => started?,
             // The member may have been waiting for the data directory or for the cluster.
             (number, name) = signals.next() => {
                 tracing::info!(signal = name, "received signal before the start was complete");
@@ -192,9 +203,19 @@ fn serve(settings: &Settings) -> Result<(), String> {
         drop(listeners);
         let node = member.node.clone();
         let reports = first.spawn(notifier.clone().follow(node.clone()));
+        let mut managed = pin!(async { Some(pod.as_ref()?.manage(&node).await) });
         let (number, name) = loop {
             tokio::select! {
-                () = node.wait_for_removal() => {
+                Some(result) = &mut managed, if pod.is_some() => {
+                    tracing::warn!("this pod's member was removed or replaced; starting again");
+                    reports.abort();
+                    return tokio::select! {
+                        biased;
+                        (number, _) = signals.next() => end_by(number),
+                        () = member.stop() => result.and_then(|()| Err(execute_again())),
+                    };
+                }
+                () = node.wait_for_removal(), if pod.is_none() => {
                     let error = "the member has been permanently removed from the cluster";
                     tracing::warn!(error, "server error");
                     // Scripts match etcd's text, so the safer advice is a field.
@@ -224,6 +245,12 @@ fn serve(settings: &Settings) -> Result<(), String> {
         }
         end_by(number)
     })
+}
+
+/// Replaces the process, which frees all locks and sockets. Returns only an error.
+fn execute_again() -> String {
+    let mut args = std::env::args_os();
+    format!("cannot start again: {}", Command::new(args.next().unwrap_or_default()).args(args).exec())
 }
 
 /// Ends the process by a signal that arrives while the start blocks its thread, for example to read a large data directory.

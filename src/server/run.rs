@@ -2,7 +2,7 @@
 use super::{
     host::{self, FILES, Machine, Ports, ended},
     listen::{Listeners, asynchronous, sockets},
-    notices,
+    notices, pods,
 };
 use crate::{
     config::{self, Settings},
@@ -75,19 +75,12 @@ pub async fn start(
     listeners: &Listeners,
     reactors: Arc<Reactors>,
     notifier: &Notifier,
+    pod: pods::Start,
 ) -> Result<Member, String> {
     let folder = &settings.data_dir;
     let certificates = &listeners.certificates;
     let (client_tls, peer_tls) = (certificates.client.as_ref(), certificates.peer.as_ref());
-    // etcd has the same timeout for requests to peers.
-    let wait_max = Duration::from_secs(1) + Duration::from_millis(settings.election_ms);
-    let mut machine = Machine(Dialer {
-        tls: peer_tls.cloned(),
-        read_timeout: settings.raft_read_timeout,
-        write_timeout: settings.raft_write_timeout,
-        source: host::source_address(settings),
-        ..Dialer::from(wait_max)
-    });
+    let mut machine = Machine(dialer(settings, listeners));
     let archive_store = settings.archive.as_ref().map(|archive| archive.store(false)).transpose()?;
     let archive_restore = host::archive_restore(settings)?;
     let flags = host::flags(settings, archive_restore.as_ref());
@@ -122,6 +115,7 @@ pub async fn start(
     let PreparedDataDir { disk, owner, backend } = startup::prepare(files, &machine, flags, lock).await?;
     let (stop, stopping) = stop::stop();
     let (opener, opening) = peer::startup_gate();
+    let opening = opening.with_pods(pod.handler);
     let peer_threads =
         peer::Threads { consensus: reactors.consensus().clone(), serving: reactors.first().clone() };
     let mut peers = Vec::new();
@@ -138,7 +132,7 @@ pub async fn start(
     let settings = found.as_ref().map_or(settings, |found| &found.settings);
     machine.0.server_name = found.as_ref().and_then(|found| found.server_name.clone());
     // The other founders that discovery names are starting too, and do not answer yet.
-    let asks = owner.is_none() && !found.as_ref().is_some_and(|found| found.is_founder);
+    let asks = owner.or(pod.identity).is_none() && !found.as_ref().is_some_and(|found| found.is_founder);
     let joining = asks.then(|| host::joining(settings)).transpose()?;
     if asks && !settings.initial_cluster_is_new {
         notifier.status("Joining the cluster").await;
@@ -149,7 +143,7 @@ pub async fn start(
         admitted = startup::resolve_identity(FILES, &machine, flags, owner, joining.as_ref()) => admitted?,
         () = serve_all(&mut peers) => return Err("the peer port was closed".to_string()),
     };
-    let mut config = settings.core_config(identity)?;
+    let mut config = settings.core_config(identity.or(pod.identity))?;
     config.force_new_cluster = forcing.is_due;
     let (authentication, signer) = settings.authentication()?;
     log_settings(settings, &config, owner.is_some());
@@ -292,6 +286,18 @@ pub async fn start(
         data_dir,
         _backend: backend,
     })
+}
+
+pub(super) fn dialer(settings: &Settings, listeners: &Listeners) -> Dialer {
+    // etcd has the same timeout for requests to peers.
+    let wait_max = Duration::from_secs(1) + Duration::from_millis(settings.election_ms);
+    Dialer {
+        tls: listeners.certificates.peer.clone(),
+        read_timeout: settings.raft_read_timeout,
+        write_timeout: settings.raft_write_timeout,
+        source: host::source_address(settings),
+        ..Dialer::from(wait_max)
+    }
 }
 
 /// Serves the peer sockets on this task until one is closed.

@@ -76,8 +76,14 @@ fn sites(count: usize, folder: &Path) -> Vec<Site> {
 impl Site {
     async fn start(&self) -> Member {
         for _ in 0..500 {
-            match run::start(&self.settings, &self.listeners, self.reactors.clone(), &Notifier::default())
-                .await
+            match run::start(
+                &self.settings,
+                &self.listeners,
+                self.reactors.clone(),
+                &Notifier::default(),
+                Default::default(),
+            )
+            .await
             {
                 Ok(member) => return member,
                 // The tasks of the previous member release its files asynchronously.

@@ -162,6 +162,14 @@ impl<R: Runtime> Node<R> {
     /// Proposes a membership change, and returns the resulting members.
     async fn change_members(&self, change: MemberChange) -> Result<Arc<Vec<Peer>>, ClientError> {
         self.require_admin().await?;
+        self.change_members_as_server(change).await
+    }
+
+    /// A membership change that the server itself has decided, so it needs no user.
+    pub async fn change_members_as_server(
+        &self,
+        change: MemberChange,
+    ) -> Result<Arc<Vec<Peer>>, ClientError> {
         loop {
             let leadership = self.inner.latest_state.leadership();
             let order = AdminRequest::ChangeMembers(change.clone());

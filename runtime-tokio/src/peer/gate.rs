@@ -2,7 +2,7 @@
 //!
 //! Bootstrapping members ask each other whether the cluster already exists. Holding these requests would deadlock the
 //! members until their timeouts, so they fail immediately instead.
-use super::links::Net;
+use super::{links::Net, pods};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::sync::watch;
 
@@ -18,11 +18,15 @@ pub struct GateOpener<F>(watch::Sender<Option<(Net, F)>>);
 
 /// Holds peer requests until the member has started, then provides its `Net` and request handler.
 #[derive(Clone)]
-pub struct StartupGate<F>(watch::Receiver<Option<(Net, F)>>);
+pub struct StartupGate<F> {
+    member: watch::Receiver<Option<(Net, F)>>,
+    /// Its requests are never held.
+    pub(super) pods: Option<pods::Handler>,
+}
 
 pub fn startup_gate<F>() -> (GateOpener<F>, StartupGate<F>) {
     let (sender, receiver) = watch::channel(None);
-    (GateOpener(sender), StartupGate(receiver))
+    (GateOpener(sender), StartupGate { member: receiver, pods: None })
 }
 
 impl<F> GateOpener<F> {
@@ -32,12 +36,16 @@ impl<F> GateOpener<F> {
 }
 
 impl<F: Clone> StartupGate<F> {
+    pub fn with_pods(self, pods: Option<pods::Handler>) -> StartupGate<F> {
+        StartupGate { pods, ..self }
+    }
+
     /// Waits until the member has started; `None` if start-up failed. A bootstrapping peer's request gets `None`
     /// instead of waiting.
     pub(super) async fn wait(mut self, headers: &HeaderMap) -> Option<(Net, F)> {
         if headers.contains_key(BOOTSTRAP_HEADER) {
-            return self.0.borrow().clone();
+            return self.member.borrow().clone();
         }
-        self.0.wait_for(Option::is_some).await.ok()?.clone()
+        self.member.wait_for(Option::is_some).await.ok()?.clone()
     }
 }

@@ -10,6 +10,7 @@
 //! | `POST /raft/snapshot/from/<byte>-<digest>` | the sender | like `POST /raft/snapshot`, with the rest of the database |
 //! | `GET /version`, `POST /leases`, `/leases/internal`, `/members/promote/<id>`, `/members/hashkv`, `/downgrade/enabled` | any member | non-Raft requests |
 //! | `POST /leases/batch` | a follower | a batch of lease renewals |
+//! | `POST /pods` | members with `--pods-file`, and `etcdutl pods` | the status of a pod, a new size, a snapshot to restore |
 //! | `GET /members`, `/version` | a member that joins or bootstraps a cluster | the member list, the versions |
 //!
 //! The `draft`, `from` and `batch` paths are detcd extensions, to which etcd responds with 404. The sender then falls
@@ -29,6 +30,7 @@ pub mod headers;
 mod links;
 mod members;
 mod placement;
+pub mod pods;
 mod post;
 mod probe;
 mod renewals;

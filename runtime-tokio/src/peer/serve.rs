@@ -8,6 +8,7 @@ use super::{
     links::Net,
     members,
     placement::ThreadPlacement,
+    pods,
     post::REMOVED_SENDER_ERROR,
     renewals, snapshot_receive, snapshot_send,
     version::VersionJson,
@@ -65,6 +66,10 @@ pub(super) async fn serve_connection(
                 return Ok(response.map(Either::Left));
             }
             placement.move_to_thread_for(request.uri().path()).await;
+            if let Some(handler) = gate.pods.as_ref().filter(|_| request.uri().path() == pods::PATH) {
+                let _request = slot.begin_request(false);
+                return Ok(pods::serve(handler, request).await.map(Either::Left));
+            }
             Ok::<_, Infallible>(match gate.wait(request.headers()).await {
                 Some((net, handler)) => {
                     let is_raft_path = super::accept::is_raft_path(request.uri().path());

@@ -7,6 +7,7 @@ mod import;
 pub(super) mod keys;
 mod lock;
 mod migrate;
+mod pods;
 mod restore;
 mod salvage;
 mod snapshot;
@@ -57,6 +58,8 @@ enum Command {
     Archive(archive::ArchiveCommand),
     #[command(subcommand)]
     Keys(keys::KeysCommand),
+    #[command(subcommand)]
+    Pods(pods::PodsCommand),
     Import(import::ImportArgs),
     Salvage(salvage::SalvageArgs),
     Migrate(migrate::MigrateArgs),
@@ -89,6 +92,7 @@ pub fn etcdutl(args: Vec<OsString>) -> ExitCode {
         Some(Command::Hashkv(args)) => format().and_then(|format| args.run(format, utl.timeout)),
         Some(Command::Archive(command)) => format().and_then(|format| command.run(format)),
         Some(Command::Keys(command)) => format().and_then(|format| command.run(format)),
+        Some(Command::Pods(command)) => command.run(),
         Some(Command::Import(args)) => args.run(),
         Some(Command::Salvage(args)) => args.run(),
         Some(Command::Migrate(args)) => args.run(utl.timeout),

@@ -27,6 +27,7 @@ const TOPICS: &[(&str, &[&str])] = &[
             "initial-cluster-token",
             "strict-reconfig-check",
             "max-learners",
+            "pods-file",
             "promote-learners",
             "force-new-cluster",
             "force-new-cluster-once",

@@ -75,6 +75,14 @@ const RULES: &[Rule] = &[
         never_in_tests: RUNTIMES,
     },
     Rule {
+        package: "detcd-pods",
+        all_features: true,
+        may_declare: Some(&["serde"]),
+        never_declares: &[],
+        never: &["hyper", "rand", "getrandom", "log", "tracing"],
+        never_in_tests: RUNTIMES,
+    },
+    Rule {
         package: "detcd-undo",
         all_features: true,
         may_declare: Some(&["detcd-core", "detcd-proto", "bytes", "prost", "serde", "serde_json"]),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use detcd_archive::changes::{self, Found};
-use detcd_archive::restore::{Request, Target, restore};
+use detcd_archive::restore::{Request, Restored, Target, restore};
 use detcd_archive::{ChainId, Error, Store};
 use detcd_core::ClusterId;
 use detcd_undo::deletions::{Deletion, Finder};
@@ -53,9 +53,15 @@ impl History {
         Ok(History { store: source.open()?, source, chain: args.chain })
     }
 
-    pub async fn load(&self, target: Target) -> Result<Loaded, Exit> {
-        let request =
-            Request { target, cluster: self.source.cluster, chain: self.chain, ..Default::default() };
+    /// The state, and the warnings about it.
+    pub async fn restore(&self, target: Target) -> Result<(Restored, Vec<String>), Exit> {
+        let request = Request {
+            target,
+            cluster: self.source.cluster,
+            chain: self.chain,
+            now: coverage::now(),
+            ..Default::default()
+        };
         let mut scratch = files::scratch(&std::env::temp_dir()).map_err(Exit::error)?;
         let restored = restore(&*self.store, request, &mut *scratch).await.map_err(|error| match error {
             // The usual advice names `--entry`, which these commands lack.
@@ -64,8 +70,14 @@ impl History {
             }
             error => self.source.explain(error),
         })?;
+        let warnings = warnings(target, &restored);
+        Ok((restored, warnings))
+    }
+
+    pub async fn load(&self, target: Target) -> Result<Loaded, Exit> {
+        let (restored, warnings) = self.restore(target).await?;
         Ok(Loaded {
-            warnings: warnings(target, &restored),
+            warnings,
             archived: Some((restored.chain, restored.point.time)),
             state: State { view: restored.view, revision: restored.point.revision },
         })

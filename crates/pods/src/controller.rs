@@ -1,0 +1,262 @@
+//! One pod's decisions.
+use crate::{Member, Pods, Running, Spec, State, Status, jobs};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// An announced size overrides the spec for so long. The kubelet takes up to two minutes to update the spec.
+const ANNOUNCED_SIZE_MS: u64 = 180_000;
+/// Healthy members are removed only for so long after an announcement, while its sender still waits for that.
+const RESIZING_MS: u64 = 5_000;
+/// A pod counts as gone after so long without a response.
+const SILENCE_MS: u64 = 30_000;
+/// A member counts as removed when leaders have omitted it for so long. A deposed leader steps down sooner.
+const OMISSION_MS: u64 = 15_000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    Idle,
+    /// Nothing can be done safely, for this reason.
+    Wait(String),
+    /// Start a new cluster of this pod alone, with new IDs.
+    Found,
+    /// Start as the learner that was added for this pod's candidate.
+    Join {
+        id: u64,
+        cluster: u64,
+        generation: u64,
+    },
+    /// Start on the pod's data.
+    Start,
+    /// Stop, and become the seed of the spec's generation. The next start forces a new cluster.
+    Survive,
+    /// Stop, and move the data aside.
+    Retire(Retirement),
+    AddLearner {
+        id: u64,
+        ordinal: u8,
+    },
+    Promote(u64),
+    Remove(u64),
+    TransferLeadership(u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Retirement {
+    /// The cluster has removed the member, and has all its data.
+    Removed,
+    /// A restore or another cluster has taken the place of the data.
+    Replaced,
+}
+
+#[derive(Clone, Debug)]
+pub struct Controller {
+    ordinal: u8,
+    /// The last announced size, and the time of the announcement.
+    announced: Option<(u8, u64)>,
+    /// By member ID.
+    silent_since: BTreeMap<u64, u64>,
+    omitted_since: Option<u64>,
+}
+
+impl Controller {
+    pub fn new(ordinal: u8) -> Controller {
+        Controller { ordinal, announced: None, silent_since: BTreeMap::new(), omitted_since: None }
+    }
+
+    pub fn announce(&mut self, replicas: u8, now: u64) {
+        self.announced = Some((replicas, now));
+    }
+
+    /// The number of pods to poll for the next decision.
+    pub fn pods_to_poll(&self, spec: &Spec, me: &Status, now: u64) -> u8 {
+        self.size(spec, now).max(spec.replicas).max(me.extent())
+    }
+
+    fn size(&self, spec: &Spec, now: u64) -> u8 {
+        self.announced.filter(|(_, at)| now < at + ANNOUNCED_SIZE_MS).map_or(spec.replicas, |(size, _)| size)
+    }
+
+    /// `pods` includes this pod, whose status must have been taken *before* the other pods were polled. A member that
+    /// it lists has then lost its data for good if its pod offers another candidate.
+    pub fn decide(&mut self, spec: &Spec, pods: &Pods, now: u64) -> Action {
+        let me = &pods[&self.ordinal];
+        let is_silent = |member: &&Member| member.ordinal.is_some_and(|ordinal| !pods.contains_key(&ordinal));
+        let since = |member: &Member| (member.id, self.silent_since.get(&member.id).copied().unwrap_or(now));
+        self.silent_since = me.members().iter().filter(is_silent).map(since).collect();
+        match &me.state {
+            State::Empty { candidate, .. } => self.without_data(spec, pods, *candidate),
+            State::Seed => {
+                let outdated =
+                    pods.iter().find(|(_, pod)| pod.running().is_some() && pod.generation < me.generation);
+                // After a rollback of the spec, the other pods never stop, and the restore is called off.
+                match outdated {
+                    Some((_, pod))
+                        if spec.generation < me.generation
+                            && pod.running().is_some_and(|pod| pod.leader.is_some()) =>
+                    {
+                        Action::Retire(Retirement::Removed)
+                    }
+                    Some((ordinal, _)) if spec.generation == me.generation => {
+                        Action::Wait(format!("pod {ordinal} still runs the state before the restore"))
+                    }
+                    _ => Action::Start,
+                }
+            }
+            State::Starting | State::Unmanaged { .. } => Action::Start,
+            State::Running(running) => {
+                self.for_restore(spec, pods).unwrap_or_else(|| self.as_member(spec, pods, running, now))
+            }
+        }
+    }
+
+    fn without_data(&self, spec: &Spec, pods: &Pods, id: u64) -> Action {
+        for pod in pods.values() {
+            if let Some(running) =
+                pod.running().filter(|pod| pod.members.iter().any(|member| member.id == id))
+            {
+                return Action::Join { id, cluster: running.cluster, generation: pod.generation };
+            }
+        }
+        let find = |holds: fn(&State) -> bool| {
+            pods.iter().find(|(_, pod)| holds(&pod.state)).map(|(ordinal, _)| ordinal)
+        };
+        Action::Wait(if let Some((leader, pod)) = pods.iter().find(|(_, pod)| pod.leading().is_some()) {
+            let reason = pod.waits_for.as_deref().unwrap_or("it adds one pod at a time");
+            format!("the leader, pod {leader}, has not added this pod yet: {reason}")
+        } else if let Some(old) = find(|state| matches!(state, State::Unmanaged { .. })) {
+            format!("pod {old} does not manage members: delete the pods of the old version, one at a time")
+        } else if let Some(starting) = find(|state| matches!(state, State::Seed | State::Starting)) {
+            format!("pod {starting} is starting")
+        } else if pods.values().any(|pod| pod.running().is_some()) {
+            without_leader(spec, pods)
+        } else if let Some(silent) = (0..spec.replicas).find(|ordinal| !pods.contains_key(ordinal)) {
+            format!("pod {silent} does not respond, and may have data")
+        } else if spec.generation > 0 {
+            "no pod has data, and a restore is set; if its job has ended, raise restore.generation".to_owned()
+        } else if let Some(pod) = find(|state| matches!(state, State::Empty { has_retired_data: true, .. })) {
+            format!(
+                "no pod has current data, but pod {pod} was a member: restore a backup, or delete all claims to start empty"
+            )
+        } else if self.ordinal > 0 {
+            "pod 0 has not founded the cluster yet".to_owned()
+        } else {
+            return Action::Found;
+        })
+    }
+
+    fn for_restore(&self, spec: &Spec, pods: &Pods) -> Option<Action> {
+        if pods[&self.ordinal].generation >= spec.generation {
+            return None;
+        }
+        // An old claim may have any generation, so only the generation that the operator asks for counts.
+        let is_restored = |pod: &Status| {
+            pod.generation == spec.generation && (pod.state == State::Seed || pod.leading().is_some())
+        };
+        if pods.values().any(is_restored) {
+            return Some(Action::Retire(Retirement::Replaced));
+        }
+        match jobs::restore(spec.replicas, spec.generation, pods) {
+            _ if spec.survivor != Some(self.ordinal) => None,
+            Ok(is_due) => is_due.then_some(Action::Survive),
+            Err(reason) => Some(Action::Wait(reason)),
+        }
+    }
+
+    fn as_member(&mut self, spec: &Spec, pods: &Pods, me: &Running, now: u64) -> Action {
+        let omitted_since = self.omitted_since.take().unwrap_or(now);
+        let leaders = || pods.iter().filter_map(|(ordinal, pod)| Some((ordinal, pod.leading()?)));
+        let (own, foreign): (Vec<_>, Vec<_>) =
+            leaders().partition(|(_, leader)| leader.cluster == me.cluster);
+        let two_clusters = |other| {
+            Action::Wait(format!(
+                "pod {other} leads another cluster: delete the claims and pods of the cluster that you do not want"
+            ))
+        };
+        let retirement = match (me.leader, own.is_empty(), foreign.first()) {
+            (Some(_), _, Some((other, _))) => return two_clusters(other),
+            (Some(leader), ..) if leader == me.id => return self.as_leader(spec, pods, me, now),
+            (Some(_), ..) => return Action::Idle,
+            (None, true, None) => return Action::Wait(without_leader(spec, pods)),
+            (None, true, Some((other, leader))) => {
+                // That cluster was founded with this pod in mind, so this pod's data may be the only true data.
+                if leader.members.iter().any(|member| member.ordinal == Some(self.ordinal)) {
+                    return two_clusters(other);
+                }
+                Retirement::Replaced
+            }
+            (None, false, _) => {
+                if own.iter().flat_map(|(_, leader)| &leader.members).any(|member| member.id == me.id) {
+                    return Action::Idle;
+                }
+                Retirement::Removed
+            }
+        };
+        self.omitted_since = Some(omitted_since);
+        if now >= omitted_since + OMISSION_MS { Action::Retire(retirement) } else { Action::Idle }
+    }
+
+    /// Changes that raise the fault tolerance come first.
+    fn as_leader(&self, spec: &Spec, pods: &Pods, me: &Running, now: u64) -> Action {
+        let size = self.size(spec, now).max(1);
+        let is_resizing = self.announced.is_some_and(|(_, at)| now < at + RESIZING_MS);
+        let members: BTreeMap<u8, Member> =
+            me.members.iter().filter_map(|member| Some((member.ordinal?, *member))).collect();
+        let is_healthy = |ordinal: &u8, member: &Member| {
+            let running = pods.get(ordinal).and_then(Status::running);
+            running.is_some_and(|running| running.id == member.id && running.leader == me.leader)
+        };
+        let joiner = pods.range(..size).find_map(|(&ordinal, pod)| {
+            pod.candidate()
+                .filter(|_| !members.contains_key(&ordinal))
+                .map(|id| Action::AddLearner { id, ordinal })
+        });
+        for (ordinal, member) in &members {
+            let has_lost_data =
+                pods.get(ordinal).and_then(Status::candidate).is_some_and(|id| id != member.id);
+            let is_gone = self.silent_since.get(&member.id).is_some_and(|since| now >= since + SILENCE_MS);
+            let is_dispensable =
+                is_gone || is_resizing && (member.is_learner || !is_healthy(ordinal, member));
+            let blocks_joiner = member.is_learner && is_gone && joiner.is_some();
+            if has_lost_data || blocks_joiner || *ordinal >= size && is_dispensable {
+                return Action::Remove(member.id);
+            }
+        }
+        if let Some((ordinal, learner)) = members.iter().find(|(_, member)| member.is_learner) {
+            if is_healthy(ordinal, learner) {
+                return Action::Promote(learner.id);
+            }
+            return Action::Wait(format!("pod {ordinal} is joining"));
+        }
+        if joiner.is_some() || !is_resizing || members.range(size..).next().is_none() {
+            return joiner.unwrap_or(Action::Idle);
+        }
+        let is_unfit = |ordinal: &u8| !members.get(ordinal).is_some_and(|member| is_healthy(ordinal, member));
+        if let Some(unfit) = (0..size).find(is_unfit) {
+            return Action::Wait(format!(
+                "pod {unfit} would stay, and is no healthy member: repair it before you scale down"
+            ));
+        }
+        match members.range(size..).rfind(|(_, member)| member.id != me.id) {
+            Some((_, surplus)) => Action::Remove(surplus.id),
+            None => Action::TransferLeadership(members[&0].id),
+        }
+    }
+}
+
+/// The advice for a cluster in which no pod leads.
+fn without_leader(spec: &Spec, pods: &Pods) -> String {
+    let running =
+        pods.iter().filter_map(|(ordinal, pod)| Some((pod.generation, pod.running()?.revision, ordinal)));
+    let (generation, revision, survivor) = running.max().unwrap_or((0, 0, &0));
+    let (extent, next) = (pods.get(survivor).map_or(0, Status::extent), spec.generation.max(generation) + 1);
+    if extent > spec.replicas {
+        return format!(
+            "the cluster has no leader, and has members beyond the {} pods: set replicas={extent}",
+            spec.replicas
+        );
+    }
+    format!(
+        "the cluster has no leader. If a majority of the volumes is lost, set restore.generation={next} and \
+         restore.survivor={survivor} to continue from revision {revision}, or restore a backup"
+    )
+}
