@@ -33,6 +33,7 @@ mod memory;
 mod observing;
 mod peer_names;
 mod planned_stop;
+mod pods;
 mod protocols;
 mod proxy;
 mod recording;
