@@ -14,7 +14,7 @@ failures=0
 
 fail() { echo "FAIL $*" >&2; failures=$((failures + 1)); }
 render() { # arguments of helm
-  if ! helm template etcd "$chart" --namespace default "$@" >"$folder/manifests" 2>"$folder/errors"; then
+  if ! helm template "${release:-etcd}" "$chart" --namespace default "$@" >"$folder/manifests" 2>"$folder/errors"; then
     cat "$folder/errors" >>"$folder/manifests"
     return 1
   fi
@@ -24,7 +24,7 @@ has() { # text, with any spaces at the ends of lines, in the manifests; argument
   local text=$1
   shift
   render "$@" || fail "helm template $*: $(cat "$folder/errors")"
-  tr -s ' \n' ' ' <"$folder/manifests" | grep --quiet --fixed-strings -- "$text" || fail "helm template $* has no '$text'"
+  tr -s ' \n' ' ' <"$folder/manifests" | grep --fixed-strings -- "$text" >/dev/null || fail "helm template $* has no '$text'"
 }
 lacks() { ! grep --quiet --fixed-strings -- "$1" "$folder/manifests" || fail "the manifests have '$1'"; }
 refuses() { # text of the error; arguments of helm
@@ -117,11 +117,89 @@ lacks 'kind: PersistentVolumeClaim'
 has 'kind: StatefulSet' --set podDisruptionBudget.enabled=false
 lacks 'kind: PodDisruptionBudget'
 
+# The schema
+for typo in replicaCount storage.sise restore.archive.tme resources.limit auth.password; do
+  refuses "${typo##*.}" --set "$typo=5"
+done
+refuses image --set image.tag=x
+refuses replicas --set replicas=-1
+has 'replicas: 5' --set-string replicas=5 --set global.team=a,enabled=true,podDisruptionBudget.maxUnavailable=34%
+has 'kind: StatefulSet' --set config=null,resources=null,tls=null,monitoring=null,storage.className=null
+
+# Membership
+has '{"generation":0,"peerURL":"http://etcd-{ordinal}.etcd-members.default.svc:2380","replicas":5,"survivor":null}' --set replicas=5
+lacks 'component: join'
+has 'pods-file: /etc/etcd/config/pods.json' --set replicas=1,config.archive-restore=false
+has 'pre-upgrade,pre-rollback' --set serviceAccount.create=true --show-only templates/resize.yaml
+lacks serviceAccountName
+has 'replicas: 0' --set replicas=0
+lacks resize
+for manual in membership.managed=false image=registry:5000/detcd:v0.1.0 image=detcd/etcd:3.7.1-detcd.0.1.0 config.archive-restore=true \
+  config.wal-dir=/wal config.discovery-srv=example.com 'extraArgs={--force-new-cluster}'; do
+  has 'name: etcd-3-join-' --set "replicas=4,$manual"
+  lacks pods.json
+  lacks resize
+done
+refuses 'initialReplicas is larger' --set replicas=1,membership.managed=false
+
+# Restore
+snapshot=restore.generation=1,restore.snapshot.file=a.db
+archive=restore.generation=1,restore.archive.url=s3://backups/prod
+survivor=restore.generation=1,restore.survivor=0
+has 'claimName: "etcd-snapshots"' --set $snapshot
+has 'initContainers: - name: restore' --set $snapshot,auth.secret=root
+has '- s3://backups/prod - --key-file=/etc/etcd/archive/key - --revision=12345678901' \
+  --set $archive,archive.keySecret=age --set-json restore.archive.revision=12345678901
+lacks archive-key-file
+has '- s3://b/p - --archive-cacert=/ca - --time=2026-12-21 10:15' --values "$folder/values.yaml" \
+  --set 'archive.url=s3://b/p,config.archive-cacert=/ca,restore.generation=1,restore.archive.time=2026-12-21 10:15'
+has '"survivor":0' --set $survivor
+lacks 'component: restore'
+refuses 'but has none' --set restore.generation=1
+refuses 'but has snapshot and survivor' --set $snapshot,$survivor
+refuses 'needs restore.generation' --set restore.survivor=0
+refuses 'less than replicas' --set $survivor,restore.survivor=3
+refuses 'needs restore.snapshot.file' --set restore.generation=1,restore.snapshot.claim=a
+refuses 'needs managed membership, but wal-dir is set' --set $snapshot,config.wal-dir=/wal
+
+# Scaling and restoring restart no pod; a change between managed and manual membership does.
+pod_template() { render --show-only templates/statefulset.yaml "$@" && sed -n '/^  template:/,$p' "$folder/manifests"; }
+template=$(pod_template)
+for values in replicas=1 replicas=5 $snapshot $archive $survivor auth.secret=root; do
+  [[ $(pod_template --set "$values") == "$template" ]] || fail "$values changes the pod template"
+done
+[[ $(pod_template --set membership.managed=false) != "$template" ]] || fail "membership.managed restarts no pod"
+
+# Root password and NetworkPolicy
+for file in snapshots test; do
+  has 'name: "root", key: "pw"' --set auth.secret=root,auth.key=pw,snapshots.schedule=@daily --show-only "templates/$file.yaml"
+done
+has 'value: backup:pw' --show-only templates/snapshots.yaml \
+  --set 'auth.secret=root,snapshots.schedule=@daily,snapshots.extraEnv[0].name=ETCDCTL_USER,snapshots.extraEnv[0].value=backup:pw'
+lacks ETCDCTL_PASSWORD
+has '[{ port: 2379 }] from: [{"podSelector":{}}]' --set networkPolicy.enabled=true
+
+# Every job has resources, the labels that the NetworkPolicy admits, and a valid name.
+count() { grep --count --extended-regexp -- "$1" "$folder/manifests"; }
+for values in $snapshot membership.managed=false; do
+  for length in 37 47 53; do
+    release=$(printf "a%0$((length - 1))d" 0) has 'kind: Job' --values "$folder/values.yaml" --set "auth.secret=root,$values"
+    awk '/^kind:/ { limit = /StatefulSet|CronJob/ ? 52 : 63 } /^  name:/ && length($2) > limit { print; exit 1 }' "$folder/manifests" ||
+      fail "a name is too long for a release name of $length characters"
+  done
+  # The two claims have resources, too.
+  (($(count '^ +image:') + 2 == $(count '^ +resources:'))) || fail "$values: a container has no resources"
+  (($(count restartPolicy) == $(count 'name: etcd-job'))) || fail "$values: a job lacks its labels"
+done
+longest=$(printf 'a%046d' 0)
+release=$longest has "serviceName: $longest-etcd-members"
+
 # The script of the snapshots
 mkdir "$folder/snapshots"
 touch "$folder/snapshots/"{2025-01-0{1,2,3}T00-00-00Z.db,other}
 echo data >"$folder/snapshots/new"
-sh "$chart/files/keep-snapshots.sh" "$folder/snapshots" 2
+sh "$chart/files/keep-snapshots.sh" "$folder/snapshots" 2 >"$folder/names"
+[[ $(head -n 1 "$folder/names") == 2025-01-03T00-00-00Z.db ]] || fail "listed snapshots: $(cat "$folder/names")"
 kept=$(cd "$folder/snapshots" && echo *)
 [[ $kept == "2025-01-03T00-00-00Z.db "*"Z.db other" && $(wc -w <<<"$kept") == 3 ]] || fail "kept snapshots: $kept"
 
@@ -130,7 +208,7 @@ render
 cp "$folder/manifests" "$folder/expected"
 render --set extraArgs=null,snapshots=null,podDisruptionBudget=null,serviceAccount=null,priorityClassName=null,affinity=null \
   --set topologySpreadConstraints=null,podLabels=null,podSecurityContext=null,securityContext=null,extraEnv=null \
-  --set extraVolumes=null,extraVolumeMounts=null,archive=null
+  --set extraVolumes=null,extraVolumeMounts=null,archive=null,membership=null,restore=null,auth=null,networkPolicy=null,jobs=null
 diff "$folder/expected" "$folder/manifests" >&2 || fail "values that an older chart lacks"
 
 ((failures == 0)) && echo "chart: ok"

@@ -2,9 +2,12 @@
 image: detcd:v0.2.0
 imagePullSecrets: []
 
-# New members join one at a time, through `etcdctl member add`. Remove a member before scaling down: see README.md.
+# The number of members. Change it with Helm, not with `kubectl scale`.
 replicas: 3
-# Cluster size at bootstrap. Never change it; use 1 to bootstrap a single member.
+membership:
+  # The pods add, remove and replace members themselves. README.md lists settings that also turn this off.
+  managed: true
+# Only for manual membership: the cluster size at bootstrap, which must never change.
 initialReplicas: 3
 
 storage:
@@ -28,6 +31,20 @@ tls:
   # A Secret with ca.crt, tls.crt and tls.key (cert-manager's layout), for client and peer TLS. README.md lists the
   # required SANs. Empty: no TLS.
   secret: ""
+
+auth:
+  # A Secret with the password of the user root. A job creates that user and enables authentication. Empty: no job.
+  secret: ""
+  # The Secret's entry.
+  key: password
+
+# Restricts ingress. Only the members and the chart's jobs reach the peer port.
+networkPolicy:
+  enabled: false
+  # `from` entries for the client port. Empty: all pods in the release's namespace.
+  clients: []
+  # `from` entries for the metrics port. Empty: all pods in all namespaces.
+  metrics: []
 
 # For the Prometheus operator and the Grafana sidecar.
 monitoring:
@@ -59,6 +76,33 @@ snapshots:
   extraEnv: []
   # Any image with a shell, to name and prune snapshots.
   shellImage: busybox:1.37
+
+# Replaces the cluster's data from one of snapshot, archive and survivor: see README.md.
+restore:
+  # A restore happens once, when this number exceeds that of every earlier restore. 0: none.
+  generation: 0
+  snapshot:
+    # A path within the volume, such as 2026-12-21T06-00-00Z.db.
+    file: ""
+    # Empty: the volume of the scheduled snapshots.
+    claim: ""
+  # Uses archive.secret and archive.keySecret. With `url` alone: the latest state.
+  archive:
+    # Empty: archive.url.
+    url: ""
+    # Such as "2026-12-21T10:15:00Z".
+    time: ""
+    revision: ""
+    # Quoted IDs, if the archive has several clusters or chains.
+    cluster: ""
+    chain: ""
+  # After a lost majority: the ordinal of the pod whose data becomes the cluster.
+  survivor: ""
+
+jobs:
+  # For all jobs and the test. Empty: requests of 10m and 32Mi, and the members' CPU and memory limits, with
+  # 256Mi of memory for jobs other than snapshots and restore.
+  resources: {}
 
 # Node drains evict one member at a time.
 podDisruptionBudget:

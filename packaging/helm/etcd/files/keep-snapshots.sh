@@ -13,3 +13,5 @@ while [ $# -gt "$keep" ]; do
     rm -- "$1"
     shift
 done
+# The job's log is the place to look up a name for restore.snapshot.file.
+printf '%s\n' "$@"

@@ -1,6 +1,21 @@
-{{/* The name of all objects: that of the release, which ends in "etcd" if it does not contain it. */}}
+{{/* Joins (name, suffix, maximum length). If the result is too long, a hash replaces the end of the name. */}}
+{{- define "etcd.fit" -}}
+{{- $name := first . }}
+{{- $suffix := index . 1 }}
+{{- $room := sub (last .) (len $suffix) }}
+{{- if gt (len $name) $room }}
+{{- $name = printf "%s-%s" (trunc (int (sub $room 7)) $name | trimAll "-.") (sha256sum $name | trunc 6) }}
+{{- end }}
+{{- $name }}{{ $suffix }}
+{{- end }}
+
+{{/* The name of all objects: that of the release, which ends in "etcd" if it does not contain it. A StatefulSet puts its name
+     and a hash of up to 10 characters into a label, which leaves 52. A longer name that has pods stays, because of its claims. */}}
 {{- define "etcd.name" -}}
-{{- if contains "etcd" .Release.Name }}{{ .Release.Name }}{{ else }}{{ .Release.Name }}-etcd{{ end }}
+{{- $name := ternary .Release.Name (printf "%s-etcd" .Release.Name) (contains "etcd" .Release.Name) }}
+{{- $running := false }}
+{{- if gt (len $name) 52 }}{{ $running = lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "replicas" 0 }}{{ end }}
+{{- if $running }}{{ $name }}{{ else }}{{ include "etcd.fit" (list $name "" 52) }}{{ end }}
 {{- end }}
 
 {{- define "etcd.selector" -}}
@@ -15,7 +30,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
 {{- define "etcd.scheme" -}}
-{{ if .Values.tls.secret }}https{{ else }}http{{ end }}
+{{ if (.Values.tls).secret }}https{{ else }}http{{ end }}
+{{- end }}
+
+{{- define "etcd.serviceURL" -}}
+{{ include "etcd.scheme" . }}://{{ include "etcd.name" . }}.{{ .Release.Namespace }}.svc:2379
 {{- end }}
 
 {{/* The URL of member .member at port .port. */}}
@@ -73,7 +92,7 @@ serviceAccountName: {{ .name | default (include "etcd.name" $) }}
 
 {{/* The certificate for containers that run etcdctl: variables, mount and volume. */}}
 {{- define "etcd.tlsEnv" -}}
-{{- if .Values.tls.secret -}}
+{{- if (.Values.tls).secret -}}
 - { name: ETCDCTL_CACERT, value: /etc/etcd/tls/ca.crt }
 - { name: ETCDCTL_CERT, value: /etc/etcd/tls/tls.crt }
 - { name: ETCDCTL_KEY, value: /etc/etcd/tls/tls.key }
@@ -81,14 +100,39 @@ serviceAccountName: {{ .name | default (include "etcd.name" $) }}
 {{- end }}
 
 {{- define "etcd.tlsMount" -}}
-{{- if .Values.tls.secret -}}
+{{- if (.Values.tls).secret -}}
 - { name: tls, mountPath: /etc/etcd/tls, readOnly: true }
 {{- end }}
 {{- end }}
 
 {{- define "etcd.tlsVolume" -}}
-{{- if .Values.tls.secret -}}
+{{- if (.Values.tls).secret -}}
 - name: tls
   secret: { secretName: {{ .Values.tls.secret }}, defaultMode: 0440 }
 {{- end }}
+{{- end }}
+
+{{/* The archive's credentials and key. */}}
+{{- define "etcd.archiveEnvFrom" -}}
+{{- with (.Values.archive).secret -}}
+envFrom:
+  - secretRef: { name: {{ . | quote }} }
+{{- end }}
+{{- end }}
+
+{{- define "etcd.archiveKeyMount" -}}
+{{- if (.Values.archive).keySecret -}}
+- { name: archive-key, mountPath: /etc/etcd/archive, readOnly: true }
+{{- end }}
+{{- end }}
+
+{{- define "etcd.archiveKeyVolume" -}}
+{{- with (.Values.archive).keySecret -}}
+- name: archive-key
+  secret: { secretName: {{ . | quote }}, items: [{ key: key, path: key }] }
+{{- end }}
+{{- end }}
+
+{{- define "etcd.snapshotClaim" -}}
+{{ (.Values.snapshots).existingClaim | default (printf "%s-snapshots" (include "etcd.name" .)) }}
 {{- end }}

@@ -21,9 +21,9 @@
 
 {{/* The resources of a member, with a limit of memory unless there is one. */}}
 {{- define "etcd.resources" -}}
-{{- $resources := deepCopy .Values.resources }}
+{{- $resources := deepCopy (.Values.resources | default dict) }}
 {{- $quota := include "etcd.quota" . | int64 }}
-{{- $limit := dig "limits" "memory" "" $resources }}
+{{- $limit := ($resources.limits).memory }}
 {{- if not $limit }}
 {{- if and $quota (hasKey $resources "limits") }}
 {{- $memory := div (include "etcd.memory" . | int64) 1048576 | printf "%dMi" }}
@@ -35,7 +35,7 @@
 
 {{/* Empty if the limit of memory suits the quota. */}}
 {{- define "etcd.memoryWarning" -}}
-{{- $limit := dig "limits" "memory" "" .Values.resources }}
+{{- $limit := ((.Values.resources).limits).memory }}
 {{- $memory := include "etcd.memory" . | int64 }}
 {{- if and $limit (lt (include "etcd.bytes" $limit | int64) $memory) -}}
 A full quota of small values needs a memory limit of {{ div $memory 1048576 }}Mi. With {{ $limit }}, NOSPACE can come before the quota is full.

@@ -1,5 +1,8 @@
 {{- $initial := int .Values.initialReplicas }}
-{{- if gt $initial (int .Values.replicas) }}
+{{- $managed := not (include "etcd.unmanaged" .) }}
+{{- if $managed }}
+{{- $initial = min $initial .Values.replicas }}
+{{- else if gt $initial (int .Values.replicas) }}
 {{- fail "initialReplicas is larger than replicas: set initialReplicas=1 for a cluster that begins with one member" }}
 {{- end }}
 {{- $name := include "etcd.name" . }}
@@ -10,6 +13,11 @@ metadata:
   name: {{ $name }}
   labels: {{- include "etcd.labels" . | nindent 4 }}
 data:
+  {{- /* Zero replicas stop the cluster, and must not shrink it. */}}
+  {{- if and $managed (int .Values.replicas) }}
+  pods.json: |
+    {{ include "etcd.podsFile" . }}
+  {{- end }}
   {{- range $member := until (int .Values.replicas) }}
   {{- $cluster := list }}
   {{- /* To join, a member must list the cluster exactly. */}}
@@ -31,7 +39,8 @@ data:
       "listen-peer-urls" (printf "%s://0.0.0.0:2380" $scheme)
       "listen-client-urls" (printf "%s://0.0.0.0:2379" $scheme)
       "listen-metrics-urls" "http://0.0.0.0:2381" }}
-  {{- if $.Values.tls.secret }}
+  {{- if $managed }}{{ $_ := set $config "pods-file" "/etc/etcd/config/pods.json" }}{{ end }}
+  {{- if ($.Values.tls).secret }}
   {{- $files := dict
       "cert-file" "/etc/etcd/tls/tls.crt"
       "key-file" "/etc/etcd/tls/tls.key"

@@ -4,7 +4,7 @@
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: {{ $name }}-snapshots
+  name: {{ include "etcd.fit" (list $name "-snapshots" 52) }}
   labels: {{- include "etcd.labels" $ | nindent 4 }}
 spec:
   schedule: {{ .schedule | quote }}
@@ -14,7 +14,9 @@ spec:
       backoffLimit: 2
       template:
         metadata:
-          labels: { app.kubernetes.io/component: snapshots }
+          labels:
+            app.kubernetes.io/component: snapshots
+            {{- include "etcd.jobSelector" $ | nindent 12 }}
         spec:
           # A new pod begins with a new snapshot.
           restartPolicy: Never
@@ -25,9 +27,13 @@ spec:
               command: [/usr/local/bin/etcdctl, snapshot, save, /snapshots/new]
               env:
                 - name: ETCDCTL_ENDPOINTS
-                  value: {{ include "etcd.scheme" $ }}://{{ $name }}.{{ $.Release.Namespace }}.svc:2379
+                  value: {{ include "etcd.serviceURL" $ }}
                 {{- include "etcd.tlsEnv" $ | nindent 16 }}
+                {{- $ownUser := false }}
+                {{- range .extraEnv }}{{ if has .name (list "ETCDCTL_USER" "ETCDCTL_PASSWORD") }}{{ $ownUser = true }}{{ end }}{{ end }}
+                {{- if not $ownUser }}{{ include "etcd.rootEnv" $ | nindent 16 }}{{ end }}
                 {{- with .extraEnv }}{{ toYaml . | nindent 16 }}{{ end }}
+              resources: &resources {{ include "etcd.jobResources" (list $ true) }}
               securityContext: &security {{- include "etcd.security" $ | nindent 16 }}
               volumeMounts:
                 - &snapshots { name: snapshots, mountPath: /snapshots }
@@ -36,6 +42,7 @@ spec:
             - name: check
               image: {{ $.Values.image }}
               command: [/usr/local/bin/etcdutl, snapshot, status, /snapshots/new, --write-out=json]
+              resources: *resources
               securityContext: *security
               volumeMounts: [*snapshots]
           containers:
@@ -43,11 +50,12 @@ spec:
               # The image of etcd has no shell.
               image: {{ .shellImage }}
               command: [sh, -c, {{ $.Files.Get "files/keep-snapshots.sh" | toJson }}, keep-snapshots, /snapshots, {{ .keep | quote }}]
+              resources: *resources
               securityContext: *security
               volumeMounts: [*snapshots]
           volumes:
             - name: snapshots
-              persistentVolumeClaim: { claimName: {{ .existingClaim | default (printf "%s-snapshots" $name) }} }
+              persistentVolumeClaim: { claimName: {{ include "etcd.snapshotClaim" $ }} }
             {{- include "etcd.tlsVolume" $ | nindent 12 }}
 {{- if not .existingClaim }}
 ---

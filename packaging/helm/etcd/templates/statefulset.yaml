@@ -19,7 +19,9 @@ spec:
       annotations:
         # A change of the settings restarts the members. A change of their number does not, nor one of the state, which only
         # a member without data reads.
-        checksum/config: {{ list (omit (include "etcd.settings" . | fromYaml) "initial-cluster-state") .Values.tls | toJson | sha256sum }}
+        {{- $settings := omit (include "etcd.settings" . | fromYaml) "initial-cluster-state" }}
+        {{- if not (include "etcd.unmanaged" .) }}{{ $_ := set $settings "pods-file" true }}{{ end }}
+        checksum/config: {{ list $settings .Values.tls | toJson | sha256sum }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       {{- include "etcd.placement" . | nindent 6 }}
@@ -48,14 +50,11 @@ spec:
             # `etcdutl archive` needs room for a full copy.
             - { name: TMPDIR, value: /var/lib/etcd }
             {{- end }}
-            {{- if (.Values.archive).keySecret }}
+            {{- if and (.Values.archive).keySecret $settings.archive }}
             - { name: ETCD_ARCHIVE_KEY_FILE, value: /etc/etcd/archive/key }
             {{- end }}
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
-          {{- with (.Values.archive).secret }}
-          envFrom:
-            - secretRef: { name: {{ . | quote }} }
-          {{- end }}
+          {{- include "etcd.archiveEnvFrom" . | nindent 10 }}
           ports:
             - { name: client, containerPort: 2379 }
             - { name: peer, containerPort: 2380 }
@@ -83,18 +82,13 @@ spec:
             - { name: data, mountPath: /var/lib/etcd }
             - { name: config, mountPath: /etc/etcd/config }
             {{- include "etcd.tlsMount" . | nindent 12 }}
-            {{- if (.Values.archive).keySecret }}
-            - { name: archive-key, mountPath: /etc/etcd/archive, readOnly: true }
-            {{- end }}
+            {{- include "etcd.archiveKeyMount" . | nindent 12 }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: config
           configMap: { name: {{ $name }} }
         {{- include "etcd.tlsVolume" . | nindent 8 }}
-        {{- with (.Values.archive).keySecret }}
-        - name: archive-key
-          secret: { secretName: {{ . | quote }}, items: [{ key: key, path: key }] }
-        {{- end }}
+        {{- include "etcd.archiveKeyVolume" . | nindent 8 }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata:

@@ -1,0 +1,56 @@
+{{/* Not empty if the image is that of v0.1.0, which lacks the commands of the chart's jobs. */}}
+{{- define "etcd.oldImage" -}}
+{{- regexFind ":(v?|[0-9.]+-detcd\\.)0\\.1\\.0(-[^/@]*)?(@|$)" .Values.image }}
+{{- end }}
+
+{{/* The reason why the pods do not manage their membership; empty if they do. */}}
+{{- define "etcd.unmanaged" -}}
+{{- $reason := "" }}
+{{- $manual := "^(archive-restore|wal-dir|force-new-cluster.*|discovery.*|name|initial-cluster|initial-advertise-peer-urls)$" }}
+{{- range $key, $value := include "etcd.settings" . | fromYaml }}
+{{- if and (regexMatch $manual $key) $value (ne (toString $value) "false") }}{{ $reason = printf "%s is set" $key }}{{ end }}
+{{- end }}
+{{- if include "etcd.oldImage" . }}{{ $reason = "the image is v0.1.0" }}{{ end }}
+{{- if eq (toString (.Values.membership).managed) "false" }}{{ $reason = "membership.managed is false" }}{{ end }}
+{{- $reason }}
+{{- end }}
+
+{{- define "etcd.peerURL" -}}
+{{ include "etcd.url" (dict "root" . "member" "{ordinal}" "port" 2380) }}
+{{- end }}
+
+{{/* The source of the restore: snapshot, archive, survivor, or empty. Fails if the values contradict each other. */}}
+{{- define "etcd.restoreSource" -}}
+{{- $restore := .Values.restore | default dict }}
+{{- $sources := list }}
+{{- range $source := list "snapshot" "archive" }}
+{{- if get $restore $source | default dict | values | compact }}{{ $sources = append $sources $source }}{{ end }}
+{{- end }}
+{{- /* Ordinal 0 would count as false. */}}
+{{- if regexMatch "^[0-9]" (toString $restore.survivor) }}
+{{- $sources = append $sources "survivor" }}
+{{- if ge (int $restore.survivor) (int .Values.replicas) }}
+{{- fail "restore.survivor must be less than replicas; if that restore is done, remove the restore values" }}
+{{- end }}
+{{- end }}
+{{- if int64 $restore.generation }}
+{{- with include "etcd.unmanaged" . }}{{ fail (printf "restore needs managed membership, but %s" .) }}{{ end }}
+{{- if ne (len $sources) 1 }}
+{{- fail (printf "restore.generation needs exactly one of restore.snapshot, restore.archive and restore.survivor, but has %s" (join " and " $sources | default "none")) }}
+{{- end }}
+{{- first $sources }}
+{{- else if $sources }}
+{{- fail (printf "restore.%s needs restore.generation: 1 for the first restore, and a higher number for each later restore" (first $sources)) }}
+{{- end }}
+{{- end }}
+
+{{/* The members reread this file, so its values must stay out of the pod template. */}}
+{{- define "etcd.podsFile" -}}
+{{- $pods := dict
+    "peerURL" (include "etcd.peerURL" .)
+    "replicas" (int .Values.replicas)
+    "generation" (int64 (.Values.restore).generation)
+    "survivor" nil }}
+{{- if eq (include "etcd.restoreSource" .) "survivor" }}{{ $_ := set $pods "survivor" (int .Values.restore.survivor) }}{{ end }}
+{{- toJson $pods }}
+{{- end }}
