@@ -155,6 +155,8 @@ has '- s3://b/p - --archive-cacert=/ca - --time=2026-12-21 10:15' --values "$fol
   --set 'archive.url=s3://b/p,config.archive-cacert=/ca,restore.generation=1,restore.archive.time=2026-12-21 10:15'
 has '"survivor":0' --set $survivor
 lacks 'component: restore'
+has '"survivor":null' --set $snapshot,restore.survivor=4,restore.generation=0
+lacks 'component: restore'
 refuses 'but has none' --set restore.generation=1
 refuses 'but has snapshot and survivor' --set $snapshot,$survivor
 refuses 'needs restore.generation' --set restore.survivor=0

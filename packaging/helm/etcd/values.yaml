@@ -79,8 +79,8 @@ snapshots:
 
 # Replaces the cluster's data from one of snapshot, archive and survivor: see README.md.
 restore:
-  # A restore happens once, when this number exceeds that of every earlier restore. 0: none.
-  generation: 0
+  # A restore happens once, when this number exceeds that of every earlier restore. 0 turns the sources off.
+  generation: ""
   snapshot:
     # A path within the volume, such as 2026-12-21T06-00-00Z.db.
     file: ""

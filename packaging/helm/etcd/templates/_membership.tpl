@@ -29,8 +29,8 @@
 {{- /* Ordinal 0 would count as false. */}}
 {{- if regexMatch "^[0-9]" (toString $restore.survivor) }}
 {{- $sources = append $sources "survivor" }}
-{{- if ge (int $restore.survivor) (int .Values.replicas) }}
-{{- fail "restore.survivor must be less than replicas; if that restore is done, remove the restore values" }}
+{{- if and (int64 $restore.generation) (ge (int $restore.survivor) (int .Values.replicas)) }}
+{{- fail "restore.survivor must be less than replicas; if that restore is done, set restore.generation=0" }}
 {{- end }}
 {{- end }}
 {{- if int64 $restore.generation }}
@@ -39,7 +39,8 @@
 {{- fail (printf "restore.generation needs exactly one of restore.snapshot, restore.archive and restore.survivor, but has %s" (join " and " $sources | default "none")) }}
 {{- end }}
 {{- first $sources }}
-{{- else if $sources }}
+{{- /* An explicit 0 turns the restore off, because --reuse-values ignores restore=null. */}}
+{{- else if and $sources (ne (toString $restore.generation) "0") }}
 {{- fail (printf "restore.%s needs restore.generation: 1 for the first restore, and a higher number for each later restore" (first $sources)) }}
 {{- end }}
 {{- end }}
