@@ -194,7 +194,8 @@ mod tests {
 
     #[test]
     fn a_step_runs_every_script() {
-        let of_packages = ["chart.sh", "debian-package.sh"];
+        // `chart_pods.py` is run by hand, because it needs a Kubernetes cluster with nodes.
+        let of_packages = ["chart.sh", "chart_pods.py", "debian-package.sh"];
         let mut run: Vec<_> = SCRIPTS.iter().map(|script| script.0).chain(of_packages).collect();
         let files = std::fs::read_dir(crate::workspace_root().join("tests/scripts")).unwrap();
         let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
