@@ -1,5 +1,5 @@
 //! One pod's decisions.
-use crate::{Member, Pods, Running, Spec, State, Status, jobs};
+use crate::{Member, Pods, Running, Spec, State, Status, advice, jobs, restore};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -56,11 +56,19 @@ pub struct Controller {
     /// By member ID.
     silent_since: BTreeMap<u64, u64>,
     omitted_since: Option<u64>,
+    /// In the last poll, all pods of the spec responded without data.
+    is_searching: bool,
 }
 
 impl Controller {
     pub fn new(ordinal: u8) -> Controller {
-        Controller { ordinal, announced: None, silent_since: BTreeMap::new(), omitted_since: None }
+        Controller {
+            ordinal,
+            announced: None,
+            silent_since: BTreeMap::new(),
+            omitted_since: None,
+            is_searching: false,
+        }
     }
 
     pub fn announce(&mut self, replicas: u8, now: u64) {
@@ -69,7 +77,8 @@ impl Controller {
 
     /// The number of pods to poll for the next decision.
     pub fn pods_to_poll(&self, spec: &Spec, me: &Status, now: u64) -> u8 {
-        self.size(spec, now).max(spec.replicas).max(me.extent())
+        let replicas = if self.is_searching { jobs::pods_to_search(spec.replicas) } else { spec.replicas };
+        self.size(spec, now).max(replicas).max(me.extent())
     }
 
     fn size(&self, spec: &Spec, now: u64) -> u8 {
@@ -83,29 +92,20 @@ impl Controller {
         let is_silent = |member: &&Member| member.ordinal.is_some_and(|ordinal| !pods.contains_key(&ordinal));
         let since = |member: &Member| (member.id, self.silent_since.get(&member.id).copied().unwrap_or(now));
         self.silent_since = me.members().iter().filter(is_silent).map(since).collect();
-        match &me.state {
+        self.is_searching =
+            (0..spec.replicas).all(|ordinal| pods.get(&ordinal).and_then(Status::candidate).is_some());
+        let action = match &me.state {
             State::Empty { candidate, .. } => self.without_data(spec, pods, *candidate),
-            State::Seed => {
-                let outdated =
-                    pods.iter().find(|(_, pod)| pod.running().is_some() && pod.generation < me.generation);
-                // After a rollback of the spec, the other pods never stop, and the restore is called off.
-                match outdated {
-                    Some((_, pod))
-                        if spec.generation < me.generation
-                            && pod.running().is_some_and(|pod| pod.leader.is_some()) =>
-                    {
-                        Action::Retire(Retirement::Removed)
-                    }
-                    Some((ordinal, _)) if spec.generation == me.generation => {
-                        Action::Wait(format!("pod {ordinal} still runs the state before the restore"))
-                    }
-                    _ => Action::Start,
-                }
-            }
+            State::Seed => restore::as_seed(self.ordinal, spec, pods),
             State::Starting | State::Unmanaged { .. } => Action::Start,
-            State::Running(running) => {
-                self.for_restore(spec, pods).unwrap_or_else(|| self.as_member(spec, pods, running, now))
+            State::Running(running) => restore::as_member(self.ordinal, spec, pods)
+                .unwrap_or_else(|| self.as_member(spec, pods, running, now)),
+        };
+        match action {
+            Action::Wait(_) if self.ordinal >= spec.replicas && me.leading().is_none() => {
+                Action::Wait(advice::surplus(spec.replicas))
             }
+            action => action,
         }
     }
 
@@ -125,12 +125,10 @@ impl Controller {
             format!("the leader, pod {leader}, has not added this pod yet: {reason}")
         } else if let Some(old) = find(|state| matches!(state, State::Unmanaged { .. })) {
             format!("pod {old} does not manage members: delete the pods of the old version, one at a time")
-        } else if let Some(starting) = find(|state| matches!(state, State::Seed | State::Starting)) {
-            format!("pod {starting} is starting")
-        } else if pods.values().any(|pod| pod.running().is_some()) {
-            without_leader(spec, pods)
-        } else if let Some(silent) = (0..spec.replicas).find(|ordinal| !pods.contains_key(ordinal)) {
-            format!("pod {silent} does not respond, and may have data")
+        } else if pods.values().any(|pod| pod.candidate().is_none()) {
+            advice::without_leader(spec, pods)
+        } else if let Some(silent) = advice::first_silent(spec.replicas, pods) {
+            format!("a silent pod may have data, and {silent}")
         } else if spec.generation > 0 {
             "no pod has data, and a restore is set; if its job has ended, raise restore.generation".to_owned()
         } else if let Some(pod) = find(|state| matches!(state, State::Empty { has_retired_data: true, .. })) {
@@ -144,51 +142,29 @@ impl Controller {
         })
     }
 
-    fn for_restore(&self, spec: &Spec, pods: &Pods) -> Option<Action> {
-        if pods[&self.ordinal].generation >= spec.generation {
-            return None;
-        }
-        // An old claim may have any generation, so only the generation that the operator asks for counts.
-        let is_restored = |pod: &Status| {
-            pod.generation == spec.generation && (pod.state == State::Seed || pod.leading().is_some())
-        };
-        if pods.values().any(is_restored) {
-            return Some(Action::Retire(Retirement::Replaced));
-        }
-        match jobs::restore(spec.replicas, spec.generation, pods) {
-            _ if spec.survivor != Some(self.ordinal) => None,
-            Ok(is_due) => is_due.then_some(Action::Survive),
-            Err(reason) => Some(Action::Wait(reason)),
-        }
-    }
-
     fn as_member(&mut self, spec: &Spec, pods: &Pods, me: &Running, now: u64) -> Action {
         let omitted_since = self.omitted_since.take().unwrap_or(now);
-        let leaders = || pods.iter().filter_map(|(ordinal, pod)| Some((ordinal, pod.leading()?)));
+        // A survivor keeps its cluster ID, so the generation is part of a cluster's identity.
+        let identity = (me.cluster, pods[&self.ordinal].generation);
+        let leaders = pods.iter().filter_map(|(ordinal, pod)| Some((*ordinal, pod.leading()?)));
         let (own, foreign): (Vec<_>, Vec<_>) =
-            leaders().partition(|(_, leader)| leader.cluster == me.cluster);
-        let two_clusters = |other| {
-            Action::Wait(format!(
-                "pod {other} leads another cluster: delete the claims and pods of the cluster that you do not want"
-            ))
-        };
-        let retirement = match (me.leader, own.is_empty(), foreign.first()) {
-            (Some(_), _, Some((other, _))) => return two_clusters(other),
-            (Some(leader), ..) if leader == me.id => return self.as_leader(spec, pods, me, now),
-            (Some(_), ..) => return Action::Idle,
-            (None, true, None) => return Action::Wait(without_leader(spec, pods)),
-            (None, true, Some((other, leader))) => {
+            leaders.partition(|(ordinal, leader)| (leader.cluster, pods[ordinal].generation) == identity);
+        let is_listed = own.iter().flat_map(|(_, leader)| &leader.members).any(|member| member.id == me.id);
+        // A learner has no election timer, so it names its last leader forever.
+        let is_voter = me.members.iter().any(|member| member.id == me.id && !member.is_learner);
+        let has_leader = is_listed || is_voter && me.leader.is_some();
+        let retirement = match foreign.first() {
+            Some((other, _)) if has_leader => return Action::Wait(advice::two_clusters(*other)),
+            None if has_leader && me.leader == Some(me.id) => return self.as_leader(spec, pods, me, now),
+            None if has_leader => return Action::Idle,
+            _ if !own.is_empty() => Retirement::Removed,
+            None => return Action::Wait(advice::without_leader(spec, pods)),
+            Some((other, leader)) => {
                 // That cluster was founded with this pod in mind, so this pod's data may be the only true data.
                 if leader.members.iter().any(|member| member.ordinal == Some(self.ordinal)) {
-                    return two_clusters(other);
+                    return Action::Wait(advice::two_clusters(*other));
                 }
                 Retirement::Replaced
-            }
-            (None, false, _) => {
-                if own.iter().flat_map(|(_, leader)| &leader.members).any(|member| member.id == me.id) {
-                    return Action::Idle;
-                }
-                Retirement::Removed
             }
         };
         self.omitted_since = Some(omitted_since);
@@ -210,25 +186,38 @@ impl Controller {
                 .filter(|_| !members.contains_key(&ordinal))
                 .map(|id| Action::AddLearner { id, ordinal })
         });
+        let is_gone = |member: &Member| {
+            self.silent_since.get(&member.id).is_some_and(|since| now >= since + SILENCE_MS)
+        };
         for (ordinal, member) in &members {
-            let has_lost_data =
-                pods.get(ordinal).and_then(Status::candidate).is_some_and(|id| id != member.id);
-            let is_gone = self.silent_since.get(&member.id).is_some_and(|since| now >= since + SILENCE_MS);
-            let is_dispensable =
-                is_gone || is_resizing && (member.is_learner || !is_healthy(ordinal, member));
-            let blocks_joiner = member.is_learner && is_gone && joiner.is_some();
-            if has_lost_data || blocks_joiner || *ordinal >= size && is_dispensable {
+            let pod = pods.get(ordinal);
+            let has_lost_data = pod.and_then(Status::candidate).is_some_and(|id| id != member.id);
+            let has_joined_elsewhere = pod
+                .and_then(Status::running)
+                .is_some_and(|running| (running.id, running.cluster) != (member.id, me.cluster));
+            let is_useless = if member.is_learner {
+                // A surplus learner must not become a voter just before its pod is deleted.
+                *ordinal >= size || has_joined_elsewhere || is_gone(member) && joiner.is_some()
+            } else {
+                *ordinal >= size && (is_gone(member) || is_resizing && !is_healthy(ordinal, member))
+            };
+            if has_lost_data || is_useless {
                 return Action::Remove(member.id);
             }
         }
+        let gone =
+            members.iter().find(|(_, member)| is_gone(member)).map(|(ordinal, _)| advice::silent(*ordinal));
         if let Some((ordinal, learner)) = members.iter().find(|(_, member)| member.is_learner) {
             if is_healthy(ordinal, learner) {
                 return Action::Promote(learner.id);
             }
-            return Action::Wait(format!("pod {ordinal} is joining"));
+            return Action::Wait(gone.unwrap_or_else(|| format!("pod {ordinal} is joining")));
         }
+        // The cluster refuses a learner unless its healthy voters are a quorum of the enlarged cluster.
+        let present = me.members.iter().filter(|member| !is_gone(member)).count();
+        let joiner = joiner.filter(|_| gone.is_none() || present > me.members.len().div_ceil(2));
         if joiner.is_some() || !is_resizing || members.range(size..).next().is_none() {
-            return joiner.unwrap_or(Action::Idle);
+            return joiner.or(gone.map(Action::Wait)).unwrap_or(Action::Idle);
         }
         let is_unfit = |ordinal: &u8| !members.get(ordinal).is_some_and(|member| is_healthy(ordinal, member));
         if let Some(unfit) = (0..size).find(is_unfit) {
@@ -241,22 +230,4 @@ impl Controller {
             None => Action::TransferLeadership(members[&0].id),
         }
     }
-}
-
-/// The advice for a cluster in which no pod leads.
-fn without_leader(spec: &Spec, pods: &Pods) -> String {
-    let running =
-        pods.iter().filter_map(|(ordinal, pod)| Some((pod.generation, pod.running()?.revision, ordinal)));
-    let (generation, revision, survivor) = running.max().unwrap_or((0, 0, &0));
-    let (extent, next) = (pods.get(survivor).map_or(0, Status::extent), spec.generation.max(generation) + 1);
-    if extent > spec.replicas {
-        return format!(
-            "the cluster has no leader, and has members beyond the {} pods: set replicas={extent}",
-            spec.replicas
-        );
-    }
-    format!(
-        "the cluster has no leader. If a majority of the volumes is lost, set restore.generation={next} and \
-         restore.survivor={survivor} to continue from revision {revision}, or restore a backup"
-    )
 }

@@ -1,10 +1,23 @@
 //! The decisions of the chart's jobs. An error is a reason to wait.
 use crate::{Pods, State, Status};
 
+/// The largest cluster that etcd recommends.
+const USUAL_SIZE_MAX: u8 = 7;
+
+/// The number of pods to poll while the members are unknown. The only pods with data may be beyond `replicas`.
+pub fn pods_to_search(replicas: u8) -> u8 {
+    replicas.saturating_add(2).max(USUAL_SIZE_MAX)
+}
+
 /// `Ok` once the StatefulSet can get this size without leaving members behind.
 pub fn resize(replicas: u8, pods: &Pods) -> Result<(), String> {
-    let leader = pods.values().find(|pod| pod.leading().is_some());
+    // A deposed leader may not know the newest members.
+    let leader = pods.values().filter(|pod| pod.leading().is_some()).max_by_key(|pod| pod.extent());
     let extent = leader.map_or_else(|| pods.values().map(Status::extent).max().unwrap_or(0), Status::extent);
+    let is_starting = |(_, pod): (_, &Status)| matches!(pod.state, State::Seed | State::Starting);
+    if replicas > 0 && leader.is_none() && pods.range(replicas..).any(is_starting) {
+        return Err("a surplus pod has data, and is still starting".to_owned());
+    }
     // Without pods, the members keep their volumes for a later start.
     if replicas == 0 || extent == replicas {
         return Ok(());

@@ -11,9 +11,11 @@
 //! This crate is internal to detcd: its API can change in any release.
 #![forbid(unsafe_code)]
 
+mod advice;
 mod controller;
 pub mod jobs;
 mod protocol;
+mod restore;
 
 pub use controller::{Action, Controller, Retirement};
 pub use protocol::{Member, Pods, Request, Running, Spec, State, Status, UrlTemplate};
