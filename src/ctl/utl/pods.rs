@@ -115,8 +115,7 @@ impl PodsArgs {
         judge: impl Fn(&Pods) -> Result<T, String>,
     ) -> Result<T, Exit> {
         let (client, begun, mut shown) = (self.client()?, Instant::now(), String::new());
-        // If the staying pods are down, the next pods know the members.
-        let mut count = self.replicas.saturating_add(2);
+        let mut count = jobs::pods_to_search(self.replicas);
         loop {
             let pods = client.poll(0..count, request).await;
             count = pods.values().map(Status::extent).fold(count, u8::max);
