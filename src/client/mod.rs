@@ -10,6 +10,7 @@ mod dial;
 pub mod error;
 mod http2;
 mod link;
+pub mod pods;
 mod range;
 mod reply;
 mod retry;

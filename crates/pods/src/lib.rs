@@ -4,7 +4,7 @@
 //!
 //! - A pod without data never takes an old member ID. It draws a new ID, and joins as a learner.
 //! - Pod 0 founds a cluster alone, and only when every pod has responded that it has no data.
-//! - No action deletes the data of a member. A lost majority waits for the operator.
+//! - Data is moved aside, not deleted. A lost majority waits for the operator.
 //!
 //! Nothing here reads a clock, a file or a socket. Times are milliseconds of a monotonic clock.
 //!

@@ -14,9 +14,9 @@ use detcd_runtime_tokio::transport::tls::{self, Tls};
 use super::archive::history::{ArchiveArgs, parse_time};
 use super::keys::{Source, target};
 use crate::cli::{Exit, error_line, write_out};
+use crate::client::pods::Client;
 use crate::data_dir::files;
 use crate::go;
-use crate::server::pods::client::Client;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A new pod's network may need a moment, so the first silence proves nothing.
@@ -134,6 +134,9 @@ impl PodsArgs {
 
     async fn resize(&self, wait: Duration) -> Result<String, Exit> {
         let (replicas, begun) = (self.replicas, Instant::now());
+        if let Err(reason) = self.client()?.call(0, Request::Status, &[], SILENCE).await {
+            error_line!("Warning: pod 0: {reason}");
+        }
         let judge = |pods: &Pods| match pods.is_empty() {
             true if begun.elapsed() < SILENCE.min(wait) => Err("no pod responds".to_owned()),
             // The upgrade may be the repair.
@@ -153,7 +156,7 @@ impl RestoreArgs {
         let due = |pods: &Pods| Ok(jobs::restore(replicas, generation, pods)?.then(|| revision(pods)));
         let Some(live_revision) = self.pods.until(Request::Status, self.wait, due).await? else {
             return Ok(format!(
-                "The cluster has generation {generation} or a later generation, so nothing was restored."
+                "The cluster has generation {generation} or a later generation, so nothing was restored. A new restore needs a higher generation."
             ));
         };
         let ((mut file, archived_revision), client) = (self.snapshot().await?, self.pods.client()?);

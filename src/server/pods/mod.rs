@@ -2,28 +2,19 @@
 //!
 //! [`Pod::wait_for_start`] runs before the member, and [`Pod::manage`] beside it. To change its data, the process stops
 //! the member and executes itself again, so the container does not restart.
-pub mod client;
+mod serve;
 mod volume;
 
-use self::{
-    client::Client,
-    volume::{Pending, Record, Volume},
+use self::volume::{Pending, Record, Volume};
+use super::{listen::Listeners, run};
+use crate::{
+    client::pods::Client,
+    config::{Settings, pods::read_spec},
 };
-use super::{
-    listen::{Listeners, asynchronous},
-    run,
-};
-use crate::config::{Settings, pods::read_spec};
-use bytes::Bytes;
 use detcd_core::{ClusterId, MemberChange, MemberId};
 use detcd_driver::Node;
 use detcd_pods::{Action, Controller, Request, Retirement, Running, Spec, State, Status};
-use detcd_runtime_tokio::{
-    Tokio, peer,
-    process::{stop, threads::Reactors},
-    serve_peers,
-    transport::socket::PortKind,
-};
+use detcd_runtime_tokio::{Tokio, disk::DataDir, peer, process::threads::Reactors};
 use std::{
     hash::{BuildHasher as _, RandomState},
     path::PathBuf,
@@ -33,7 +24,7 @@ use std::{
 use tokio::time::{sleep, timeout};
 
 const IDLE_POLL: Duration = Duration::from_secs(1);
-const BUSY_POLL: Duration = Duration::from_millis(250);
+const BUSY_POLL: Duration = Duration::from_millis(400);
 /// A cluster never accepts an ID that it has removed, so a pod that still waits offers a new ID.
 const CANDIDATE_LIFETIME: Duration = Duration::from_secs(20);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -144,8 +135,15 @@ impl Pod {
             sleep(BUSY_POLL).await;
         }
         self.shared().state = State::Starting;
+        self.note_wait(None);
         stop.close_connections();
         Ok((settings, start))
+    }
+
+    /// Records what the next start does with the data. The stopping member must not count for the record's generation.
+    async fn leave(self: &Arc<Pod>, generation: u64, pending: Pending) -> Result<(), String> {
+        self.shared().node = None;
+        self.record(Record { generation, pending: Some(pending) }).await
     }
 
     /// Returns when the member must stop and start again, which includes its removal.
@@ -174,12 +172,7 @@ impl Pod {
                 Action::Retire(retirement) => return self.retire(retirement).await,
                 Action::Survive => {
                     let generation = self.shared().spec.generation;
-                    return self
-                        .record(Record {
-                            generation,
-                            pending: Some(Pending::Seed { forces_new_cluster: true }),
-                        })
-                        .await;
+                    return self.leave(generation, Pending::Seed { forces_new_cluster: true }).await;
                 }
                 change => self.change_members(node, change).await.err(),
             };
@@ -255,83 +248,16 @@ impl Pod {
 
     fn note_wait(&self, reason: Option<String>) {
         let (mut shared, now) = (self.shared(), Instant::now());
-        let report_at = shared.wait.take().map_or(now + FIRST_REPORT, |(_, at)| at);
+        let report_at = shared
+            .wait
+            .take()
+            .filter(|(before, _)| Some(before) == reason.as_ref())
+            .map_or(now + FIRST_REPORT, |(_, at)| at);
         shared.wait = reason.map(|reason| (reason, report_at));
         if let Some((reason, at)) = shared.wait.as_mut().filter(|(_, at)| *at <= now) {
             tracing::warn!(reason = reason.as_str(), "this pod waits");
             *at = now + NEXT_REPORT;
         }
-    }
-
-    fn serve_without_member(
-        self: &Arc<Pod>,
-        listeners: &Listeners,
-        reactors: &Reactors,
-    ) -> Result<stop::Stop, String> {
-        let ((stop, stopping), reactor) = (stop::stop(), reactors.first());
-        // Without its opener, the gate refuses the requests that need a member.
-        let gate = peer::startup_gate().1.with_pods(Some(self.handler()));
-        let threads = peer::Threads { consensus: reactors.consensus().clone(), serving: reactor.clone() };
-        for (listener, security) in asynchronous(&listeners.peer, PortKind::Peer, reactor)? {
-            reactor.spawn(serve_peers(listener, security, gate.clone(), threads.clone(), stopping.clone()));
-        }
-        for (sockets, kind) in
-            [(&listeners.metrics, PortKind::Metrics), (&listeners.client, PortKind::Client)]
-        {
-            for (listener, security) in asynchronous(sockets, kind, reactor)? {
-                reactor.spawn(peer::pods::serve_waiting(listener, security, stopping.clone()));
-            }
-        }
-        Ok(stop)
-    }
-
-    fn handler(self: &Arc<Pod>) -> peer::pods::Handler {
-        let pod = self.clone();
-        Arc::new(move |body| Box::pin(pod.clone().respond(body)))
-    }
-
-    async fn respond(self: Arc<Pod>, mut body: Bytes) -> Result<String, String> {
-        let line = body.split_to(body.iter().position(|byte| *byte == b'\n').map_or(body.len(), |at| at + 1));
-        match serde_json::from_slice(&line).map_err(|error| error.to_string())? {
-            Request::Status => {}
-            Request::Resize { replicas: 0 } => {}
-            Request::Resize { replicas } => self.shared().controller.announce(replicas, self.now()),
-            Request::Upload { generation, offset } => {
-                self.restore_step(generation, move |_, volume| volume.upload(offset, &body)).await?;
-            }
-            Request::Restore { generation, revision_min } => {
-                let restore = move |pod: &Pod, volume: &Volume| {
-                    volume.restore(pod.founder().listed()?.remove(0), generation, revision_min)?;
-                    pod.shared().is_restored = true;
-                    Ok(())
-                };
-                self.restore_step(generation, restore).await?;
-            }
-        }
-        Ok(serde_json::to_string(&self.status()).expect("a status has plain fields"))
-    }
-
-    /// Only the operator's spec permits a restore; a request alone does not.
-    async fn restore_step(
-        self: &Arc<Pod>,
-        generation: u64,
-        step: impl FnOnce(&Pod, &Volume) -> Result<(), String> + Send + 'static,
-    ) -> Result<(), String> {
-        self.with_volume(move |pod, volume| {
-            let Shared { spec: Spec { generation: wanted, survivor, .. }, record, is_restored, .. } =
-                *pod.shared();
-            if pod.ordinal > 0
-                || generation != wanted
-                || generation <= record.generation
-                || survivor.is_some()
-                || is_restored
-            {
-                return Err(format!("this pod expects no restore of generation {generation}"));
-            }
-            // A failed upload may have filled the disk of a running member.
-            step(pod, volume).or_else(|reason| volume.discard_upload().and(Err(reason)))
-        })
-        .await
     }
 
     /// The settings of a new cluster of this pod alone. The random token keeps the data of old claims out of it.
@@ -350,6 +276,10 @@ impl Pod {
     }
 
     async fn open_volume(self: &Arc<Pod>) -> Result<(), String> {
+        // A pod that was deleted by force may still run on this volume.
+        super::host::FILES.create_dir_all(&self.settings.data_dir)?;
+        let _lock =
+            DataDir::open_when_free(&self.settings.data_dir).await.map_err(|error| error.to_string())?;
         self.with_volume(|pod, volume| {
             let record = volume.open()?;
             let state = match record {
@@ -365,8 +295,11 @@ impl Pod {
     }
 
     async fn retire(self: &Arc<Pod>, retirement: Retirement) -> Result<(), String> {
-        let record = Record { pending: Some(Pending::Retire(retirement)), ..self.shared().record };
-        self.record(record).await
+        let Shared { record: Record { generation, .. }, spec: Spec { generation: wanted, .. }, .. } =
+            *self.shared();
+        // A survivor removes members that may have newer writes than its own.
+        let retirement = if wanted > generation { Retirement::Replaced } else { retirement };
+        self.leave(generation, Pending::Retire(retirement)).await
     }
 
     async fn record(self: &Arc<Pod>, record: Record) -> Result<(), String> {

@@ -69,13 +69,13 @@ impl Volume {
 
     /// A state without a WAL counts as data, so that the member's own start explains the damage.
     fn read(&self) -> Result<Option<Record>, String> {
-        let snapshots = FILES.list_sorted_or_empty(&self.member().join("snap"))?;
+        let (path, snap_dir) = (self.member().join(RECORD), self.member().join("snap"));
+        let is_state = |name: &String| FILES.metadata(snap_dir.join(name)).is_ok_and(|file| file.len > 0);
         if !FILES.has_wal(&self.member().join("wal"))?
-            && !snapshots.iter().any(|name| name.ends_with(".snap"))
+            && !FILES.list_sorted_or_empty(&snap_dir)?.iter().any(is_state)
         {
             return Ok(None);
         }
-        let path = self.member().join(RECORD);
         match fs::read(&path) {
             Ok(json) => serde_json::from_slice(&json)
                 .map(Some)
@@ -91,6 +91,12 @@ impl Volume {
 
     fn move_aside(&self, retirement: Retirement) -> Result<(), String> {
         let path = self.retired(retirement);
+        if retirement == Retirement::Replaced && FILES.exists(&path) {
+            // A second attempt at a restore must not cost the data from before the first attempt.
+            let older = self.0.join("member.replaced.1");
+            FILES.remove_all(&older)?;
+            FILES.rename_durably(&path, &older)?;
+        }
         FILES.remove_all(&path)?;
         FILES.rename_durably(&self.member(), &path)?;
         tracing::warn!(path = %path.display(), "moved this pod's former data aside");
