@@ -17,7 +17,33 @@ nonroot:x:65532:65532:nonroot:/nonexistent:/sbin/nologin
 ";
 const GROUP: &str = "root:x:0:\nnobody:x:65534:\nnonroot:x:65532:\n";
 
-pub fn image(release: &Release, binaries: &Binaries) -> Result<Artifact, Failure> {
+/// The etcd version that the server reports. A test compares it with the core's, on which xtask does not depend.
+pub const ETCD_VERSION: &str = "3.7.1";
+
+struct Name {
+    /// Distinguishes the file names of the archives.
+    archive: &'static str,
+    repository: &'static str,
+    tag: String,
+}
+
+fn names(version: &str) -> [Name; 2] {
+    [
+        Name { archive: "image", repository: "docker.io/library/detcd", tag: format!("v{version}") },
+        // kubeadm appends `/etcd` to its `imageRepository`. With `localhost`, a node that lacks the image cannot pull a
+        // stranger's image from a public registry.
+        Name { archive: "kubernetes", repository: "localhost/detcd/etcd", tag: kubernetes_tag(version) },
+    ]
+}
+
+/// kubeadm and etcd-operator parse the tag as etcd's semantic version, the operator only without a leading `v`. The
+/// suffix sorts after the `-0` of Kubernetes' etcd images, and by detcd's version: `kubeadm upgrade` skips a lower tag.
+pub fn kubernetes_tag(version: &str) -> String {
+    format!("{ETCD_VERSION}-detcd.{version}")
+}
+
+/// The same image, in one archive per name: `skopeo copy oci-archive:FILE` refuses an index with two entries.
+pub fn archives(release: &Release, binaries: &Binaries) -> Result<Vec<Artifact>, Failure> {
     let mut blobs = Blobs(Tree::default());
     let layer = files(release, binaries).tar("", release.time)?;
     let diff = format!("sha256:{}", sha256(&layer));
@@ -30,28 +56,32 @@ pub fn image(release: &Release, binaries: &Binaries) -> Result<Artifact, Failure
         "schemaVersion": 2,
     });
     let mut manifest = blobs.add_json("application/vnd.oci.image.manifest.v1+json", &manifest);
-    let tag = format!("v{}", release.version);
-    manifest["annotations"] = json!({
-        "io.containerd.image.name": format!("docker.io/library/detcd:{tag}"),
-        "org.opencontainers.image.ref.name": tag,
-    });
-    let index = json!({
-        "manifests": [manifest],
-        "mediaType": "application/vnd.oci.image.index.v1+json",
-        "schemaVersion": 2,
-    });
-    // Docker's own index.
-    let docker = json!([{
-        "Config": path_of(&config),
-        "Layers": [path_of(&layer)],
-        "RepoTags": [format!("detcd:{tag}")],
-    }]);
     let Blobs(mut tree) = blobs;
     tree.file("oci-layout", 0o644, json!({"imageLayoutVersion": "1.0.0"}).to_string());
-    tree.file("index.json", 0o644, index.to_string());
-    tree.file("manifest.json", 0o644, docker.to_string());
-    let name = format!("detcd-{tag}-image-{}.tar", release.arch);
-    Ok(Artifact { name, bytes: tree.tar("", release.time)? })
+    let mut archives = Vec::new();
+    for Name { archive, repository, tag } in names(&release.version) {
+        let reference = format!("{repository}:{tag}");
+        manifest["annotations"] = json!({
+            "io.containerd.image.name": reference,
+            "org.opencontainers.image.ref.name": tag,
+        });
+        let index = json!({
+            "manifests": [manifest],
+            "mediaType": "application/vnd.oci.image.index.v1+json",
+            "schemaVersion": 2,
+        });
+        // Docker's own index.
+        let docker = json!([{
+            "Config": path_of(&config),
+            "Layers": [path_of(&layer)],
+            "RepoTags": [reference.trim_start_matches("docker.io/library/")],
+        }]);
+        tree.file("index.json", 0o644, index.to_string());
+        tree.file("manifest.json", 0o644, docker.to_string());
+        let name = format!("detcd-v{}-{archive}-{}.tar", release.version, release.arch);
+        archives.push(Artifact { name, bytes: tree.tar("", release.time)? });
+    }
+    Ok(archives)
 }
 
 /// The files of the image. There is no shell.

@@ -32,6 +32,7 @@ Builds etcd, etcdctl, etcdutl and jepsen-like, linked statically, and writes:
 
   detcd-vVERSION-linux-ARCH.tar.gz   the binaries and documentation, laid out as etcd's releases
   detcd-vVERSION-image-ARCH.tar      an OCI image, for `docker load`, `podman load` and `skopeo copy oci-archive:…`
+  detcd-vVERSION-kubernetes-ARCH.tar the same image, named and tagged for kubeadm and etcd-operator
   detcd_VERSION_ARCH.deb             a Debian package with a systemd service; replaces etcd-server and etcd-client
   detcd-vVERSION-chart.tgz           a Helm chart
   detcd-VERSION-py3-none-TAG.whl     a wheel with the binaries and a pytest plugin, for `pip install`
@@ -134,10 +135,10 @@ fn artifacts(
 ) -> Result<Vec<Artifact>, Failure> {
     let mut artifacts = vec![
         archive::archive(root, release, binaries)?,
-        image::image(release, binaries)?,
         debian::package(root, release, binaries)?,
         chart::chart(root, release)?,
     ];
+    artifacts.extend(image::archives(release, binaries)?);
     if binaries.has_test_tool() {
         artifacts.extend([wheel::wheel(root, release, binaries)?, npm::package(root, release, binaries)?]);
     } else {

@@ -9,6 +9,7 @@ use flate2::read::GzDecoder;
 use serde_json::Value;
 
 use super::binaries::Binaries;
+use super::image::{ETCD_VERSION, kubernetes_tag};
 use super::release::Release;
 use super::symbols::{Program, Symbols};
 use super::{Options, artifacts, sha256};
@@ -113,6 +114,41 @@ fn the_image_holds_what_its_manifest_names() {
     let docker = json(&files["manifest.json"].1);
     assert!(files.contains_key(docker[0]["Config"].as_str().unwrap()));
     assert!(files.contains_key(docker[0]["Layers"][0].as_str().unwrap()));
+}
+
+#[test]
+fn the_image_archives_differ_only_in_the_image_name() {
+    let for_kubeadm = format!("localhost/detcd/etcd:{ETCD_VERSION}-detcd.1.2.3");
+    let names = [
+        ("image", "docker.io/library/detcd:v1.2.3", "detcd:v1.2.3"),
+        ("kubernetes", &for_kubeadm, &for_kubeadm),
+    ];
+    let [plain, kubernetes] = names.map(|(archive, in_containerd, in_docker)| {
+        let mut files = untar(&PACKAGES[&format!("detcd-v1.2.3-{archive}-amd64.tar")]);
+        let [index, docker] = ["index.json", "manifest.json"]
+            .map(|path| serde_json::from_slice::<Value>(&files.remove(path).unwrap().1).unwrap());
+        let [manifest] = &index["manifests"].as_array().unwrap()[..] else { panic!("{index}") };
+        assert_eq!(manifest["annotations"]["io.containerd.image.name"], in_containerd);
+        assert_eq!(docker[0]["RepoTags"], serde_json::json!([in_docker]));
+        (manifest["digest"].clone(), files)
+    });
+    assert_eq!(plain, kubernetes);
+}
+
+#[test]
+fn the_kubernetes_tag_has_the_etcd_version_of_the_server() {
+    let source = std::fs::read_to_string(root().join("core/src/version.rs")).unwrap();
+    let line = source.lines().find(|line| line.starts_with("pub const SERVER_VERSION")).unwrap();
+    let numbers: Vec<_> = line.split(|c: char| !c.is_ascii_digit()).filter(|part| !part.is_empty()).collect();
+    assert_eq!(numbers.join("."), ETCD_VERSION);
+}
+
+#[test]
+fn the_kubernetes_page_has_the_tag_of_this_release() {
+    let page = std::fs::read_to_string(root().join("docs/operating/kubernetes.md")).unwrap();
+    let tag = kubernetes_tag(env!("CARGO_PKG_VERSION"));
+    assert!(page.contains(&tag), "{tag}");
+    assert_eq!(page.matches(&tag).count(), page.matches("-detcd.").count(), "a tag is not {tag}");
 }
 
 /// The files of a Debian package, and its control files.
