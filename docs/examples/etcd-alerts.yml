@@ -1,15 +1,20 @@
 # Prometheus rules for a cluster. Adjust the job's name; each summary leads to a row of docs/operating/guide.md, "Symptoms".
+# A cluster is one job in one namespace; outside Kubernetes, the label `namespace` may be absent.
 groups:
   - name: etcd
     rules:
       - alert: EtcdMembersDown
-        expr: count by (job) (up{job=~".*etcd.*"} == 0) > 0
+        # A pod without an address is no scrape target, so a member that no peer is connected to counts too.
+        expr: >-
+          count by (namespace, job) (up{job=~".*etcd.*"} == 0)
+          or count by (namespace, job) (
+          max by (namespace, job, Remote) (etcd_network_active_peers and etcd_network_known_peers == 1) == 0)
         for: 3m
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} members of {{ $labels.job }} do not answer"
       - alert: EtcdQuorumAtRisk
-        expr: sum by (job) (up{job=~".*etcd.*"} == bool 1) < (count by (job) (up{job=~".*etcd.*"}) + 1) / 2
+        expr: sum by (namespace, job) (up{job=~".*etcd.*"} == bool 1) < (count by (namespace, job) (up{job=~".*etcd.*"}) + 1) / 2
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -27,7 +32,7 @@ groups:
         annotations:
           summary: "the leader of {{ $labels.job }} changed {{ $value }} times in 15 minutes"
       - alert: EtcdSlowDisk
-        expr: histogram_quantile(0.99, sum by (instance, le) (rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m]))) > 0.5
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.5
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -68,34 +73,40 @@ groups:
         annotations:
           summary: "an alarm is raised at {{ $labels.instance }}: `etcdctl alarm list` names it"
       - alert: EtcdArchiveLags
-        # The lag begins anew with each leader, so failures without any upload count too.
+        # The lag begins anew with each leader, so failures without any upload count too, if writes are waiting.
         expr: >-
-          max by (job) (etcd_server_archive_lag_seconds) > 60
-          or (sum by (job) (increase(etcd_server_archive_failures_total[5m])) > 0
-          and sum by (job) (increase(etcd_server_archive_uploads_total[5m])) == 0)
+          max by (namespace, job) (etcd_server_archive_lag_seconds) > 60
+          or (sum by (namespace, job) (increase(etcd_server_archive_failures_total[5m])) > 0
+          and max by (namespace, job) (max_over_time(etcd_server_archive_lag_seconds[5m])) > 0
+          and sum by (namespace, job) (increase(etcd_server_archive_uploads_total[5m])) == 0)
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: "the newest writes of {{ $labels.job }} do not reach the archive"
       - alert: EtcdArchiveHasGap
-        expr: increase(etcd_server_archive_gaps_total[1h]) > 0
+        # increase() misses an event between a member's start and its first scrape.
+        expr: >-
+          increase(etcd_server_archive_gaps_total[1h]) > 0
+          or (etcd_server_archive_gaps_total > 0 and time() - process_start_time_seconds < 3600)
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} could not continue the archive: `etcdutl archive list` shows the gap"
       - alert: EtcdArchiveFullCopyIsOld
-        expr: time() - max by (job) (etcd_server_archive_last_full_copy_timestamp_seconds) > 26 * 3600
+        expr: time() - max by (namespace, job) (etcd_server_archive_last_full_copy_timestamp_seconds) > 26 * 3600
         for: 1h
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.job }} has not archived a full copy for more than a day"
       - alert: EtcdArchiveNotAudited
-        expr: time() - max by (job) (etcd_server_archive_last_audit_timestamp_seconds) > 600
+        expr: time() - max by (namespace, job) (etcd_server_archive_last_audit_timestamp_seconds) > 600
         for: 1h
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.job }} cannot confirm that its archive can be restored"
       - alert: EtcdArchiveWasDamaged
-        expr: increase(etcd_server_archive_failed_audits_total[1h]) > 0
+        expr: >-
+          increase(etcd_server_archive_failed_audits_total[1h]) > 0
+          or (etcd_server_archive_failed_audits_total > 0 and time() - process_start_time_seconds < 3600)
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} found missing, corrupt or foreign objects: run `etcdutl archive verify`"

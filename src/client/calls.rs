@@ -48,6 +48,7 @@ calls! {
     Write election.resign(request: election::ResignRequest) -> election::ResignResponse = request;
     Read election.observe(request: election::LeaderRequest) -> Streaming<election::LeaderResponse> = request;
 
+    Read auth.authenticate(request: pb::AuthenticateRequest) -> pb::AuthenticateResponse = request;
     Write auth.auth_enable() -> pb::AuthEnableResponse = pb::AuthEnableRequest {};
     Write auth.auth_disable() -> pb::AuthDisableResponse = pb::AuthDisableRequest {};
     Write auth.auth_status() -> pb::AuthStatusResponse = pb::AuthStatusRequest {};

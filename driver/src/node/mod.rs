@@ -253,7 +253,7 @@ impl<R: Runtime> Node<R> {
         let pending = meters.track_pending_proposal();
         let (outcome, timing) =
             self.inner.pending_requests.request_timed(|ticket| Input::Propose { ticket, request }).await;
-        drop(pending);
+        pending.finish();
         let outcome = match outcome {
             // Boxed to keep the futures of writes small.
             Ok(Reply::Deferred(deferred)) => Box::pin(self.read_deferred(*deferred)).await,

@@ -412,7 +412,7 @@ impl Meters {
     /// Counts a proposal as pending until the returned guard is dropped, because its caller may go away.
     pub fn track_pending_proposal(&self) -> PendingProposalGuard<'_> {
         self.proposals_pending.add(1);
-        PendingProposalGuard(&self.proposals_pending)
+        PendingProposalGuard { meters: self, has_outcome: false }
     }
 
     /// Records the outcome of a proposal. `operation` indexes [`OPERATIONS`]. An applied proposal does not count as
@@ -456,11 +456,24 @@ fn promotion_failure_label(error: &ClientError) -> String {
     }
 }
 
-pub struct PendingProposalGuard<'a>(&'a Count);
+/// As in etcd, a proposal has failed if its caller leaves first. Most clients' deadlines are shorter than the server's.
+pub struct PendingProposalGuard<'a> {
+    meters: &'a Meters,
+    has_outcome: bool,
+}
+
+impl PendingProposalGuard<'_> {
+    pub fn finish(mut self) {
+        self.has_outcome = true;
+    }
+}
 
 impl Drop for PendingProposalGuard<'_> {
     fn drop(&mut self) {
-        self.0.sub(1);
+        self.meters.proposals_pending.sub(1);
+        if !self.has_outcome {
+            self.meters.proposals_failed.add(1);
+        }
     }
 }
 

@@ -78,6 +78,7 @@ pub async fn collect(settings: &Settings, cluster: bool, with_keys: bool) -> Res
     Ok(Facts {
         time: clock::rfc3339(nanos, 3),
         command,
+        platform: Default::default(),
         cluster_id: if id == 0 { String::new() } else { hex(id) },
         members: answers.into_iter().map(|answer| answer.member).collect(),
         alarms,

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use detcd_driver::DISK_FULL;
 use serde::Serialize;
 
+use super::platform::Platform;
 use crate::ctl::space::Largest;
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -13,6 +14,8 @@ pub struct Facts {
     /// The time of the diagnosis, in the format of RFC 3339.
     pub time: String,
     pub command: Command,
+    #[serde(skip)]
+    pub platform: Platform,
     /// Empty if no endpoint gives the member list.
     pub cluster_id: String,
     pub members: Vec<Member>,
@@ -200,6 +203,12 @@ impl Member {
         self.status.as_ref().filter(|_| self.other_cluster.is_none())
     }
 
+    /// Whether the member has served a linearizable read of this cluster.
+    pub fn has_quorum(&self) -> bool {
+        self.other_cluster.is_none()
+            && self.linearizable_read.as_ref().is_some_and(|read| read.error.is_none())
+    }
+
     pub fn is_disk_full(&self) -> bool {
         self.metrics.as_ref().is_some_and(|metrics| metrics.is_disk_full)
             || self.status.as_ref().is_some_and(|status| status.errors.iter().any(|error| error == DISK_FULL))
@@ -220,6 +229,20 @@ impl Facts {
 
     pub fn leader(&self) -> Option<&Member> {
         self.members.iter().find(|member| member.is_leader())
+    }
+
+    /// The member with this ID; only the ID if the member was not asked.
+    pub fn member(&self, id: &str) -> Member {
+        let member = self.members.iter().find(|member| member.id == id);
+        member.cloned().unwrap_or_else(|| Member { id: id.to_owned(), ..Member::default() })
+    }
+
+    /// Whether the other voters are certain to keep the quorum without this member.
+    pub fn can_spare(&self, id: &str) -> bool {
+        let others = self.voters().filter(|voter| voter.id != id && voter.own_status().is_some());
+        self.command.cluster
+            && self.members.iter().any(Member::has_quorum)
+            && others.count() >= self.quorum().2
     }
 
     /// The name of the member with this ID.

@@ -1,12 +1,17 @@
 //! `diagnose`: what is wrong with a cluster, on one page. Not in etcdctl.
 //!
-//! `collect` asks the members, `verdict` judges the facts, and `page` and this module show them.
+//! `collect` asks the members, `verdict` judges the facts, `remedy` words the commands, and `page` and this module show them.
 
 mod collect;
 mod facts;
+mod finding;
 mod log;
 mod metrics;
 mod page;
+mod platform;
+#[cfg(test)]
+mod pod_tests;
+mod remedy;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -19,7 +24,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use clap::Args;
 
 use self::facts::Member;
-use self::verdict::{Report, Severity};
+use self::finding::Severity;
+use self::platform::Platform;
+use self::verdict::Report;
 use super::context::Context;
 use super::globals::Options;
 use super::print::{Format, Rows, draw};
@@ -94,6 +101,8 @@ impl DiagnoseArgs {
         };
         let mut facts = collect::collect(&settings, self.cluster.unwrap_or(true), !self.no_keys).await?;
         facts.logs = logs;
+        let has_service_variable = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+        facts.platform = Platform::detect("/".as_ref(), has_service_variable, &facts.members);
         let report = Report::new(facts);
         let text = match form {
             Form::Page => page::page(&report),

@@ -3,7 +3,8 @@
 use std::fmt::Display;
 
 use super::facts::{Facts, Log, Member, Prefixes, Quantiles, Read, Status};
-use super::verdict::{COMMIT_MAX, FSYNC_MAX, Finding, Report, Severity, span, summary};
+use super::finding::{Finding, Severity};
+use super::verdict::{COMMIT_MAX, FSYNC_MAX, Report, span, summary};
 use crate::ctl::space::Prefix;
 use crate::go::human_size;
 

@@ -1,5 +1,6 @@
 use super::facts::*;
-use super::verdict::{Report, Severity};
+use super::finding::Severity;
+use super::verdict::Report;
 use super::{page, summary};
 use crate::ctl::space::{Largest, Prefix, Usage};
 
@@ -37,7 +38,7 @@ fn member(number: u64) -> Member {
 }
 
 /// Three healthy members.
-fn healthy() -> Facts {
+pub fn healthy() -> Facts {
     let hash = Hash { hash: 7, compact_revision: 0 };
     Facts {
         time: "2026-01-02T03:04:05.678Z".to_owned(),
@@ -51,10 +52,10 @@ fn healthy() -> Facts {
     }
 }
 
-fn down(facts: &mut Facts, at: usize) {
-    let Member { name, id, endpoint, .. } = facts.members[at].clone();
+pub fn down(facts: &mut Facts, at: usize) {
+    let Member { name, id, endpoint, peer_urls, .. } = facts.members[at].clone();
     let error = Some("connection refused".to_owned());
-    facts.members[at] = Member { name, id, endpoint, error, ..Member::default() };
+    facts.members[at] = Member { name, id, endpoint, peer_urls, error, ..Member::default() };
 }
 
 /// Changes a healthy cluster, and compares the verdict.

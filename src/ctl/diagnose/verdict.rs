@@ -7,25 +7,11 @@ use detcd_driver::{DISK_FULL, OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
 use serde::Serialize;
 
 use super::facts::{Facts, Member, Metrics, Quantiles};
+use super::finding::{Finding, Findings, Severity};
+use super::platform::Platform;
+use super::remedy::{Remedy, adapt_etcdctl};
 use crate::cli::shell_quote;
 use crate::go::human_size;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// The cluster is not healthy.
-    Problem,
-    Warning,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Finding {
-    pub severity: Severity,
-    pub text: String,
-    /// The machine on which the command runs; empty for this one.
-    pub place: String,
-    pub command: String,
-}
 
 #[derive(Debug, Serialize)]
 pub struct Report {
@@ -57,8 +43,6 @@ const REFUSED: [&str; 5] = [
     ClientError::NoPasswordUser.text(),
     ClientError::PermissionDenied.text(),
 ];
-/// The command that forces a new cluster, with the systemd unit of Debian's package or of docs/examples.
-const FORCE: &str = "echo ETCD_FORCE_NEW_CLUSTER_ONCE=true >>/etc/default/etcd; systemctl restart etcd";
 /// Free space in the file that is worth a defragmentation.
 const FREE_BYTES: i64 = 100 << 20;
 
@@ -72,19 +56,6 @@ impl Report {
             (Some(first), false) => format!("unhealthy: {}", first.line()),
         };
         Report { healthy, verdict, findings, facts }
-    }
-}
-
-impl Finding {
-    /// The text with its command.
-    pub fn line(&self) -> String {
-        let Finding { text, command, .. } = self;
-        if command.is_empty() { text.clone() } else { format!("{text}; {}: {command}", self.advice()) }
-    }
-
-    /// Introduces the command.
-    pub fn advice(&self) -> String {
-        if self.place.is_empty() { "try".to_owned() } else { format!("on {}", self.place) }
     }
 }
 
@@ -107,26 +78,9 @@ pub fn summary(facts: &Facts) -> String {
     if all == 1 { answer } else { format!("{answer}, {failures}") }
 }
 
-#[derive(Default)]
-struct Findings(Vec<Finding>);
-
-impl Findings {
-    fn add(&mut self, severity: Severity, text: String, place: &str, command: impl Into<String>) {
-        self.0.push(Finding { severity, text, place: place.to_owned(), command: command.into() });
-    }
-
-    fn problem(&mut self, text: String, command: impl Into<String>) {
-        self.add(Severity::Problem, text, "", command);
-    }
-
-    fn warning(&mut self, text: String, command: impl Into<String>) {
-        self.add(Severity::Warning, text, "", command);
-    }
-}
-
 /// All findings, the most important first.
 fn findings(facts: &Facts) -> Vec<Finding> {
-    let mut found = Findings::default();
+    let mut found = Findings { list: Vec::new(), platform: facts.platform.clone() };
     for member in &facts.members {
         disk(member, &mut found);
     }
@@ -141,26 +95,30 @@ fn findings(facts: &Facts) -> Vec<Finding> {
     for member in &facts.members {
         data(member, has_alarm, &mut found);
         if let Some(metrics) = &member.metrics {
-            machine(member.label(), metrics, &mut found);
+            machine(member, metrics, &mut found);
         }
     }
-    let mut found = found.0;
+    size(facts, &mut found);
+    let mut found = found.list;
     found.sort_by_key(|finding| finding.severity);
-    if facts.command.has_variable {
-        for Finding { command, .. } in &mut found {
-            let rest = command.strip_prefix("etcdctl --endpoints ");
-            if let Some((endpoint, rest)) = rest.and_then(|rest| rest.split_once(' ')) {
-                *command = format!("ETCDCTL_ENDPOINTS={endpoint} etcdctl {rest}");
-            }
-        }
-    }
+    found.iter_mut().for_each(|finding| adapt_etcdctl(facts, finding));
     found
 }
 
 fn has_quorum(facts: &Facts) -> bool {
-    let members = facts.members.iter().filter(|member| member.other_cluster.is_none());
-    let mut reads = members.filter_map(|member| member.linearizable_read.as_ref());
-    reads.any(|read| read.error.is_none())
+    facts.members.iter().any(Member::has_quorum)
+}
+
+fn size(facts: &Facts, found: &mut Findings) {
+    let Platform::Chart(chart) = &facts.platform else { return };
+    let (voters, replicas) = (facts.voters().count(), chart.replicas);
+    if facts.command.cluster && has_quorum(facts) && voters != replicas {
+        let text = format!(
+            "the chart's `replicas` is {replicas}, but the number of voters is {voters}: the pods add and remove members \
+             themselves, so change the size only by `replicas`"
+        );
+        found.add(Severity::Warning, &text, facts.leader().as_slice(), Remedy::ReadLog);
+    }
 }
 
 fn disk(member: &Member, found: &mut Findings) {
@@ -169,7 +127,7 @@ fn disk(member: &Member, found: &mut Findings) {
         let text = format!(
             "the disk of {name} is full: it stores nothing new, and goes on by itself once there is space"
         );
-        found.add(Severity::Problem, text, name, "df -h");
+        found.add(Severity::Problem, &text, &[member], Remedy::FreeDisk);
     }
 }
 
@@ -183,13 +141,15 @@ fn other_cluster(facts: &Facts, member: &Member, cluster: &str, found: &mut Find
             .problem(text, format!("etcdctl --endpoints {} member list", shell_quote(&member.endpoint)));
     };
     let text = format!(
-        "{name} has begun a cluster of its own ({cluster}): its data directory was empty and its --initial-cluster wrong. Stop \
-         it, set its data directory aside, and start it with the settings that this prints"
+        "{name} has begun a cluster of its own ({cluster}): its data directory was empty and its --initial-cluster wrong{}",
+        found.manual(
+            ". Stop it, set its data directory aside, and start it with the settings that this prints"
+        )
     );
     let (endpoint, urls) = (shell_quote(&healthy.endpoint), shell_quote(&member.peer_urls.join(",")));
     let command =
         format!("etcdctl --endpoints {endpoint} member replace {} {urls} --remove-first", member.id);
-    found.problem(text, command);
+    found.replace(facts, &text, member, &command);
 }
 
 /// Whether the member refuses to answer this user.
@@ -204,23 +164,26 @@ fn histories(facts: &Facts, found: &mut Findings) -> bool {
         let errors = facts.members.iter().filter_map(Member::own_status).flat_map(|status| &status.errors);
         errors.filter_map(|error| error.strip_prefix(prefix)).collect()
     };
-    let holders: Vec<_> = named(OLD_DATA_ELSEWHERE).into_iter().map(|id| facts.name_of(id)).collect();
+    let holders: Vec<_> = named(OLD_DATA_ELSEWHERE).into_iter().map(|id| facts.member(id)).collect();
     if let Some(holder) = holders.first() {
+        let steps = if found.is_chart() {
+            "restore from there"
+        } else {
+            "first stop the others and move their data directories aside"
+        };
         let text = format!(
             "the cluster has two histories: the old data is on {}, and the others have lost theirs and begun anew. To keep \
-             the old data, first stop the others and move their data directories aside",
-            holders.join(" and ")
+             the old data, {steps}",
+            holders.iter().map(Member::label).collect::<Vec<_>>().join(" and ")
         );
-        found.add(Severity::Problem, text, holder, FORCE);
+        found.add(Severity::Problem, &text, &[holder], Remedy::ForceNewCluster);
         return true;
     }
     for id in named(PEER_LOST_DATA) {
-        let text = format!(
-            "{} has lost its data: mount its disk, or move its data directory aside",
-            facts.name_of(id)
-        );
+        let steps = found.manual(": mount its disk, or move its data directory aside");
+        let text = format!("{} has lost its data{steps}", facts.name_of(id));
         let replace = format!("etcdctl member replace {id} {} --remove-first", peer_urls(facts, id));
-        found.problem(text, if has_quorum(facts) { replace } else { String::new() });
+        found.replace(facts, &text, &facts.member(id), if has_quorum(facts) { &replace } else { "" });
     }
     false
 }
@@ -233,10 +196,10 @@ fn survivor(facts: &Facts, down: &str, found: &mut Findings) {
     let ranked: Vec<_> = facts
         .voters()
         .filter(|member| !errors.contains(&&lost(member)))
-        .filter_map(|member| Some((member.own_status()?, member.label())))
-        .map(|(status, name)| (status.committed_index, status.revision, status.applied_index, name))
+        .filter_map(|member| Some((member.own_status()?, member.label(), &member.id)))
+        .map(|(status, name, id)| (status.committed_index, status.revision, status.applied_index, name, id))
         .collect();
-    let Some((_, revision, applied, name)) = ranked.iter().max().copied() else { return };
+    let Some((_, revision, applied, name, id)) = ranked.iter().max().copied() else { return };
     // In one history, a member that has applied more has no lower revision.
     let contradicts = ranked.iter().any(|other| other.2 <= applied && other.1 > revision);
     if contradicts || facts.differs() {
@@ -248,7 +211,7 @@ fn survivor(facts: &Facts, down: &str, found: &mut Findings) {
         let text = format!(
             "only if {down} can never come back: {name} has the newest data and can go on alone, and new members join it"
         );
-        found.add(Severity::Warning, text, name, FORCE);
+        found.add(Severity::Warning, &text, &[&facts.member(id)], Remedy::ForceNewCluster);
     }
 }
 
@@ -260,15 +223,21 @@ fn quorum(facts: &Facts, has_two_histories: bool, found: &mut Findings) {
         );
     } else if facts.members.iter().all(|member| member.status.is_none()) {
         let why = facts.members.iter().find_map(|member| member.error.as_deref()).unwrap_or_default();
-        found
-            .problem(format!("no member answers: {why}"), "etcdctl diagnose --endpoints HOST:2379,HOST:2379");
+        let text = format!("no member answers: {why}");
+        match facts.platform {
+            // Without a shell, ETCDCTL_ENDPOINTS cannot be unset, and it excludes --endpoints.
+            Platform::Chart(_) | Platform::Pod if facts.command.has_variable => {
+                let text = format!("{text}. Run `etcdctl diagnose` in another member's pod too");
+                found.add(Severity::Problem, &text, facts.members.first().as_slice(), Remedy::ReadLog);
+            }
+            Platform::Kubeadm if !facts.command.tls => found.problem(text, "etcdctl diagnose"),
+            _ => found.problem(text, "etcdctl diagnose --endpoints HOST:2379,HOST:2379"),
+        }
     } else if !has_quorum(facts) {
         let text = format!("the cluster has no quorum and takes no writes: {}", summary(facts));
-        let down: Vec<&str> =
-            facts.voters().filter(|member| member.own_status().is_none()).map(Member::label).collect();
-        let command = if down.is_empty() { "" } else { "systemctl start etcd" };
-        let down = down.join(" and ");
-        found.add(Severity::Problem, text, &down, command);
+        let down: Vec<&Member> = facts.voters().filter(|member| member.own_status().is_none()).collect();
+        found.add(Severity::Problem, &text, &down, Remedy::Start);
+        let down = down.into_iter().map(Member::label).collect::<Vec<_>>().join(" and ");
         if !down.is_empty() && !has_two_histories {
             survivor(facts, &down, found);
         }
@@ -277,6 +246,7 @@ fn quorum(facts: &Facts, has_two_histories: bool, found: &mut Findings) {
 
 fn alarms(facts: &Facts, found: &mut Findings) {
     let revision = facts.members.iter().filter_map(Member::own_status).map(|it| it.revision).max();
+    let disarm = if found.is_chart() { "; `etcdctl alarm disarm` must follow its replacement" } else { "" };
     for alarm in &facts.alarms {
         let name = facts.name_of(&alarm.member);
         match alarm.alarm.as_str() {
@@ -298,9 +268,11 @@ fn alarms(facts: &Facts, found: &mut Findings) {
                 let text = "has no space left, and the cluster takes no writes (alarm NOSPACE)";
                 found.problem(format!("{name} {text}{advice}"), command);
             }
-            "CORRUPT" if facts.is_outvoted(&alarm.member) => found.problem(
-                format!("{name} holds other data than a majority (alarm CORRUPT)"),
-                format!(
+            "CORRUPT" if facts.is_outvoted(&alarm.member) => found.replace(
+                facts,
+                &format!("{name} holds other data than a majority (alarm CORRUPT){disarm}"),
+                &facts.member(&alarm.member),
+                &format!(
                     "etcdctl member replace {} {} --remove-first",
                     alarm.member,
                     peer_urls(facts, &alarm.member)
@@ -361,14 +333,14 @@ fn answers(facts: &Facts, member: &Member, found: &mut Findings) {
                     format!("etcdctl --endpoints {} endpoint health", shell_quote(&member.endpoint)),
                 );
             }
-            None => found.add(Severity::Problem, text, name, "journalctl -u etcd -n 100"),
+            None => found.add(Severity::Problem, &text, &[member], Remedy::ReadLog),
         }
     }
     let mut reads = [&member.serializable_read, &member.linearizable_read].into_iter().flatten();
     let failed = reads.find_map(|read| read.error.as_ref());
     if let Some(error) = failed.filter(|_| has_quorum(facts) && !member.is_disk_full()) {
         let text = format!("{name} does not answer reads: {error}");
-        found.add(Severity::Problem, text, name, "journalctl -u etcd -n 100");
+        found.add(Severity::Problem, &text, &[member], Remedy::ReadLog);
     }
     if let Some(status) = &member.status {
         let is_reported = |error: &str| {
@@ -381,7 +353,11 @@ fn answers(facts: &Facts, member: &Member, found: &mut Findings) {
     }
     if member.is_learner && member.status.is_some() {
         let text = format!("{name} is a learner and does not vote yet");
-        found.warning(text, format!("etcdctl member promote {}", member.id));
+        if found.is_chart() {
+            found.warning(format!("{text}: it is promoted automatically once it has caught up"), "");
+        } else {
+            found.warning(text, format!("etcdctl member promote {}", member.id));
+        }
     }
 }
 
@@ -429,7 +405,8 @@ fn clocks(facts: &Facts, found: &mut Findings) {
     };
     let difference = span((fast.0 - slow.0).unsigned_abs());
     let text = format!("the clock of {} is {difference} {word} that of {}", wrong.1, other.1);
-    found.add(Severity::Warning, text, wrong.1, "timedatectl");
+    let member = facts.members.iter().find(|member| member.label() == wrong.1);
+    found.add(Severity::Warning, &text, member.as_slice(), Remedy::OnMachine("timedatectl"));
 }
 
 /// Warns of a nearly full quota and of free space in the file. `has_alarm`: whether NOSPACE is reported already.
@@ -446,41 +423,39 @@ fn data(member: &Member, has_alarm: bool, found: &mut Findings) {
     }
 }
 
-fn machine(name: &str, metrics: &Metrics, found: &mut Findings) {
+fn machine(member: &Member, metrics: &Metrics, found: &mut Findings) {
+    let name = member.label();
     let slow = |quantiles: Option<Quantiles>, limit| {
         quantiles.filter(|quantiles| quantiles.exceed(limit)).map(|quantiles| quantiles.p99_milliseconds)
     };
-    let mut warn = |text: String, command: &str| found.add(Severity::Warning, text, name, command);
+    let mut warn = |text: String, remedy| found.add(Severity::Warning, &text, &[member], remedy);
     if let Some(milliseconds) = slow(metrics.wal_fsync, FSYNC_MAX) {
         let text =
             format!("the disk of {name} is slow: 1 of 100 syncs of the log takes over {milliseconds:.0} ms");
-        warn(text, "iostat -x 1");
+        warn(text, Remedy::OnMachine("iostat -x 1"));
     } else if let Some(milliseconds) = slow(metrics.backend_commit, COMMIT_MAX) {
         let text = format!("the disk of {name} is slow: 1 of 100 commits takes over {milliseconds:.0} ms");
-        warn(text, "iostat -x 1");
+        warn(text, Remedy::OnMachine("iostat -x 1"));
     }
     if let (Some(changes), Some(running)) = (metrics.leader_changes, metrics.running_seconds)
         && changes >= 4
         && changes * 3600 > running
     {
-        warn(
-            format!("{name} has seen {changes} leader changes in {}", span(running)),
-            "journalctl -u etcd -n 100",
-        );
+        warn(format!("{name} has seen {changes} leader changes in {}", span(running)), Remedy::ReadLog);
     }
     if let (Some(open), Some(limit)) = (metrics.open_files, metrics.open_files_max)
         && open > limit / 5 * 4
     {
-        warn(format!("{name} has {open} open files, and {limit} is the limit"), "systemctl edit etcd");
+        warn(format!("{name} has {open} open files, and {limit} is the limit"), Remedy::RaiseFileLimit);
     }
     for (file, seconds) in &metrics.certificates {
-        let command = format!("openssl x509 -noout -dates -in {}", shell_quote(file));
+        let remedy = Remedy::InspectCertificate(file);
         let left = u64::try_from(*seconds).unwrap_or(0);
         if left == 0 {
-            found.add(Severity::Problem, format!("{file} of {name} has expired"), name, command);
+            found.add(Severity::Problem, &format!("{file} of {name} has expired"), &[member], remedy);
         } else if left < EXPIRY_DAYS_MIN * DAY {
             let text = format!("{file} of {name} expires in {}", span(left));
-            found.add(Severity::Warning, text, name, command);
+            found.add(Severity::Warning, &text, &[member], remedy);
         }
     }
 }

@@ -8,7 +8,7 @@ const EXAMPLES: [&str; 2] = ["docs/examples/etcd-dashboard.json", "docs/examples
 const SOURCES: [&str; 2] = ["runtime-tokio/src/api/metrics", "runtime-tokio/src/api/grpc"];
 
 /// The metrics in this file are always zero.
-const ABSENT: &str = "absent.rs";
+const ABSENT: &str = "placeholders.rs";
 
 #[test]
 fn every_query_uses_exported_metrics() {

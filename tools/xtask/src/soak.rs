@@ -57,6 +57,7 @@ const SCRIPTS: &[(&str, &[&str])] = &[
     ("client-suite.sh", &["--faults", "slow"]),
     ("mixed-tls.sh", &["OURS/etcd", "REAL/etcd"]),
     ("directories-both-ways.sh", &["REAL/.", "OURS/."]),
+    ("monitoring.sh", &["OURS/etcd", "REAL/etcd"]),
     ("compare-gateway.sh", &["OURS/etcd", "REAL/etcd"]),
     ("compare-etcdctl.sh", &["OURS/etcdctl", "REAL/etcdctl", "REAL/etcd"]),
 ];

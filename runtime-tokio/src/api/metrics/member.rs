@@ -82,7 +82,7 @@ fn raft_status(families: &mut MetricFamilies, node: &Node<Tokio>, update: &State
     );
     families.counter(
         "etcd_server_proposals_failed_total",
-        "Proposals that were dropped or timed out.",
+        "Proposals that were dropped, timed out or were abandoned by their callers.",
         meters.proposals_failed.get(),
     );
     families.counter(
@@ -351,6 +351,13 @@ fn add_request_and_wal_metrics(families: &mut MetricFamilies, meters: &Meters) {
         requests.iter().map(|(labels, histogram)| (&labels[..], *histogram)),
     );
     families.histogram("etcd_disk_wal_fsync_duration_seconds", "Duration of WAL fsyncs.", &meters.wal_fsync);
+    // Alerts expect a small, frequent flush that delays requests. A checkpoint is large, rare and in the background: its
+    // duration would leave panels empty and raise false alarms.
+    families.histogram(
+        "etcd_disk_backend_commit_duration_seconds",
+        "Duration of making a batch of writes durable. In this server, that is the WAL fsync.",
+        &meters.wal_fsync,
+    );
     families.histogram("etcd_disk_wal_write_duration_seconds", "Duration of WAL writes.", &meters.wal_write);
     families.gauge(
         "etcd_disk_wal_write_bytes_total",

@@ -57,7 +57,6 @@ const HISTOGRAMS: &[(&str, f64, i32)] = &[
     ("etcd_debugging_server_watch_send_loop_progress_duration_seconds", 0.001, 14),
     ("etcd_debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds", 0.001, 14),
     ("etcd_debugging_server_watch_send_loop_watch_stream_duration_seconds", 0.001, 14),
-    ("etcd_disk_backend_commit_duration_seconds", 0.001, 14),
     ("etcd_disk_backend_defrag_duration_seconds", 0.1, 13),
 ];
 

@@ -1,5 +1,7 @@
 //! `auth`: enables and disables authentication.
 
+mod bootstrap;
+
 use std::ffi::OsString;
 
 use clap::Subcommand;
@@ -18,6 +20,7 @@ pub enum AuthCommand {
     Disable(Words),
     /// Shows whether authentication is enabled, and the auth revision
     Status(Words),
+    Bootstrap(bootstrap::BootstrapArgs),
     #[command(external_subcommand)]
     #[expect(dead_code, reason = "clap needs a field for the arguments")]
     Unknown(Vec<OsString>),
@@ -41,6 +44,7 @@ impl AuthCommand {
                 let response = client.auth_status().await?;
                 printer.print(Reply::Auth(AuthReply::Status(&response)))
             }
+            AuthCommand::Bootstrap(args) => bootstrap::run(context, args).await,
             AuthCommand::Unknown(_) => context.show_help("auth"),
         }
     }
