@@ -25,12 +25,15 @@ const WINDOW_MAX: u32 = i32::MAX as u32;
 const FRAME_MAX: usize = 16_384;
 const FRAME_HEADER: usize = 9;
 
-/// A connection on which all calls have the same path.
+/// A connection with a default path for its calls.
 pub struct Connection {
     /// Bytes to send.
     pub out: Vec<u8>,
-    /// The headers of the next call. The first call adds them to the server's table, the others refer to it.
-    headers: Vec<u8>,
+    authority: String,
+    path: &'static str,
+    /// The paths in the server's HPACK table, oldest first.
+    indexed_paths: Vec<&'static str>,
+    is_ping_pending: bool,
     next_stream: u32,
     /// Bytes that the server accepts on this connection.
     window: i64,
@@ -63,18 +66,7 @@ pub struct Frame<'a> {
 }
 
 impl Connection {
-    pub fn new(authority: &str, path: &str) -> Connection {
-        // `:method: POST` and `:scheme: http`, then literals that the server adds to its table.
-        let mut headers = vec![0x83, 0x86, 0x44];
-        string(&mut headers, path);
-        headers.push(0x41);
-        string(&mut headers, authority);
-        headers.push(0x40);
-        string(&mut headers, "te");
-        string(&mut headers, "trailers");
-        headers.push(0x5f);
-        string(&mut headers, "application/grpc");
-
+    pub fn new(authority: &str, path: &'static str) -> Connection {
         let mut out = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
         let mut settings = INITIAL_WINDOW_SIZE.to_be_bytes().to_vec();
         settings.extend(WINDOW_MAX.to_be_bytes());
@@ -82,7 +74,10 @@ impl Connection {
         frame(&mut out, WINDOW_UPDATE, 0, 0, &(WINDOW_MAX - DEFAULT_WINDOW).to_be_bytes());
         Connection {
             out,
-            headers,
+            authority: authority.to_owned(),
+            path,
+            indexed_paths: Vec::new(),
+            is_ping_pending: false,
             next_stream: 1,
             window: i64::from(DEFAULT_WINDOW),
             stream_window: i64::from(DEFAULT_WINDOW),
@@ -93,19 +88,58 @@ impl Connection {
 
     /// Starts a call and returns its stream. `is_last`: the client sends nothing more on it.
     pub fn call(&mut self, body: &[u8], is_last: bool) -> u32 {
+        self.call_path(self.path, body, is_last)
+    }
+
+    /// Like [`Connection::call`], for any method.
+    pub fn call_path(&mut self, path: &'static str, body: &[u8], is_last: bool) -> u32 {
         let stream = self.next_stream;
         self.next_stream += 2;
-        frame(&mut self.out, HEADERS, END_HEADERS, stream, &self.headers);
-        if stream == 1 {
-            // Later calls refer to the server's table: the path was added first (65), the content type last (62).
-            self.headers = vec![0x83, 0x86, 0x80 | 65, 0x80 | 64, 0x80 | 63, 0x80 | 62];
-        }
+        self.send_headers(stream, path);
         let mut state = Body { stream, bytes: Vec::new(), sent: 0, window: self.stream_window, is_last };
         if !state.send(body, &mut self.out, &mut self.window) {
             state.bytes = body.to_vec();
             self.waiting.push(state);
         }
         stream
+    }
+
+    /// Adds new headers to the server's HPACK table, and refers to known headers by index (RFC 7541 §2.3.3).
+    fn send_headers(&mut self, stream: u32, path: &'static str) {
+        const NEWEST_ENTRY: u8 = 0x80 | 62;
+        // `:method: POST` and `:scheme: http`.
+        let mut headers = Vec::with_capacity(8);
+        headers.extend([0x83, 0x86]);
+        match self.indexed_paths.iter().rev().position(|known| *known == path) {
+            // The other three headers were added after the first path.
+            Some(age) if age + 1 == self.indexed_paths.len() => headers.push(NEWEST_ENTRY + age as u8 + 3),
+            Some(age) => headers.push(NEWEST_ENTRY + age as u8),
+            None => {
+                headers.push(0x44);
+                string(&mut headers, path);
+                self.indexed_paths.push(path);
+            }
+        }
+        if stream == 1 {
+            headers.push(0x41);
+            string(&mut headers, &self.authority);
+            headers.push(0x40);
+            string(&mut headers, "te");
+            string(&mut headers, "trailers");
+            headers.push(0x5f);
+            string(&mut headers, "application/grpc");
+        } else {
+            let content_type = NEWEST_ENTRY + self.indexed_paths.len() as u8 - 1;
+            headers.extend([content_type + 2, content_type + 1, content_type]);
+        }
+        frame(&mut self.out, HEADERS, END_HEADERS, stream, &headers);
+    }
+
+    /// Sends a PING, unless the previous PING is unacknowledged.
+    pub fn ping(&mut self) {
+        if !std::mem::replace(&mut self.is_ping_pending, true) {
+            frame(&mut self.out, PING, 0, 0, &[0; 8]);
+        }
     }
 
     /// Reads the next frame of `input`; None if it is not complete yet.
@@ -128,6 +162,7 @@ impl Connection {
             GOAWAY => return Err("the server closes the connection".to_owned()),
             SETTINGS if flags & ACK == 0 => self.apply_settings(payload),
             PING if flags & ACK == 0 => frame(&mut self.out, PING, ACK, 0, payload),
+            PING => self.is_ping_pending = false,
             WINDOW_UPDATE => {
                 let more = i64::from(number(payload)?);
                 if stream == 0 {
@@ -293,6 +328,20 @@ mod tests {
         assert_eq!(read, [(1, &b""[..], false), (1, b"ab", false), (0, b"", false), (1, b"", true)]);
         assert_eq!(frames(&connection.out), [(PING, ACK, 0, 8)]);
         assert_eq!(connection.read(&input[..12]), Ok(None));
+    }
+
+    #[test]
+    fn a_second_path_shifts_the_header_indexes() {
+        let mut connection = connection();
+        let [_, same, new, first, second] = ["/p", "/p", "/q", "/p", "/q"].map(|path| {
+            connection.call_path(path, &[], false);
+            std::mem::take(&mut connection.out).split_off(FRAME_HEADER + 2)
+        });
+        let indexed = |indexes: [u8; 4]| indexes.map(|index| 0x80 | index);
+        assert_eq!(same, indexed([65, 64, 63, 62]));
+        assert_eq!(new, [0x44, 2, b'/', b'q', 0x80 | 65, 0x80 | 64, 0x80 | 63]);
+        assert_eq!(first, indexed([66, 65, 64, 63]));
+        assert_eq!(second, indexed([62, 65, 64, 63]));
     }
 
     #[test]

@@ -9,6 +9,7 @@
 
 mod client;
 mod http2;
+mod kubernetes;
 mod messages;
 mod probe;
 mod requests;
@@ -21,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+pub use kubernetes::ApiServer;
 pub use messages::{BATCH_KEYS, RANGE_KEYS, Request};
 pub use probe::Probed;
 pub use stalls::{Heavy, Stall};

@@ -5,7 +5,7 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use detcd_loadgen::{Amount, Heavy, Kind, Load, Request, Stall, percentile};
+use detcd_loadgen::{Amount, ApiServer, Heavy, Kind, Load, Report, Request, Stall, percentile};
 
 const USAGE: &str = "\
 Usage: load ADDRESS REQUEST [NAME=VALUE]...
@@ -24,20 +24,30 @@ stall-sorted, stall-txn, stall-history, stall-unread, stall-delete, stall-revoke
   fill=FROM..TO    instead of a time, one request for each of these keys
   pause-us=0       time between a response and the next request
   processes=ID,…   measure the CPU time of these servers
-  disturbed=PATH   count requests separately while a file with this path prefix exists, then exit";
+  disturbed=PATH   count requests separately while a file with this path prefix exists, then exit
+
+Usage: load ADDRESS,… kubernetes certificates=DIR [rate=500] [seconds=30] [processes=ID,…]
+
+Sends an API server's requests over TLS to the members of an empty cluster, `rate` per second. DIR has ca.pem,
+client.pem and client-key.pem.";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let (load, heavy) = match parse(&args) {
-        Ok(parsed) => parsed,
+    let parsed = match &args[..] {
+        [addresses, request, settings @ ..] if request == "kubernetes" => {
+            parse_kubernetes(addresses, settings).map(|load| load.run().map(print_report))
+        }
+        _ => parse(&args).map(|(load, heavy)| match heavy {
+            Some(heavy) => stall(load, heavy),
+            None => detcd_loadgen::run(&load).map(print_report),
+        }),
+    };
+    let result = match parsed {
+        Ok(result) => result,
         Err(error) => {
             eprintln!("{error}\n\n{USAGE}");
             return ExitCode::from(2);
         }
-    };
-    let result = match heavy {
-        Some(heavy) => stall(load, heavy),
-        None => measure(&load),
     };
     if let Err(error) = result {
         eprintln!("{error}");
@@ -46,8 +56,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn measure(load: &Load) -> Result<(), String> {
-    let report = detcd_loadgen::run(load)?;
+fn print_report(report: Report) {
     let latency = |latencies, percent| percentile(latencies, percent).unwrap_or(0);
     println!(
         "count={} seconds={:.3} server-us={:.3} client-us={:.3} p50={} p99={} disturbed={} disturbed-p50={} disturbed-p99={}",
@@ -61,7 +70,6 @@ fn measure(load: &Load) -> Result<(), String> {
         latency(&report.disturbed_latencies, 50),
         latency(&report.disturbed_latencies, 99),
     );
-    Ok(())
 }
 
 fn stall(load: Load, heavy: Heavy) -> Result<(), String> {
@@ -81,6 +89,29 @@ fn stall(load: Load, heavy: Heavy) -> Result<(), String> {
         eprintln!("the heavy client: {error}");
     }
     Ok(())
+}
+
+fn parse_kubernetes(addresses: &str, settings: &[String]) -> Result<ApiServer, String> {
+    let mut load = ApiServer {
+        addresses: addresses.split(',').map(str::to_owned).collect(),
+        certificates: ".".into(),
+        rate: 500,
+        time: Duration::from_secs(30),
+        processes: Vec::new(),
+    };
+    for setting in settings {
+        let number = |text: &str| text.parse::<u32>().map_err(|error| format!("{setting}: {error}"));
+        match setting.split_once('=') {
+            Some(("certificates", value)) => load.certificates = value.into(),
+            Some(("rate", value)) => load.rate = number(value)?,
+            Some(("seconds", value)) => load.time = Duration::from_secs(number(value)?.into()),
+            Some(("processes", value)) => {
+                load.processes = value.split(',').map(number).collect::<Result<_, _>>()?
+            }
+            _ => return Err(format!("unknown setting {setting}")),
+        }
+    }
+    Ok(load)
 }
 
 fn parse(args: &[String]) -> Result<(Load, Option<Heavy>), String> {

@@ -108,7 +108,7 @@ fn puts<V: AsRef<[u8]>>(out: &mut Vec<u8>, batch: u32, lease: u64, mut value: im
     }
 }
 
-fn framed(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+pub fn framed(write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = Vec::new();
     message(&mut out, write);
     out
@@ -226,7 +226,7 @@ pub fn watched(received: &mut Vec<u8>, mut each: impl FnMut(Watched)) -> Result<
 }
 
 /// Takes the first message out of `rest`, if it is complete.
-fn take_message<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub fn take_message<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (&[_, a, b, c, d], after) = rest.split_first_chunk()?;
     let (body, after) = after.split_at_checked(u32::from_be_bytes([a, b, c, d]) as usize)?;
     *rest = after;

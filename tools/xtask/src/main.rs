@@ -9,6 +9,7 @@ mod clients;
 mod coverage;
 mod fills;
 mod kills;
+mod kubernetes;
 mod mutants;
 mod package;
 mod pgo;
@@ -56,7 +57,8 @@ enum Task {
     /// `.ci/run` calls this. It takes minutes; use `verify` and `cargo test -p CRATE` while working.
     Ci,
     /// Run the long checks: twenty thousand fresh seeds, every quick seeded bug, fresh certificate chains, all client
-    /// programs, the archive, the APIs of the public libraries, other platforms, the MSRV, packages, and all scripts
+    /// programs, the archive, Kubernetes, the APIs of the public libraries, other platforms, the MSRV, packages, and all
+    /// scripts
     ///
     /// Run this before a release.
     Soak(soak::Options),

@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::cargo::{self, cargo_command, release, target_dir};
 use crate::steps::{Run, run_all};
-use crate::{Failure, archive, clients, coverage, fills, kills, package, portability, simulator};
+use crate::{Failure, archive, clients, coverage, fills, kills, kubernetes, package, portability, simulator};
 
 #[derive(Args)]
 pub struct Options {
@@ -63,6 +63,7 @@ const SCRIPTS: &[(&str, &[&str])] = &[
 ];
 
 const KILLS: &str = "kills of etcd";
+const KUBERNETES: &str = "kubernetes";
 const FILLS: &str = "fills";
 
 /// Number of chains for [`certificates`].
@@ -84,14 +85,15 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     });
     let kills = (KILLS, Box::new(|root: &Path| kill_etcd(root, options)) as Step);
     let fills = (FILLS, Box::new(|root: &Path| fill_members(root, options)) as Step);
+    let kubernetes = (KUBERNETES, Box::new(|root: &Path| run_kubernetes(root, options)) as Step);
     let is_chosen = |name: &str| options.only.is_empty() || options.only.iter().any(|it| name.contains(it));
     let chosen: Vec<_> =
-        steps.chain([kills, fills]).chain(scripts).filter(|(name, _)| is_chosen(name)).collect();
+        steps.chain([kills, fills, kubernetes]).chain(scripts).filter(|(name, _)| is_chosen(name)).collect();
     if chosen.is_empty() {
         let names = STEPS
             .iter()
             .map(|step| step.0)
-            .chain([KILLS, FILLS])
+            .chain([KILLS, FILLS, KUBERNETES])
             .chain(SCRIPTS.iter().map(|script| script.0));
         return Err(Failure::new(format!("no such step; there are: {}", Vec::from_iter(names).join(", "))));
     }
@@ -120,6 +122,13 @@ fn fill_members(root: &Path, options: &Options) -> Result<(), Failure> {
     let (etcd, first) =
         (options.binaries.as_ref().map(|folder| folder.join("etcd")), simulator::commit_number(root)?);
     fills::run(root, &fills::Options { cgroup, etcd, first, fills: fills::FILLS, jobs: 2 })
+}
+
+fn run_kubernetes(root: &Path, options: &Options) -> Result<(), Failure> {
+    match kubernetes::missing_tool() {
+        Some(reason) => crate::skip(&reason),
+        None => kubernetes::run(root, &binaries(root, options)?),
+    }
 }
 
 fn kill_etcd(root: &Path, options: &Options) -> Result<(), Failure> {
@@ -154,22 +163,25 @@ fn test_programs(root: &Path, options: &Options, name: &str, args: &[&str]) -> R
     if real.is_none() && args.iter().any(|arg| arg.starts_with("REAL/")) {
         return crate::skip("needs --against");
     }
-    let ours = match &options.binaries {
-        Some(folder) => std::path::absolute(folder)?,
-        None => {
-            for program in ["etcd", "etcdctl", "etcdutl"] {
-                release(root, "detcd", program)?;
-            }
-            release(root, "detcd-jepsen-like", "jepsen-like")?;
-            target_dir(root).join("release")
-        }
-    };
+    let ours = binaries(root, options)?;
     let args = args.iter().map(|arg| match (arg.split_once('/'), real) {
         (Some(("OURS", file)), _) => ours.join(file),
         (Some(("REAL", file)), Some(real)) => real.join(file),
         _ => PathBuf::from(arg),
     });
     script(root, name, args, Some(&ours))
+}
+
+/// The directory of the programs under test. Builds the programs, unless `--binaries` is given.
+fn binaries(root: &Path, options: &Options) -> Result<PathBuf, Failure> {
+    if let Some(directory) = &options.binaries {
+        return Ok(std::path::absolute(directory)?);
+    }
+    for program in ["etcd", "etcdctl", "etcdutl"] {
+        release(root, "detcd", program)?;
+    }
+    release(root, "detcd-jepsen-like", "jepsen-like")?;
+    Ok(target_dir(root).join("release"))
 }
 
 /// Runs a file of `scripts`. `programs` is the folder of our programs, for scripts that take it from `$BIN`.

@@ -78,11 +78,8 @@ automountServiceAccountToken: false
 # The variables of a service named etcd would look like settings.
 enableServiceLinks: false
 securityContext: {{- include "etcd.podSecurity" . | nindent 2 }}
-{{- with .Values.serviceAccount }}
-{{- if or .create .name }}
-serviceAccountName: {{ .name | default (include "etcd.name" $) }}
-{{- end }}
-{{- end }}
+{{- /* Always set: Kubernetes refills a removed name from the deprecated field serviceAccount. */}}
+serviceAccountName: {{ (.Values.serviceAccount).name | default ((.Values.serviceAccount).create | empty | ternary "default" (include "etcd.name" .)) }}
 {{- range $field := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" }}
 {{- with get $.Values $field }}
 {{ $field }}: {{- toYaml . | nindent 2 }}

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use detcd_test_cluster::{Server, Signal};
+use detcd_test_cluster::{Server, Signal, unused_address};
 use serde_json::Value;
 
 use super::Stop;
+use crate::clients::certificates::Certificates;
 
 /// Maximum time until a member is healthy, with all its data to read.
 const START_MAX: Duration = Duration::from_secs(300);
@@ -50,6 +51,36 @@ impl Cluster {
         variables: &[(String, String)],
         stop: &Stop,
     ) -> Result<Cluster, String> {
+        Cluster::start_members(Server::cluster(etcd, folder, size)?, folder, flags, variables, stop)
+    }
+
+    /// Starts three members with mutual TLS for peers and clients. A second client port without TLS serves the health and
+    /// status requests of this type.
+    pub fn start_with_tls(
+        etcd: &Path,
+        folder: &Path,
+        certificates: &Certificates,
+        flags: &[&str],
+        stop: &Stop,
+    ) -> Result<Cluster, String> {
+        let mut members = Server::cluster(etcd, folder, 3)?;
+        for member in &mut members {
+            member.args.iter_mut().for_each(|arg| *arg = arg.replace("http://", "https://"));
+            member.args.extend(certificates.flags().into_iter().chain(certificates.peer_flags()));
+            member.client = unused_address()?;
+            let urls = format!("{},http://{}", member.setting("listen-client-urls"), member.client);
+            member.set("listen-client-urls", &urls);
+        }
+        Cluster::start_members(members, folder, flags, &[], stop)
+    }
+
+    fn start_members(
+        members: Vec<Server>,
+        folder: &Path,
+        flags: &[&str],
+        variables: &[(String, String)],
+        stop: &Stop,
+    ) -> Result<Cluster, String> {
         std::fs::create_dir_all(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
         let mut cluster = Cluster {
             members: Vec::new(),
@@ -58,7 +89,7 @@ impl Cluster {
             variables: variables.to_vec(),
             stop: stop.clone(),
         };
-        Server::cluster(etcd, folder, size)?.into_iter().try_for_each(|member| cluster.launch(member))?;
+        members.into_iter().try_for_each(|member| cluster.launch(member))?;
         cluster.wait_healthy()?;
         Ok(cluster)
     }
@@ -140,11 +171,13 @@ impl Cluster {
     /// Kills the leader with SIGKILL, and starts it again after a while.
     pub fn kill_leader(&mut self, down: Duration) -> Result<(), String> {
         let leader = self.leader()?.to_owned();
-        let member = self
-            .members
-            .iter_mut()
-            .find(|member| member.client == leader)
-            .ok_or("the leader is no member")?;
+        self.kill_member(&leader, down)
+    }
+
+    /// Like [`Cluster::kill_leader`], for the member with this client address.
+    pub fn kill_member(&mut self, client: &str, down: Duration) -> Result<(), String> {
+        let member =
+            self.members.iter_mut().find(|member| member.client == client).ok_or("no such member")?;
         member.kill();
         self.stop.sleep(down)?;
         member.start()?;
@@ -158,6 +191,11 @@ impl Cluster {
     /// The addresses for clients.
     pub fn clients(&self) -> Vec<String> {
         self.members.iter().map(|member| member.client.clone()).collect()
+    }
+
+    /// The advertised client URLs, separated by commas.
+    pub fn endpoints(&self) -> String {
+        Vec::from_iter(self.members.iter().map(|member| member.setting("advertise-client-urls"))).join(",")
     }
 
     /// Ends all members with SIGTERM. Fails unless they exit with 0.
@@ -253,6 +291,17 @@ impl Cluster {
         Ok(ticks / 100.0)
     }
 
+    /// The bytes of page cache that all members have dirtied since their start. The kernel counts whole folios, even if it
+    /// writes only one block of a folio.
+    pub fn dirtied_bytes(&self) -> Result<f64, String> {
+        let written = |id| {
+            let io = read(&format!("/proc/{id}/io"))?;
+            let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<f64>().ok());
+            bytes.ok_or_else(|| "/proc has no write_bytes".to_owned())
+        };
+        self.processes().into_iter().map(written).sum()
+    }
+
     /// Resident memory, and the part of it that the system cannot take back, in MB.
     pub fn memory(&self) -> Result<(f64, f64), String> {
         let status = read(&format!("/proc/{}/status", self.members[0].pid().ok_or("the member is down")?))?;
@@ -266,7 +315,7 @@ impl Cluster {
     }
 }
 
-/// Returns the body of a response with the code 200.
+/// Returns the body of a response with the code 200 or 201.
 pub fn http(stop: &Stop, address: &str, method: &str, path: &str, body: &str) -> Result<String, String> {
     let begun = Instant::now();
     let exchange = || -> std::io::Result<String> {
@@ -288,7 +337,7 @@ pub fn http(stop: &Stop, address: &str, method: &str, path: &str, body: &str) ->
     };
     let response = exchange().map_err(|error| format!("{path}: {error}"))?;
     match response.split_once("\r\n\r\n") {
-        Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
+        Some((head, body)) if matches!(head.split(' ').nth(1), Some("200" | "201")) => Ok(body.to_owned()),
         _ => Err(format!("{path}: {}", response.trim())),
     }
 }

@@ -12,6 +12,9 @@ use detcd_test_cluster::Process;
 /// Enough requests in flight to fill a server fast.
 pub const FILL: &str = "put connections=20 clients=400";
 
+/// Keys per request of the load `batch`. Importing the constant would make xtask compile a TLS library.
+pub const BATCH_KEYS: u32 = 100;
+
 /// The load of a row that measures requests.
 pub fn load_of(row: &Row) -> &'static str {
     match row.name {
@@ -55,11 +58,15 @@ impl Generator {
     }
 
     pub fn begin_at(&self, address: &str, load: &str, processes: &[u32]) -> Result<Process, String> {
+        Process::start(&mut self.command(address, load, processes))
+    }
+
+    pub fn command(&self, address: &str, load: &str, processes: &[u32]) -> Command {
         let processes: Vec<String> = processes.iter().map(ToString::to_string).collect();
         let mut command = Command::new(&self.program);
         command.arg(address).args(load.split(' ')).arg(format!("processes={}", processes.join(",")));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        Process::start(&mut command)
+        command
     }
 
     pub fn end(&self, mut load: Process) -> Result<Output, String> {

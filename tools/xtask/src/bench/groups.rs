@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use detcd_loadgen::BATCH_KEYS;
-
 use super::Stop;
 use super::cluster::Cluster;
-use super::generator::{FILL, Generator, Output, load_of};
+use super::generator::{BATCH_KEYS, FILL, Generator, Output, load_of};
 use super::table::{Group, Row, Table, Values};
 
 /// The load whose latency is measured while the server has other work.
@@ -55,6 +53,7 @@ impl Bench {
             Group::Keys => pair(self, 1).and_then(|mut pair| self.keys(&mut pair, rows)),
             Group::Values => pair(self, 1).and_then(|mut pair| self.values(&mut pair, rows)),
             Group::Learners => self.learners(&folder).and_then(|values| self.add_named(rows, values)),
+            Group::Kubernetes => self.kubernetes(&folder).and_then(|values| self.add_named(rows, values)),
             Group::Stalls => rows.iter().try_for_each(|row| self.add(row, self.stall(&folder, row))),
             Group::Limited => self.limited(&folder).and_then(|values| self.add_named(rows, values)),
             Group::Full => rows.iter().try_for_each(|row| self.add(row, self.full(&folder, row))),

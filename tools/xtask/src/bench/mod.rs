@@ -4,6 +4,7 @@ pub mod cluster;
 pub mod generator;
 mod groups;
 pub mod instructions;
+mod kubernetes;
 mod learners;
 pub mod limits;
 mod stalls;
@@ -45,6 +46,9 @@ pub struct Options {
     /// Use this etcd as ours instead of building one
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
+    /// Use this load generator instead of building it
+    #[arg(long, value_name = "FILE")]
+    load: Option<PathBuf>,
     /// Only rows with these names or name prefixes
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     only: Vec<String>,
@@ -153,15 +157,24 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
         rows.retain(|row| !row.group.needs_control_group());
     }
     let theirs = options.against.clone().unwrap_or_default();
-    for etcd in options.etcd.iter().chain([&theirs]) {
-        if !etcd.is_file() {
-            return Err(Failure::new(format!("{} is not a file", etcd.display())));
+    for program in options.etcd.iter().chain(&options.load).chain([&theirs]) {
+        if !program.is_file() {
+            return Err(Failure::new(format!("{} is not a file", program.display())));
         }
     }
     let parent = options.dir.clone().unwrap_or_else(|| target_dir(root));
     std::fs::create_dir_all(&parent)?;
+    if kubernetes::device_written_bytes(&parent).is_none()
+        && let Some(at) = rows.iter().position(|row| row.name == "kubernetes-disk")
+    {
+        println!(
+            "{} has no block device, so the row `{}` is left out",
+            parent.display(),
+            rows.remove(at).name
+        );
+    }
     check_resources(&parent, &rows, options.quick)?;
-    let load = release(root, "detcd-loadgen", "load")?;
+    let load = options.load.clone().map_or_else(|| release(root, "detcd-loadgen", "load"), Ok)?;
     let ours = match &options.etcd {
         Some(etcd) => etcd.clone(),
         None => release(root, "detcd", "etcd")?,
@@ -208,7 +221,7 @@ fn check_resources(folder: &Path, rows: &[&Row], is_quick: bool) -> Result<(), F
         Group::Full => (12, 4),
         Group::Keys => (8, 4),
         Group::Stalls => (6, 6),
-        Group::Requests | Group::ThreeMembers | Group::Learners => (6, 3),
+        Group::Requests | Group::ThreeMembers | Group::Kubernetes | Group::Learners => (6, 3),
     };
     let (disk, memory) = rows.iter().map(|row| needed(row.group)).max().unwrap_or_default();
     let (disk, memory) = if is_quick { (2, 2) } else { (disk, memory) };

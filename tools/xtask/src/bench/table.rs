@@ -10,6 +10,8 @@ pub enum Group {
     /// One member with small values.
     Requests,
     ThreeMembers,
+    /// Three members with TLS, under an API server's requests.
+    Kubernetes,
     /// A million keys.
     Keys,
     /// 2 GiB of large values.
@@ -25,9 +27,10 @@ pub enum Group {
 }
 
 impl Group {
-    pub const ALL: [Group; 8] = [
+    pub const ALL: [Group; 9] = [
         Group::Requests,
         Group::ThreeMembers,
+        Group::Kubernetes,
         Group::Keys,
         Group::Values,
         Group::Learners,
@@ -73,6 +76,12 @@ pub const ROWS: &[Row] = &[
     row("watch", "event to 1,000 streams", "µs CPU", Goal::Ratio(0.15), Group::Requests),
     row("watch-shared", "event to 10 streams of 100", "µs CPU", Goal::Ratio(0.15), Group::Requests),
     row("put-3-members", "put, 3 members", "µs CPU", Goal::Ratio(0.35), Group::ThreeMembers),
+    row("kubernetes-cpu", "Kubernetes: request", "µs CPU", Goal::Ratio(0.25), Group::Kubernetes),
+    row("kubernetes-p99", "Kubernetes: p99", "ms", Goal::Ratio(1.0), Group::Kubernetes),
+    row("kubernetes-rss", "Kubernetes: resident memory", "MB", Goal::None, Group::Kubernetes),
+    row("kubernetes-held", "Kubernetes: not reclaimable", "MB", Goal::None, Group::Kubernetes),
+    row("kubernetes-disk", "Kubernetes: written per request", "kB", Goal::None, Group::Kubernetes),
+    row("kubernetes-dirty", "Kubernetes: dirtied per request", "kB", Goal::None, Group::Kubernetes),
     row("keys-resident", "1 M keys: resident memory", "MB", Goal::Ratio(0.7), Group::Keys),
     row("keys-held", "1 M keys: not reclaimable", "MB", Goal::Ratio(0.4), Group::Keys),
     row("keys-start", "1 M keys: start after kill -9", "ms", Goal::Ratio(0.2), Group::Keys),

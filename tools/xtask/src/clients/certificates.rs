@@ -39,6 +39,11 @@ impl Certificates {
         ]
     }
 
+    /// The same flags for the peer port.
+    pub fn peer_flags(&self) -> [String; 4] {
+        self.flags().map(|flag| flag.replacen("--", "--peer-", 1))
+    }
+
     /// The variables of the client programs.
     pub fn variables(&self) -> [(&'static str, PathBuf); 3] {
         [("ETCD_CACERT", "ca.pem"), ("ETCD_CERT", "client.pem"), ("ETCD_KEY", "client-key.pem")]

@@ -4,9 +4,9 @@
 
 pub mod applications;
 mod calls;
-mod certificates;
+pub mod certificates;
 mod language;
-mod process;
+pub mod process;
 mod report;
 mod server;
 
