@@ -128,3 +128,17 @@ fn a_lost_majority_waits_for_a_survivor_and_a_snapshot_is_restored_once() {
     assert!(stdout_of(restore(&snapshot)).contains("nothing was restored"));
     assert_eq!(set.value(0), "after");
 }
+
+/// The order of events in `kubeadm reset`.
+#[test]
+fn a_stopping_member_does_not_write_its_deleted_data_again() {
+    let directory = TempDir::new("pods-reset");
+    let mut member = crate::support::started(&directory, &[]);
+    retry(&member, &["put", "secret", "1"]);
+    let data = Path::new(member.setting("data-dir")).join("member");
+    fs::rename(&data, directory.path().join("gone")).unwrap();
+    // The member may have noticed the loss and exited.
+    member.signal(crate::support::Signal::TERM).ok();
+    member.wait_ended();
+    assert!(!data.exists());
+}

@@ -81,6 +81,10 @@ impl DataDir {
         DataDir { is_fsync_enabled: false, ..self }
     }
 
+    fn segment_locks(&self) -> MutexGuard<'_, BTreeMap<String, fs::File>> {
+        self.segment_locks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn lock(root: &Path) -> io::Result<DataDir> {
         let locks = lock::Locks::acquire(root)?;
         Ok(DataDir {
@@ -101,7 +105,7 @@ impl DataDir {
     }
 
     fn lock_segment(&self, name: &str, path: &Path) -> io::Result<()> {
-        let mut segment_locks = self.segment_locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut segment_locks = self.segment_locks();
         if !segment_locks.contains_key(name) {
             segment_locks.insert(name.to_string(), lock::lock_segment(path)?);
         }
@@ -147,7 +151,12 @@ impl Disk for DataDir {
 
     async fn open(&self, name: &str) -> io::Result<DataFile> {
         let path = self.path(name);
-        if let Some(dir) = path.parent() {
+        if let Some(dir) = path.parent().filter(|dir| !dir.is_dir()) {
+            // `kubeadm reset` empties the directory of a member that is still stopping. Its data must not come back.
+            if self.segment_locks().keys().any(|segment| segment.starts_with("member/")) {
+                let member = self.path("member");
+                fs::metadata(&member).map_err(with_path(&member))?;
+            }
             create_dir_durably(dir)?;
         }
         let is_segment = name.ends_with(".wal");
@@ -191,7 +200,7 @@ impl Disk for DataDir {
         fs::rename(self.path(from), self.path(to)).map_err(with_path(&self.path(from)))?;
         self.open_files().record_rename(&self.path(from), self.path(to));
         mmap::record_rename(&self.path(from), &self.path(to));
-        let mut segment_locks = self.segment_locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut segment_locks = self.segment_locks();
         if let Some(lock) = segment_locks.remove(from) {
             segment_locks.insert(to.to_string(), lock);
         }
@@ -203,7 +212,7 @@ impl Disk for DataDir {
         let bytes = fs::metadata(&path).map_or(0, |metadata| metadata.len());
         fs::remove_file(&path).map_err(with_path(&path))?;
         self.open_files().record_unlink(path, bytes);
-        self.segment_locks.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+        self.segment_locks().remove(name);
         Ok(())
     }
 
