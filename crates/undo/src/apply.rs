@@ -63,7 +63,7 @@ pub async fn apply(
     let mut bytes_max = if plan.policy.is_atomic { usize::MAX } else { options.request_bytes };
     let (mut keys_max, mut failures, mut alive) = (usize::MAX, 0, BTreeSet::new());
     while progress.outcomes.len() < plan.writes.len() {
-        if progress.outcomes.len() + plan.held_back == plan.writes.len() {
+        if plan.pauses.contains(&progress.outcomes.len()) {
             for _ in 0..HOLD_PAUSES {
                 cluster.pause().await;
             }

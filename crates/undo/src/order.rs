@@ -5,6 +5,8 @@
 //! - Owners precede their dependents, which the garbage collector would delete otherwise.
 //! - The Namespace object goes last, after a pause. Until it exists, admission refuses the replacements that controllers
 //!   try to create for dependents that they have not seen yet.
+//! - Until then, there is time for a pause before the dependents of dependents. A pod that the garbage collector sees
+//!   before its ReplicaSet makes it examine the ReplicaSet, whose Deployment it may remember as deleted.
 use crate::{Selection, Write, kubernetes};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,16 +32,29 @@ fn rank(resource: &[u8]) -> u8 {
 }
 
 /// The number of trailing writes that create Namespace objects, if pods precede them.
-pub(crate) fn held_back(writes: &[Write], selection: &Selection) -> usize {
+fn held_back(writes: &[Write], selection: &Selection) -> usize {
     let is_of = |write: &Write, resource: &[u8]| {
         selection.path(write.record.key()).is_some_and(|path| path.resource == resource)
     };
-    let is_held = |write: &&Write| is_of(write, b"namespaces") && write.guard == 0 && !write.is_dependent;
+    let is_held = |write: &&Write| is_of(write, b"namespaces") && write.guard == 0 && write.depth == 0;
     if writes.iter().any(|write| is_of(write, b"pods")) {
         writes.iter().rev().take_while(is_held).count()
     } else {
         0
     }
+}
+
+/// If a namespace is restored, moves the deeper dependents back. Returns the positions before which to pause.
+pub(crate) fn stage(writes: &mut [Write], selection: &Selection) -> Vec<usize> {
+    let first_held = writes.len() - held_back(writes, selection);
+    if first_held == writes.len() {
+        return Vec::new();
+    }
+    let stage = |write: &Write| write.depth.max(1);
+    writes[..first_held].sort_by_key(stage);
+    // The sort has changed the neighbours of dependents.
+    writes.iter_mut().for_each(|write| write.starts_revision |= write.depth > 0);
+    (1..first_held).filter(|at| stage(&writes[at - 1]) < stage(&writes[*at])).chain([first_held]).collect()
 }
 
 pub(crate) fn owners_first(mut writes: Vec<Write>, selection: &Selection) -> Vec<Write> {
@@ -77,7 +92,7 @@ pub(crate) fn owners_first(mut writes: Vec<Write>, selection: &Selection) -> Vec
             resources.clear();
         }
         resources.extend(resource);
-        Write { is_dependent: depth > 0, starts_revision, ..writes[at].clone() }
+        Write { depth, starts_revision, ..writes[at].clone() }
     };
     places.into_iter().map(divide).collect()
 }

@@ -59,8 +59,8 @@ pub struct Write {
     pub record: Record,
     /// The `mod_revision` that the key must still have; 0 if it must be absent.
     pub guard: i64,
-    /// The write belongs into the transaction of the previous write.
-    pub(crate) is_dependent: bool,
+    /// The number of restored owners above this object. A dependent belongs into the transaction of the previous write.
+    pub(crate) depth: usize,
     /// The write is a Kubernetes object that must not share the revision of the previous write.
     pub(crate) starts_revision: bool,
 }
@@ -70,8 +70,8 @@ pub struct Plan {
     pub policy: Policy,
     /// In the order of writing.
     pub writes: Vec<Write>,
-    /// The number of trailing writes that wait until Kubernetes' controllers have seen the other writes.
-    pub held_back: usize,
+    /// The positions of the writes that wait until Kubernetes' controllers have seen the earlier writes. Ascending.
+    pub pauses: Vec<usize>,
     /// Whether the writes include Kubernetes objects that need separate revisions.
     pub has_objects: bool,
     /// The TTLs of the writes' leases.
@@ -110,7 +110,7 @@ impl Plan {
                     plan.writes.push(Write {
                         record: record.clone(),
                         guard,
-                        is_dependent: false,
+                        depth: 0,
                         starts_revision: false,
                     });
                 }
@@ -123,15 +123,17 @@ impl Plan {
             plan.leases.insert(id, state.view.leases.get(id).map_or(UNKNOWN_TTL, |lease| lease.ttl));
         }
         plan.writes = order::owners_first(plan.writes, selection);
+        if !policy.is_atomic {
+            plan.pauses = order::stage(&mut plan.writes, selection);
+        }
         plan.has_objects = plan.writes.iter().skip(1).any(|write| write.starts_revision);
-        plan.held_back = if policy.is_atomic { 0 } else { order::held_back(&plan.writes, selection) };
         Ok(plan)
     }
 
     /// The writes that may share the next transaction.
     pub(crate) fn due(&self, done: usize) -> &[Write] {
-        let first_held = self.writes.len() - self.held_back;
-        let due = if done < first_held { &self.writes[done..first_held] } else { &self.writes[done..] };
+        let next_pause = self.pauses.iter().copied().find(|at| *at > done);
+        let due = &self.writes[done..next_pause.unwrap_or(self.writes.len())];
         let divides = self.has_objects && !self.policy.is_atomic;
         let end = divides.then(|| (1..due.len()).find(|at| due[*at].starts_revision)).flatten();
         &due[..end.unwrap_or(due.len())]

@@ -91,7 +91,7 @@ fn an_owner_precedes_its_dependents_and_shares_their_transaction() {
     let writes = writing.finish().into_iter().map(|change| Write {
         record: change.record,
         guard: 0,
-        is_dependent: false,
+        depth: 0,
         starts_revision: false,
     });
     let writes = order::owners_first(writes.collect(), &shop());
@@ -99,7 +99,7 @@ fn an_owner_precedes_its_dependents_and_shares_their_transaction() {
     assert_eq!(keys, objects.map(|(key, _)| format!("/registry/{key}")));
     assert_eq!([4, 5, 6].map(|keys| txn::batch(&writes, usize::MAX, keys).len()), [1, 5, 5]);
     assert_eq!([1, 2, 3, 4].map(|at| writes[at].starts_revision), [true, false, false, true]);
-    assert_eq!(order::held_back(&writes, &shop()), 1);
+    assert_eq!(order::stage(&mut writes.clone(), &shop()), [5, 7, 8]);
     assert_eq!(txn::batch(&writes[1..], usize::MAX, 2).len(), 2);
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn batch(writes: &[Write], bytes_max: usize, keys_max: usize) -> &[Wr
         bytes <= bytes_max
     };
     let fitting = writes.iter().take(keys_max).take_while(fits).count().max(1);
-    let end = (1..=fitting).rfind(|end| writes.get(*end).is_none_or(|next| !next.is_dependent));
+    let end = (1..=fitting).rfind(|end| writes.get(*end).is_none_or(|next| next.depth == 0));
     &writes[..end.unwrap_or(fitting)]
 }
 

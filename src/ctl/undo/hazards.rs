@@ -51,7 +51,7 @@ pub fn warnings(plan: &Plan, selection: &Selection) -> Vec<String> {
         ),
         (plan.terminating.len(), "namespaces are terminating now"),
         (
-            if plan.held_back == 0 { count(|path, _| path.resource == b"pods") } else { 0 },
+            if plan.pauses.is_empty() { count(|path, _| path.resource == b"pods") } else { 0 },
             "controllers may replace or duplicate restored pods, unless kube-controller-manager is stopped during the undo",
         ),
     ];

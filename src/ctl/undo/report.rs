@@ -94,10 +94,10 @@ impl Report<'_> {
         lines.push(match self.transactions {
             0 => "Nothing to restore.".to_owned(),
             1 => "Atomic: one transaction, unless the cluster's limits are lower.".to_owned(),
-            count if plan.has_objects || plan.held_back > 0 => format!("Not atomic: {count} transactions, because Kubernetes' watches can miss objects that share a revision."),
+            count if plan.has_objects || !plan.pauses.is_empty() => format!("Not atomic: {count} transactions, because Kubernetes' watches can miss objects that share a revision."),
             count => format!("Not atomic: the request size limit needs {count} transactions."),
         });
-        if plan.held_back > 0 {
+        if !plan.pauses.is_empty() {
             lines.push(
                 "The Namespace object comes last, so that controllers create no surplus pods.".to_owned(),
             );

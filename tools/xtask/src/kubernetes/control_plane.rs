@@ -29,8 +29,6 @@ const API_SERVER: &str = "--bind-address=127.0.0.1 --advertise-address=127.0.0.1
 /// With leader election, the controller manager would exit while all members are down.
 const CONTROLLER_MANAGER: &str =
     "--kubeconfig=kubeconfig --secure-port=0 --leader-elect=false --flex-volume-plugin-dir=plugins";
-/// The controller manager creates this object, which shows that its controllers run.
-const DEFAULT_ACCOUNT: &str = "/api/v1/namespaces/default/serviceaccounts/default";
 
 pub struct ControlPlane {
     /// The working directory of all programs, with the certificates.
@@ -65,23 +63,14 @@ impl ControlPlane {
         plane.spawn("kubectl", &format!("proxy --address=127.0.0.1 --port={proxy_port}"))?;
         plane.wait_served("/readyz")?;
         plane.spawn("kube-controller-manager", CONTROLLER_MANAGER)?;
-        plane.wait_served(DEFAULT_ACCOUNT)?;
+        plane.wait_served("/api/v1/namespaces/default/serviceaccounts/default")?;
         println!("Kubernetes {} is ready", string(&plane.get("/version")?["gitVersion"]));
         Ok(plane)
     }
 
-    pub fn restart_controller_manager(&mut self) -> Result<(), Failure> {
-        self.check_running()?;
-        // The controller manager was started last.
-        self.processes.pop();
-        self.request("DELETE", DEFAULT_ACCOUNT, "")?;
-        self.spawn("kube-controller-manager", CONTROLLER_MANAGER)?;
-        self.wait_served(DEFAULT_ACCOUNT)
-    }
-
     fn spawn(&mut self, program: &str, args: &str) -> Result<(), Failure> {
         let log = self.directory.join(format!("{program}.log"));
-        let file = File::options().create(true).append(true).open(&log)?;
+        let file = File::create(&log)?;
         let process = Process::start(self.command(program, args).stdout(file.try_clone()?).stderr(file))?;
         self.processes.push((log, process));
         Ok(())

@@ -52,7 +52,7 @@ fn check(root: &Path, binaries: &Path, directory: &Path) -> Result<(), Failure> 
     let mut plane = ControlPlane::start(directory, &cluster.endpoints())?;
     kills::check(&plane, &mut cluster)?;
     chart::check(&plane, &root.join("packaging/helm/etcd"))?;
-    undo::check(&mut plane, &binaries.join("etcdctl"), &cluster.endpoints(), &archive)?;
+    undo::check(&plane, &binaries.join("etcdctl"), &cluster.endpoints(), &archive)?;
     plane.check_running()?;
     Ok(cluster.check_running()?)
 }

@@ -24,12 +24,7 @@ const ELSEWHERE: &str = "/api/v1/namespaces/shop-2/secrets";
 /// Time for a wrong reaction of the controllers. The namespace controller waits 5 seconds before it deletes.
 const REACTION_TIME: Duration = Duration::from_secs(15);
 
-pub fn check(
-    plane: &mut ControlPlane,
-    etcdctl: &Path,
-    endpoints: &str,
-    archive: &str,
-) -> Result<(), Failure> {
+pub fn check(plane: &ControlPlane, etcdctl: &Path, endpoints: &str, archive: &str) -> Result<(), Failure> {
     for command in [
         "create namespace shop",
         &format!("-n shop create deployment web --image=example.invalid/web --replicas={REPLICAS}"),
@@ -41,11 +36,12 @@ pub fn check(
     ] {
         plane.kubectl(command)?;
     }
-    eventually(|| expect_pods(plane, REPLICAS))?;
+    let expect_pods = |count| expect_equal("pods", plane.list(PODS)?.len(), count);
+    eventually(|| expect_pods(REPLICAS))?;
     let before = objects(plane)?;
 
     plane.kubectl("delete namespace shop --wait")?;
-    expect_pods(plane, 0)?;
+    expect_pods(0)?;
     for command in
         ["create secret generic created", "label secret changed later=true", "delete secret deleted"]
     {
@@ -53,22 +49,19 @@ pub fn check(
     }
     let elsewhere = plane.list(ELSEWHERE)?;
 
-    // A namespace's resources are deleted in no fixed order. If an owner went before its dependents, the garbage collector
-    // has cached its UID as absent, and would delete the restored dependents.
-    plane.restart_controller_manager()?;
     let args = format!("--endpoints={endpoints} --cacert=ca.pem --cert=client.pem --key=client-key.pem undo");
     let undo = |flag| plane.run(plane.command(etcdctl, &args).args([archive, "--namespace=shop", flag]));
     // The command refuses until the deletion is archived.
     eventually(|| undo("--dry-run"))?;
     undo("--yes")?;
     std::thread::sleep(REACTION_TIME);
-    expect_pods(plane, REPLICAS)?;
+    expect_pods(REPLICAS)?;
     expect_same_objects("after the undo", &objects(plane)?, &before)?;
     expect_same_objects("in another namespace", &plane.list(ELSEWHERE)?, &elsewhere)?;
 
     // Controllers that never saw the restored objects would pass the checks above too.
     plane.kubectl("-n shop scale deployment web --replicas=1")?;
-    eventually(|| expect_pods(plane, 1))?;
+    eventually(|| expect_pods(1))?;
     println!(
         "undo: {REPLICAS} pods and their owners, Service and Secret have their UIDs; later writes are kept"
     );
@@ -86,8 +79,4 @@ fn objects(plane: &ControlPlane) -> Result<BTreeMap<String, Value>, Failure> {
         }
     }
     Ok(objects)
-}
-
-fn expect_pods(plane: &ControlPlane, count: usize) -> Result<(), Failure> {
-    expect_equal("pods", plane.list(PODS)?.len(), count)
 }
