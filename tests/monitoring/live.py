@@ -24,6 +24,8 @@ RANGE_SECONDS = 12
 # Longer than the 72 s between two probes of the archive.
 TIMEOUT_SECONDS = 100
 METRIC = re.compile(r"\b((?:etcd|grpc_server|process)_\w+)(?:\{([^}]*)\})?|\b(up)\{([^}]*)\}")
+# Panels of lag and trouble. On a healthy cluster, etcd's are nonzero only by the chance of a scrape's timing.
+MAY_BE_ZERO = re.compile(r"- etcd_server_proposals_applied|pending|slow_watcher|heartbeat_send_failures")
 # These alerts need days or gigabytes. alerts.yml tests the rules; here, their inputs must be plausible.
 NOT_PROVOKED = {
     "EtcdCertificateExpires": "(etcd_tls_cert_expiry_timestamp_seconds - time()) / 86400 > 360 < 370",
@@ -88,7 +90,11 @@ class Check:
 
     def dead_panels(self, ours: Cluster, real: Cluster) -> list[str]:
         results = [(query, self.values(ours, query), self.values(real, query)) for query in self.panels]
-        return [f"{query}: {got}, etcd: {want}" for query, got, want in results if not got or any(want) > any(got)]
+        return [
+            f"{query}: {got}, etcd: {want}"
+            for query, got, want in results
+            if not got or (any(want) and not any(got) and not MAY_BE_ZERO.search(query))
+        ]
 
 
 def on_each(clusters: list[Cluster], fault: Callable[[Cluster], AbstractContextManager[None]]) -> ExitStack:

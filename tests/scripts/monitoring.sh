@@ -5,6 +5,7 @@
 #   ETCD_MIXIN=DIR monitoring.sh OUR_ETCD REAL_ETCD      DIR: contrib/mixin of etcd's source
 #
 # Needs prometheus, promtool, jsonnet, strace and PyYAML, and etcdctl beside REAL_ETCD. KEEP=1 keeps the logs.
+# Use a release build: on a busy machine, a debug build is slow enough to raise the latency alerts.
 
 # shellcheck source=tests/scripts/common.sh
 source "$(dirname "$0")/common.sh"
