@@ -18,12 +18,12 @@ struct StatefulSet {
 }
 
 impl StatefulSet {
-    /// Three stopped pods, whose peer ports end in their ordinals.
+    /// Three stopped pods, whose peer ports end in their ordinals. Pods also poll higher ordinals, so ten ports are taken.
     fn new(name: &str) -> StatefulSet {
         let (directory, mut ports) = (TempDir::new(name), BTreeSet::new());
-        let has_three =
-            |port: &u16| ports.insert(*port) && (0..3).all(|last| ports.contains(&(port / 10 * 10 + last)));
-        let tens = std::iter::repeat_with(free_port).find(has_three).unwrap() / 10;
+        let has_ten =
+            |port: &u16| ports.insert(*port) && (0..10).all(|last| ports.contains(&(port / 10 * 10 + last)));
+        let tens = std::iter::repeat_with(free_port).find(has_ten).unwrap() / 10;
         let mut pods = cluster(&directory, 3);
         for (ordinal, pod) in pods.iter_mut().enumerate() {
             for flag in ["listen-peer-urls", "initial-advertise-peer-urls"] {
@@ -77,7 +77,7 @@ impl StatefulSet {
 fn pods_join_leave_and_replace_a_lost_volume_with_authentication_on() {
     let mut set = StatefulSet::new("pods-resize");
     set.pods[..2].iter_mut().for_each(Member::start);
-    set.pods[0].wait_for_line("does not respond, and may have data");
+    set.pods[0].wait_for_line("a silent pod may have data");
     assert_eq!(["/livez", "/readyz"].map(|path| set.pods[0].http_get(path).unwrap().0), [200, 503]);
     set.pods[2].start();
     set.await_members(3);
