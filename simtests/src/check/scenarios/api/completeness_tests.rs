@@ -18,6 +18,7 @@ const SEEDS: u64 = 1_000;
 const EXEMPT: &[(&str, &str)] = &[
     ("Config.bugs", "only `--seeded-bug` sets it"),
     ("Config.force_new_cluster", "the simulated operator sets it during a run, so no plan shows it"),
+    ("change_members_as_server.change", "the four calls that change members pass through it"),
     ("offload.job", "a future has no comparable value"),
     ("read_chunks.unread", "an opaque cursor that `range_encoded` returns"),
     ("trusts_page_cache.keyspace", "every read passes the member's own keyspace"),
