@@ -16,6 +16,8 @@ const APPENDS_PER_PREALLOCATION: usize = 32;
 /// An fsync of this many bytes takes hardly longer than an fsync of a single record.
 const PREALLOCATION_BYTES_MIN: usize = 64 << 10;
 static ZEROS: [u8; 512 << 10] = [0; 512 << 10];
+/// Linux sizes a page cache folio by the write that creates it, and each later append dirties the whole folio.
+const ZEROS_PER_WRITE: usize = 8 << 10;
 
 /// Tracks the preallocated zeros at the end of one file.
 #[derive(Debug)]
@@ -49,7 +51,8 @@ impl Preallocation {
         if self.is_enabled && self.bytes_left == 0 && bytes.len() <= SMALL_APPEND_BYTES_MAX {
             let end = file.stream_position()?;
             let len = (APPENDS_PER_PREALLOCATION * bytes.len()).clamp(PREALLOCATION_BYTES_MIN, ZEROS.len());
-            match file.write_all_at(&ZEROS[..len], end) {
+            let mut pieces = ZEROS[..len].chunks(ZEROS_PER_WRITE).zip((end..).step_by(ZEROS_PER_WRITE));
+            match pieces.try_for_each(|(zeros, offset)| file.write_all_at(zeros, offset)) {
                 Ok(()) => self.bytes_left = len as u64,
                 // A disk that is too full to preallocate can still have room for records.
                 Err(_) => file.set_len(end)?,
