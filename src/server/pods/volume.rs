@@ -149,3 +149,22 @@ fn write_record(member: &Path, record: Record) -> Result<(), String> {
     FILES.write(&member.join(RECORD), &serde_json::to_vec(&record).expect("a record has plain fields"))?;
     FILES.fsync_dir(member)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_records_of_the_first_format_open() {
+        for (pending, expected) in [
+            ("null", None),
+            (r#"{"Seed":{"forces_new_cluster":true}}"#, Some(Pending::Seed { forces_new_cluster: true })),
+            (r#"{"Retire":"Removed"}"#, Some(Pending::Retire(Retirement::Removed))),
+            (r#"{"Retire":"Replaced"}"#, Some(Pending::Retire(Retirement::Replaced))),
+        ] {
+            let record: Record =
+                serde_json::from_str(&format!(r#"{{"generation":2,"pending":{pending}}}"#)).unwrap();
+            assert_eq!(record, Record { generation: 2, pending: expected });
+        }
+    }
+}
