@@ -153,6 +153,10 @@ errors! {
     DiskBusy: ResourceExhausted, "the disk of this member is full until its next checkpoint; retry later";
     /// Uses `Unavailable`, because clients resume a watch after that code.
     Unread: Unavailable, "the client does not read its responses, and the memory limit or the disk of this member needs their room";
+    /// Shed under overload, or refused by a client's limit. The code is the one that etcd's clients know for this text.
+    Throttled: ResourceExhausted, "etcdserver: too many requests";
+    /// Uses `Canceled`, because clients do not retry after that code.
+    Terminated: Canceled, "an admin ended this call";
 }
 
 impl ClientError {

@@ -124,7 +124,7 @@ limits! {
     /// After a page cache miss, this many further reads do not assume that their values are cached.
     reads_after_cache_miss: 256, at least 1;
     /// The maximum number of concurrent jobs in the worker pool, for long and short jobs separately. Further jobs wait
-    /// in FIFO order.
+    /// in a fair queue. Light clients may start as many again.
     pool_jobs: 16, at least 1;
     /// The maximum number of jobs queued for the worker pool; more are rejected.
     pool_jobs_waiting: 1 << 14, at least 64;
@@ -194,6 +194,15 @@ limits! {
     archive_clock_tolerance_ms: 60_000, at least 50;
     /// Encoding this many bytes costs one unit of a watch hub's budget, the same as visiting one change.
     watch_unit_bytes: 128, at least 16;
+
+    /// The interval at which the accounting closes a table of flows, and ages the demand of clients.
+    load_tick_ms: 500, at least 100;
+    /// The number of flows that a table keeps apart, and of running calls in a report.
+    load_flows: 256, at least 16;
+    /// Writes or heavy reads in flight are an overload from this cost on: about 450 small puts, or 7 large lists.
+    overload_us: 10_000, at least 200;
+    /// The smallest write window. A light client with no more demand than this never waits for the window.
+    write_window_us: 350, at least 50;
 }
 
 /// Describes one field of [`Limits`], for code that iterates over all limits.

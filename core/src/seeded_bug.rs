@@ -349,6 +349,14 @@ bugs! {
         "an upload whose response was lost is retried forever in a write-once bucket";
     UndoRetriesUnguarded = "undo_retries_unguarded", "own", "":
         "after a lost response, an undo writes a key again that another client has deleted meanwhile";
+    WritesInArrivalOrder = "writes_in_arrival_order", "own", "":
+        "a light client's write waits behind the backlog of a greedy client";
+    JobsInArrivalOrder = "jobs_in_arrival_order", "own", "":
+        "a light client's heavy read waits behind all the reads of a greedy client";
+    CatchUpByStream = "catch_up_by_stream", "own", "":
+        "lagging watchers are served by stream, so a client with many streams takes nearly all turns";
+    EndedCallStaysInFlight = "ended_call_stays_in_flight", "own", "":
+        "a call that an admin has ended counts against its client's limit forever";
 }
 
 /// The seeded bug that a member runs with, if any.

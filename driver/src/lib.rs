@@ -11,6 +11,7 @@ mod budget;
 #[cfg(feature = "conformance")]
 pub mod conformance;
 mod front;
+pub mod load;
 mod member;
 mod node;
 pub mod observe;

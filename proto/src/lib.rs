@@ -30,6 +30,8 @@ macro_rules! package {
 package! {
     /// Users, roles, permissions.
     authpb = "generated/authpb.rs";
+    /// The services that only detcd has.
+    detcdpb = "generated/detcdpb.rs";
     /// The client API and the content of Raft entries.
     etcdserverpb = "generated/etcdserverpb.rs";
     /// `grpc.health.v1`.

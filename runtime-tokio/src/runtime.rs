@@ -77,6 +77,10 @@ impl Runtime for Tokio {
         self.0.clock.now()
     }
 
+    fn spare_cpus(&self) -> usize {
+        Reactors::count_for_this_machine()
+    }
+
     fn wall_nanos(&self) -> u64 {
         clock::wall_nanos()
     }

@@ -64,6 +64,7 @@ impl ClientError {
         NoMemory,
         MemoryBusy,
         DiskBusy,
+        Throttled,
         // The following errors have a gRPC code that implies an unknown outcome, but a member returns them only before
         // it proposes.
         MemberNotEnoughStarted,
@@ -107,10 +108,12 @@ mod tests {
     }
 
     #[test]
-    fn refusal_messages_are_unique() {
+    fn refusals_differ_in_code_or_message() {
         for (at, error) in ClientError::REFUSALS.iter().enumerate() {
-            let duplicate =
-                ClientError::REFUSALS.iter().skip(at + 1).find(|other| other.message() == error.message());
+            let duplicate = ClientError::REFUSALS
+                .iter()
+                .skip(at + 1)
+                .find(|other| (other.code(), other.message()) == (error.code(), error.message()));
             assert_eq!(duplicate, None, "{error}");
         }
     }

@@ -14,6 +14,8 @@ struct SemaphoreState {
     bytes_max: u64,
     used_bytes: u64,
     waiters: VecDeque<(u64, Weak<dyn Waiter>)>,
+    /// The length of the start of `waiters` that no new waiter passes.
+    first_waiters: usize,
     /// Whether `release_and_grant` is running. Prevents recursion when a waiter drops its charge in the callback.
     is_granting: bool,
 }
@@ -54,6 +56,7 @@ impl ByteSemaphore {
             bytes_max,
             used_bytes: 0,
             waiters: VecDeque::new(),
+            first_waiters: 0,
             is_granting: false,
         })))
     }
@@ -77,13 +80,27 @@ impl ByteSemaphore {
     }
 
     pub fn enqueue(&self, bytes: u64, waiter: Weak<dyn Waiter>) {
-        lock(&self.0).waiters.push_back((bytes, waiter));
+        self.enqueue_at(bytes, waiter, false);
+    }
+
+    fn enqueue_at(&self, bytes: u64, waiter: Weak<dyn Waiter>, goes_first: bool) {
+        let mut state = lock(&self.0);
+        let at = if goes_first { state.first_waiters } else { state.waiters.len() };
+        state.waiters.insert(at, (bytes, waiter));
+        // Leave a waiter between two that go first, so that they cannot starve the rest.
+        state.first_waiters = (state.first_waiters + 2 * usize::from(goes_first)).min(state.waiters.len());
+        drop(state);
         self.release_and_grant(0);
     }
 
     pub async fn acquire(&self, bytes: u64) -> Charge {
+        self.acquire_at(bytes, false).await
+    }
+
+    /// With `goes_first`, passes most of the queue.
+    pub(crate) async fn acquire_at(&self, bytes: u64, goes_first: bool) -> Charge {
         let (mailbox, mut granted) = (Arc::new(Mailbox::bounded(1)), Vec::new());
-        self.enqueue(bytes, Arc::downgrade(&mailbox) as _);
+        self.enqueue_at(bytes, Arc::downgrade(&mailbox) as _, goes_first);
         mailbox.recv_batch(&mut granted, 1).await;
         granted.pop().expect("nothing closes this mailbox")
     }
@@ -100,6 +117,7 @@ impl ByteSemaphore {
             .is_some_and(|(_, waiter)| state.used_bytes < state.bytes_max || waiter.strong_count() == 0)
             && let Some((bytes, waiter)) = state.waiters.pop_front()
         {
+            state.first_waiters = state.first_waiters.saturating_sub(1);
             let Some(waiter) = waiter.upgrade() else { continue };
             state.used_bytes += bytes;
             drop(state);

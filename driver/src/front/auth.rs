@@ -99,6 +99,7 @@ impl<R: Runtime> Node<R> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(ClientError::PasswordTooLong);
         }
+        let _turn = self.wait_for_password_turn().await?;
         let hash = self.inner.rt.hash_password(password, self.inner.credentials.bcrypt_cost).await;
         Ok(base64::encode(hash.as_bytes()))
     }
@@ -144,6 +145,7 @@ impl<R: Runtime> Node<R> {
             None => false,
             Some(user) if user.has_no_password() => return Err(ClientError::NoPasswordUser),
             Some(user) => {
+                let _turn = self.wait_for_password_turn().await?;
                 self.inner.rt.check_password(password.to_string(), user.password_hash().clone()).await
             }
         };

@@ -5,7 +5,7 @@
 use super::{expect_reply, reads::ReadPlacement};
 use crate::{Node, RequestStep, Runtime};
 use detcd_core::{
-    ClientError, SeededBug, StateUpdate,
+    ClientError, KeyRange, SeededBug, StateUpdate,
     auth::Principal,
     command::check,
     query::{self, EncodedRange, RangePieces, RangeSink, cost},
@@ -16,6 +16,7 @@ use detcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, CompactionRequest, CompactionResponse, DeleteRangeRequest,
     DeleteRangeResponse, InternalRaftRequest, PutRequest, PutResponse, RangeRequest, RangeResponse,
     RangeStreamResponse, ResponseHeader, TxnRequest, TxnResponse, alarm_request::AlarmAction,
+    request_op::Request,
 };
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -80,6 +81,7 @@ impl<R: Runtime> Node<R> {
             self.require_may_serve_reads()?;
         }
         check::range(&request)?;
+        self.note_key(&request.key);
         let received_at = self.inner.rt.now();
         self.inner.rt.note_steps(&[(RequestStep::Receive, received_at)]);
         let outcome = self.read_range(&request, read_sliced).await;
@@ -141,6 +143,7 @@ impl<R: Runtime> Node<R> {
     pub async fn range_stream(&self, request: RangeRequest) -> Result<RangeStream<R>, ClientError> {
         self.require_may_serve_reads()?;
         check::range(&request)?;
+        self.note_key(&request.key);
         query::check_streamable(&request)?;
         let _admitted = self.admit_response(|| self.first_slice_bytes(&request)).await?;
         let (principal, update) = self.state_for_read(request.serializable).await?;
@@ -163,9 +166,11 @@ impl<R: Runtime> Node<R> {
 
     pub async fn put(&self, request: PutRequest) -> Result<PutResponse, ClientError> {
         self.require_non_learner()?;
+        self.note_key(&request.key);
         let cost = quota::put_cost(&request);
         self.check_quota(cost).await?;
         check::put(&request)?;
+        let _turn = self.wait_for_write_turn(cost, || 0).await?;
         let _admitted = self.admit_write(&request, cost).await?;
         // Build the request in a separate statement, or the future would reserve space for the unused default fields.
         let request = InternalRaftRequest { put: Some(request), ..Default::default() };
@@ -178,6 +183,8 @@ impl<R: Runtime> Node<R> {
     ) -> Result<DeleteRangeResponse, ClientError> {
         self.require_non_learner()?;
         check::delete_range(&request)?;
+        self.note_key(&request.key);
+        let _turn = self.wait_for_write_turn(0, || self.keys_deleted_by(&request)).await?;
         let _reserved =
             self.reserve_memory(|keyspace, samples| cost::delete_memory(keyspace, &request, samples))?;
         let request = InternalRaftRequest { delete_range: Some(request), ..Default::default() };
@@ -190,6 +197,8 @@ impl<R: Runtime> Node<R> {
         let cost = quota::txn_cost(&request);
         self.check_quota(cost).await?;
         check::txn(&request, self.config().max_txn_ops)?;
+        let keys_deleted = if self.caller.call().is_some() { self.note_txn(&request) } else { 0 };
+        let _turn = if is_read_only { None } else { self.wait_for_write_turn(cost, || keys_deleted).await? };
         let _admitted = self.admit_write(&request, cost).await?;
         let _reserved =
             self.reserve_memory(|keyspace, samples| cost::txn_memory(keyspace, &request, samples))?;
@@ -205,6 +214,33 @@ impl<R: Runtime> Node<R> {
         }
         let request = InternalRaftRequest { txn: Some(request), ..Default::default() };
         expect_reply!(self.propose(request).await, Txn)
+    }
+
+    /// Notes the keys of a transaction for the accounting, and returns how many keys it may delete.
+    fn note_txn(&self, request: &TxnRequest) -> usize {
+        let mut keys_deleted = 0;
+        for op in request.success.iter().chain(&request.failure).filter_map(|op| op.request.as_ref()) {
+            match op {
+                Request::RequestRange(range) => self.note_key(&range.key),
+                Request::RequestPut(put) => self.note_key(&put.key),
+                Request::RequestTxn(txn) => keys_deleted += self.note_txn(txn),
+                Request::RequestDeleteRange(delete) => {
+                    self.note_key(&delete.key);
+                    keys_deleted += self.keys_deleted_by(delete);
+                }
+            }
+        }
+        if request.success.is_empty() && request.failure.is_empty() {
+            request.compare.iter().for_each(|compare| self.note_key(&compare.key));
+        }
+        keys_deleted
+    }
+
+    fn keys_deleted_by(&self, request: &DeleteRangeRequest) -> usize {
+        if request.range_end.is_empty() {
+            return 1;
+        }
+        self.latest().view.keyspace.count(&KeyRange::new(request.key.clone(), request.range_end.clone()), 0)
     }
 
     async fn read_txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {

@@ -19,9 +19,12 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         self.check_quota(quota::LEASE_GRANT_COST).await?;
         self.require_authenticated().await?;
+        let _turn = self.wait_for_write_turn(quota::LEASE_GRANT_COST, || 0).await?;
         let _admitted = self.admit_write(&request, quota::LEASE_GRANT_COST).await?;
         let request = InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
-        expect_reply!(self.propose(request).await, LeaseGrant)
+        let response: LeaseGrantResponse = expect_reply!(self.propose(request).await, LeaseGrant)?;
+        self.caller.call().iter().for_each(|call| call.own_lease(response.id));
+        Ok(response)
     }
 
     pub async fn lease_revoke(
@@ -30,6 +33,13 @@ impl<R: Runtime> Node<R> {
     ) -> Result<LeaseRevokeResponse, ClientError> {
         self.require_non_learner()?;
         self.require_authenticated().await?;
+        let keys_deleted = || {
+            let update = self.latest();
+            let Some(lease) = update.view.leases.get(request.id) else { return 0 };
+            lease.keys().take(1).for_each(|key| self.note_key(key));
+            lease.keys().len()
+        };
+        let _turn = self.wait_for_write_turn(0, keys_deleted).await?;
         let request = InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
         expect_reply!(self.propose(request).await, LeaseRevoke)
     }
@@ -37,6 +47,7 @@ impl<R: Runtime> Node<R> {
     /// Authorizes a renewal, and returns its response with the TTL unset. The header is taken before the renewal, so
     /// that no client sees a successful renewal at a revision after the revocation.
     pub(super) async fn admit_renewal(&self, id: i64) -> Result<LeaseKeepAliveResponse, ClientError> {
+        self.charge(crate::load::cost::CALL);
         self.require_non_learner()?;
         let (principal, update) = self.principal().await?;
         update.view.auth.require_authenticated(&principal)?;

@@ -7,6 +7,7 @@ pub mod health;
 pub mod keep_alive;
 pub mod kv;
 pub mod lease;
+mod load;
 mod local_client;
 pub mod lock;
 pub mod maintenance;

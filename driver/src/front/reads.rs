@@ -115,6 +115,7 @@ impl<R: Runtime> Node<R> {
             let started_at = rt.now();
             let done = read.step();
             self.note_inline_read(rt.now() - started_at);
+            self.charge(crate::load::cost::records_read(report.1.records_visited()));
             if report.1.missed_cache() {
                 self.distrust_page_cache();
             }
@@ -178,6 +179,7 @@ impl<R: Runtime> Node<R> {
         &self,
         unread: UnreadTail,
     ) -> Result<(Vec<bytes::Bytes>, Option<UnreadTail>), ClientError> {
+        self.caller.call().iter().for_each(|call| call.mark_heavy_read());
         self.run_read(
             ReadPlacement::BriefPoolJob,
             true,

@@ -11,7 +11,7 @@ use crate::{
     sync::{mailbox::Mailbox, pending_requests::TurnTimes},
 };
 use detcd_core::{
-    AdminRequest, ClientError, Effects, Input, Line, Moment, Pacer, Replica, Ticket, meter,
+    AdminRequest, ClientError, Effect, Effects, Input, Line, Moment, Pacer, Replica, Reply, Ticket, meter,
     saved::collection_sizes, state::ApplyCounters,
 };
 use std::{
@@ -135,9 +135,16 @@ impl<R: Runtime> EventLoop<R> {
         // Compare pointers first: most turns apply nothing and leave the counters untouched.
         self.has_unlogged_compaction |=
             !Arc::ptr_eq(self.replica.counters(), &self.apply_counters) && self.count_applied(started_at);
+        let applied_entries = self.replica.applied().0.saturating_sub(applied_before);
+        let mut remote_entries = applied_entries;
         for effect in self.effects.drain() {
+            let may_answer_proposal = matches!(&effect, Effect::Reply { outcome, .. }
+                if !matches!(outcome, Ok(Reply::ReadPoint | Reply::KeepAlive(_))));
+            remote_entries = remote_entries.saturating_sub(may_answer_proposal.into());
             self.executor.execute(effect);
         }
+        self.executor.meters.local_entries.add(applied_entries - remote_entries);
+        self.executor.meters.remote_entries.add(remote_entries);
         let deferred_proposals_max = if self.replica.proposals_await_wal() { self.inputs_max } else { 0 };
         if mem::replace(&mut self.deferred_proposals_max, deferred_proposals_max) != deferred_proposals_max {
             self.inbox.set_wake_threshold(deferred_proposals_max);
@@ -147,7 +154,7 @@ impl<R: Runtime> EventLoop<R> {
         self.last_turn = TurnStats {
             took: self.executor.rt.now() - started_at,
             inputs,
-            applied_entries: self.replica.applied().0.saturating_sub(applied_before),
+            applied_entries,
             is_mid_entry: self.replica.is_entry_partly_applied(),
             pace: pace.unwrap_or_default(),
         };

@@ -199,8 +199,9 @@ async fn assemble<R: Runtime>(
         size_probe: SizeProbe::default(),
         budgets: budgets.clone(),
         archiver,
-        pool: WorkerPool::new(&limits),
+        pool: WorkerPool::new(&limits, rt.spare_cpus()),
         renewals: Renewals::default(),
+        load: Default::default(),
     });
     let node = Node { inner, caller: Caller::default() };
     let executor = EffectExecutor {

@@ -2,6 +2,7 @@
 use crate::{
     Node, Runtime,
     budget::{Charge, UnreadBudget, semaphore::ByteSemaphore},
+    load::demand::Resource,
     runtime::with_timeout,
 };
 use detcd_core::{ClientError, store::Keyspace};
@@ -12,7 +13,7 @@ use std::sync::{
 };
 
 /// The memory overhead of a waiting call in addition to its request: its stream, headers and future.
-const CALL_OVERHEAD_BYTES: u64 = 3 << 10;
+pub(super) const CALL_OVERHEAD_BYTES: u64 = 3 << 10;
 
 /// Memory reserved for a request. Released on drop.
 #[derive(Default)]
@@ -112,7 +113,13 @@ impl<R: Runtime> Node<R> {
             return Ok(None);
         }
         let weight = request.weight(&self.latest().view.keyspace);
-        self.acquire_with_timeout(&self.inner.budgets.writes_in_flight, weight, cost.unsigned_abs()).await
+        self.acquire_with_timeout(
+            Resource::Writes,
+            &self.inner.budgets.writes_in_flight,
+            weight,
+            cost.unsigned_abs(),
+        )
+        .await
     }
 
     /// Waits until the unread budget has room for a response of `bytes()`. The closure is not called without a memory
@@ -123,13 +130,16 @@ impl<R: Runtime> Node<R> {
     ) -> Result<Option<Charge>, ClientError> {
         let unread_budget = self.unread_budget();
         match unread_budget.bytes_max.map(|_| bytes()).filter(|bytes| !unread_budget.is_small(*bytes)) {
-            Some(bytes) => self.acquire_with_timeout(&unread_budget.semaphore, bytes, 0).await,
+            Some(bytes) => {
+                self.acquire_with_timeout(Resource::HeavyReads, &unread_budget.semaphore, bytes, 0).await
+            }
             None => Ok(None),
         }
     }
 
     async fn acquire_with_timeout(
         &self,
+        resource: Resource,
         semaphore: &ByteSemaphore,
         bytes: u64,
         request_bytes: u64,
@@ -137,12 +147,16 @@ impl<R: Runtime> Node<R> {
         if let Some(charge) = semaphore.try_acquire(bytes) {
             return Ok(Some(charge));
         }
+        if resource == Resource::HeavyReads {
+            self.caller.call().iter().for_each(|call| call.mark_heavy_read());
+        }
         let _waiting = self.admit_incoming_request(request_bytes + CALL_OVERHEAD_BYTES)?;
+        let is_light = self.caller.call().is_some_and(|call| call.light_demand(resource).is_some());
         // Boxed to keep the futures of requests small.
         let waited = Box::pin(self.inner.stopping.run_until_open(with_timeout(
             &self.inner.rt,
             self.config().request_timeout(),
-            semaphore.acquire(bytes),
+            semaphore.acquire_at(bytes, is_light),
         )));
         waited
             .await

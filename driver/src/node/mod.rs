@@ -4,10 +4,12 @@ pub mod archiver;
 pub mod credentials;
 pub mod pool;
 pub mod renewals;
+mod sharing;
 
 use crate::{
     Level, RequestStep, Runtime,
     budget::Budgets,
+    load::Load,
     observe::{meters::Meters, size_probe::SizeProbe},
     peer::{incarnations::Incarnations, snapshot_transfer as transfer},
     storage::backend_file,
@@ -23,7 +25,7 @@ use detcd_core::{
 use detcd_proto::etcdserverpb as pb;
 use pool::WorkerPool;
 use renewals::Renewals;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// How long a removed member keeps running (at least two election timeouts), unless its peers confirm the removal
 /// sooner. They may still need its vote.
@@ -58,6 +60,7 @@ pub(crate) struct NodeInner<R: Runtime> {
     pub archiver: Option<Arc<Archiver>>,
     pub pool: WorkerPool,
     pub renewals: Renewals,
+    pub load: OnceLock<Arc<Load>>,
 }
 
 /// The lengths of a member's queues.

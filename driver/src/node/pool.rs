@@ -2,28 +2,47 @@
 //!
 //! A job waits for a slot in its caller's task, so cancelling the caller dequeues the job. A running job is dropped on
 //! its worker at its next yield.
-use crate::{Node, Runtime, sync::latch::Latch};
-use detcd_core::{ClientError, Limits, SeededBug};
+use crate::{
+    Node, Runtime,
+    load::{
+        cost,
+        demand::Resource,
+        fair_queue::{Bid, Claim, FairQueue},
+    },
+    sync::latch::Latch,
+};
+use detcd_core::{ClientError, Limits, SeededBug, Span};
 use std::{
-    collections::BTreeMap,
     future::{Future, poll_fn},
-    pin::pin,
-    sync::{Arc, Mutex, MutexGuard, atomic::AtomicUsize},
-    task::{Context, Poll, Waker},
+    pin::{Pin, pin},
+    sync::{Arc, Mutex, atomic::AtomicUsize},
+    task::{Context, Poll, ready},
 };
 
 pub struct WorkerPool {
-    long_job_slots: SlotSemaphore,
+    long_job_slots: FairQueue,
     /// Brief jobs have separate slots, so that a get of an on-disk value does not wait for long scans.
-    brief_job_slots: SlotSemaphore,
+    brief_job_slots: FairQueue,
+    /// While reads are shared, each slice of a heavy client's job takes a turn. Slices cost about the same, so this shares
+    /// the cost, and leaves the other CPUs to light clients.
+    slice_turns: FairQueue,
+    password_slots: FairQueue,
     /// How many more reads must check that values are in the page cache. Reset after each cache miss.
     pub page_cache_checks_left: AtomicUsize,
 }
 
 impl WorkerPool {
-    pub fn new(limits: &Limits) -> WorkerPool {
-        let [long_job_slots, brief_job_slots] = [limits.pool_jobs; 2].map(SlotSemaphore::new);
-        WorkerPool { long_job_slots, brief_job_slots, page_cache_checks_left: AtomicUsize::new(0) }
+    pub fn new(limits: &Limits, spare_cpus: usize) -> WorkerPool {
+        let [long_job_slots, brief_job_slots, password_slots] =
+            [limits.pool_jobs as u64; 3].map(FairQueue::new);
+        let slice_turns = FairQueue::new(spare_cpus as u64);
+        WorkerPool {
+            long_job_slots,
+            brief_job_slots,
+            slice_turns,
+            password_slots,
+            page_cache_checks_left: AtomicUsize::new(0),
+        }
     }
 }
 
@@ -35,79 +54,6 @@ pub struct JobOptions {
     /// Whether the job bypasses the queue limit, because its write has taken effect or its response has begun. The
     /// limits on such requests bound the number of these jobs.
     pub is_admitted: bool,
-}
-
-/// A FIFO semaphore.
-#[derive(Clone)]
-struct SlotSemaphore(Arc<Mutex<SlotQueue>>);
-
-struct SlotQueue {
-    /// The number of free slots. Zero whenever `waiters` is not empty.
-    free_slots: usize,
-    /// The queued claims, in FIFO order. A claim that is not listed holds a slot.
-    waiters: BTreeMap<u64, Waker>,
-    last_claim_id: u64,
-}
-
-/// A slot, or a place in the queue for one. Released on drop.
-struct SlotClaim {
-    slots: SlotSemaphore,
-    id: u64,
-}
-
-impl SlotSemaphore {
-    fn new(free_slots: usize) -> SlotSemaphore {
-        SlotSemaphore(Arc::new(Mutex::new(SlotQueue {
-            free_slots,
-            waiters: BTreeMap::new(),
-            last_claim_id: 0,
-        })))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SlotQueue> {
-        self.0.lock().expect("nothing panics while it holds this lock")
-    }
-
-    /// Takes a slot or joins the queue. Returns `None` if `waiting_max` claims are already queued.
-    fn claim(&self, waiting_max: usize) -> Option<SlotClaim> {
-        let mut queue = self.lock();
-        queue.last_claim_id += 1;
-        let id = queue.last_claim_id;
-        if queue.free_slots > 0 {
-            queue.free_slots -= 1;
-        } else if queue.waiters.len() < waiting_max {
-            queue.waiters.insert(id, Waker::noop().clone());
-        } else {
-            return None;
-        }
-        Some(SlotClaim { slots: self.clone(), id })
-    }
-}
-
-impl SlotClaim {
-    fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut queue = self.slots.lock();
-        let Some(waker) = queue.waiters.get_mut(&self.id) else { return Poll::Ready(()) };
-        let previous = std::mem::replace(waker, cx.waker().clone());
-        drop(queue);
-        // Drop the waker outside the lock: it may own the last reference to a task with a claim, whose drop takes the
-        // lock.
-        drop(previous);
-        Poll::Pending
-    }
-}
-
-impl Drop for SlotClaim {
-    fn drop(&mut self) {
-        let mut queue = self.slots.lock();
-        if let Some(waker) = queue.waiters.remove(&self.id) {
-            drop(queue);
-            return drop(waker);
-        }
-        let Some((_, next)) = queue.waiters.pop_first() else { return queue.free_slots += 1 };
-        drop(queue);
-        next.wake();
-    }
 }
 
 struct OpenOnDrop(Latch);
@@ -137,8 +83,11 @@ impl<R: Runtime> Node<R> {
     ) -> Result<T, ClientError> {
         let slots = if is_brief { &self.inner.pool.brief_job_slots } else { &self.inner.pool.long_job_slots };
         let waiting_max = if is_admitted { usize::MAX } else { self.config().limits.pool_jobs_waiting };
-        let claim = slots.claim(waiting_max).ok_or(ClientError::TooManyRequests)?;
-        poll_fn(|cx| claim.poll(cx)).await;
+        if !is_brief {
+            self.caller.call().iter().for_each(|call| call.mark_heavy_read());
+        }
+        let claim = self.wait_for_slot(slots, waiting_max).await?;
+        let (payer, mut turn) = (self.caller.call().map(|_| self.clone()), None);
         let (cancelled, job_ended) = (Latch::default(), Latch::default());
         let outlives_caller = self.config().bugs.has(SeededBug::ReadOutlivesCaller);
         let _cancel = (!outlives_caller).then(|| OpenOnDrop(cancelled.clone()));
@@ -147,8 +96,11 @@ impl<R: Runtime> Node<R> {
         self.inner.rt.spawn_worker("pool-job", async move {
             let _held = (claim, ended);
             let mut job = pin!(job);
-            let unless_cancelled =
-                poll_fn(|cx| if cancelled.is_open() { Poll::Pending } else { job.as_mut().poll(cx) });
+            let unless_cancelled = poll_fn(|cx| match &payer {
+                _ if cancelled.is_open() => Poll::Pending,
+                Some(payer) => payer.poll_slice(&mut turn, job.as_mut(), cx),
+                None => job.as_mut().poll(cx),
+            });
             let done = cancelled.run_until_open(unless_cancelled).await;
             *job_output.lock().expect("nothing panics while it holds this lock") = done;
         });
@@ -157,33 +109,49 @@ impl<R: Runtime> Node<R> {
         // The output is missing only if the runtime dropped the job while shutting down.
         done.ok_or(ClientError::Timeout)
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::sync::counting_waker::CountingWaker;
-    use std::sync::atomic::Ordering::Relaxed;
-
-    fn holds_slot(claim: &SlotClaim) -> bool {
-        claim.poll(&mut Context::from_waker(Waker::noop())).is_ready()
+    fn job_bid(&self) -> Bid {
+        let call = self.caller.call().filter(|_| !self.config().bugs.has(SeededBug::JobsInArrivalOrder));
+        let light_demand = call.and_then(|call| call.light_demand(Resource::HeavyReads));
+        Bid {
+            is_light: light_demand.is_some_and(|demand| demand <= 2 * cost::HEAVY_READ),
+            ..Bid::one_slot(call.map(|call| call.share_key()).unwrap_or_default())
+        }
     }
 
-    #[test]
-    fn slots_are_granted_in_order_of_arrival() {
-        let slots = SlotSemaphore::new(1);
-        let [first, second, third, fourth] = [(); 4].map(|()| slots.claim(3).unwrap());
-        assert!(slots.claim(3).is_none(), "the queue is full");
-        assert_eq!([&first, &second, &third, &fourth].map(holds_slot), [true, false, false, false]);
-        let woken = Arc::<CountingWaker>::default();
-        assert!(third.poll(&mut Context::from_waker(&woken.clone().into())).is_pending());
-        drop(second);
-        assert_eq!(woken.0.load(Relaxed), 0, "a claim that waited frees no slot");
-        drop(first);
-        assert_eq!(woken.0.load(Relaxed), 1);
-        let fifth = slots.claim(3).unwrap();
-        assert_eq!([&third, &fourth, &fifth].map(holds_slot), [true, false, false]);
-        drop((third, fourth, fifth));
-        assert_eq!(slots.lock().free_slots, 1);
+    async fn wait_for_slot(&self, slots: &FairQueue, waiting_max: usize) -> Result<Claim, ClientError> {
+        let refusal = || self.caller.call().map_or(ClientError::TooManyRequests, |call| call.shed());
+        let mut claim = slots.claim(self.job_bid(), waiting_max).ok_or_else(refusal)?;
+        poll_fn(|cx| claim.poll(cx)).await;
+        Ok(claim)
+    }
+
+    /// Runs one slice of a client's job when it is the client's turn, and charges its time.
+    fn poll_slice<F: Future>(
+        &self,
+        turn: &mut Option<Claim>,
+        job: Pin<&mut F>,
+        cx: &mut Context<'_>,
+    ) -> Poll<F::Output> {
+        let is_heavy_read = self.caller.call().is_some_and(|call| call.is_heavy_read());
+        if turn.is_none() && is_heavy_read && self.load().is_sharing(Resource::HeavyReads) {
+            let bid = Some(self.job_bid()).filter(|bid| !bid.is_light);
+            *turn = bid.and_then(|bid| self.inner.pool.slice_turns.claim(bid, usize::MAX));
+        }
+        if let Some(turn) = turn {
+            ready!(turn.poll(cx));
+        }
+        let (_turn, started_at) = (turn.take(), self.inner.rt.now());
+        let output = job.poll(cx);
+        self.charge(((self.inner.rt.now() - started_at).0 / Span::micros(1).0).max(cost::SLICE_MIN));
+        output
+    }
+
+    /// Waits for a turn to run bcrypt, so that one client's logins do not delay all others.
+    pub(crate) async fn wait_for_password_turn(&self) -> Result<Option<Claim>, ClientError> {
+        let Some(call) = self.caller.call() else { return Ok(None) };
+        let claim = self.wait_for_slot(&self.inner.pool.password_slots, usize::MAX).await?;
+        call.charge(cost::bcrypt(self.inner.credentials.bcrypt_cost));
+        Ok(Some(claim))
     }
 }

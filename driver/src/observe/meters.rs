@@ -214,6 +214,9 @@ pub struct Meters {
     pub spilled_bytes: Count,
     /// Requests that did not fit into the memory limit.
     pub memory_refusals: Count,
+    /// Applied entries that a request of this member proposed, and all other applied entries.
+    pub local_entries: Count,
+    pub remote_entries: Count,
     pub streams_cancelled: Count,
     /// Gauges in bytes. `memory_needed` is the state's worst-case demand; `memory_accounted` is the tracked size of the
     /// state, the log and held messages.
@@ -302,6 +305,8 @@ impl Default for Meters {
             disk_needed: Count::default(),
             wal_durable_bytes: Count::default(),
             memory_refusals: Count::default(),
+            local_entries: Count::default(),
+            remote_entries: Count::default(),
             leader_changes: Count::default(),
             leader_since_ns: Count::default(),
             late_heartbeats: Count::default(),

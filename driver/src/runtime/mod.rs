@@ -88,6 +88,10 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn spawn_background(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_pinned(name, task);
     }
+    /// The number of CPUs that heavy reads can occupy without delaying other requests; at least 1.
+    fn spare_cpus(&self) -> usize {
+        1
+    }
     fn disk(&self) -> &Self::Disk;
     fn net(&self) -> &Self::Net;
     fn log(&self, level: Level, line: Line);

@@ -11,6 +11,12 @@ pub fn methods() -> impl Iterator<Item = MethodDescriptor> {
     DESCRIPTOR_POOL.services().flat_map(|service| service.methods().collect::<Vec<_>>())
 }
 
+/// The name of a method, without its service.
+pub fn static_name(method: &MethodDescriptor) -> &'static str {
+    static METHODS: LazyLock<Vec<MethodDescriptor>> = LazyLock::new(|| methods().collect());
+    METHODS.iter().find(|known| *known == method).map_or("", MethodDescriptor::name)
+}
+
 /// The path of a call, such as `/etcdserverpb.KV/Put`.
 pub fn path(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())

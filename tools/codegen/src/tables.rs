@@ -15,11 +15,13 @@ pub const SOURCES: &[&str] = &[
     "v3electionpb/v3election.proto",
     "v3lockpb/v3lock.proto",
     "walpb/record.proto",
+    "detcdpb/load.proto",
 ];
 
 /// Every protobuf package. Each becomes a file in `proto/src/generated`.
 pub const PACKAGES: &[&str] = &[
     "authpb",
+    "detcdpb",
     "etcdserverpb",
     "grpc.health.v1",
     "leasepb",
@@ -34,7 +36,7 @@ pub const PACKAGES: &[&str] = &[
 
 /// Packages of the client API whose descriptors the server embeds.
 pub const DESCRIBED: &[&str] =
-    &["authpb", "etcdserverpb", "grpc.health.v1", "mvccpb", "v3electionpb", "v3lockpb"];
+    &["authpb", "detcdpb", "etcdserverpb", "grpc.health.v1", "mvccpb", "v3electionpb", "v3lockpb"];
 
 /// proto2 fields that etcd declares optional and nevertheless writes always, even when zero (they are not pointers
 /// in its generated Go). Generating them as required gives plain Rust fields that are always encoded; decoding

@@ -2,7 +2,7 @@
 //! core.
 mod simple;
 
-use crate::{Node, Runtime};
+use crate::{Node, Runtime, load::Call};
 use detcd_core::{ClientError, Moment, Span, StateUpdate, auth::Principal, auth::TokenChange};
 use simple::SimpleTokens;
 use std::{fmt, sync::Arc};
@@ -54,12 +54,22 @@ pub struct Caller {
     token: Option<Arc<str>>,
     /// The common name of a verified certificate.
     common_name: Option<Arc<str>>,
+    /// The call that pays for the requests. `None` for the member's own requests.
+    call: Option<Call>,
 }
 
 impl Caller {
     /// A caller with an auth token. A leading `Bearer ` is stripped.
     pub fn with_token(token: &str) -> Caller {
-        Caller { token: Some(token.strip_prefix("Bearer ").unwrap_or(token).into()), common_name: None }
+        Caller { token: Some(token.strip_prefix("Bearer ").unwrap_or(token).into()), ..Caller::default() }
+    }
+
+    pub fn with_call(self, call: Call) -> Caller {
+        Caller { call: Some(call), ..self }
+    }
+
+    pub fn call(&self) -> Option<&Call> {
+        self.call.as_ref()
     }
 
     pub(crate) fn token(&self) -> Option<&str> {

@@ -6,13 +6,13 @@ use crate::{
     protocol::{descriptors, frames::FRAME_HEADER_BYTES},
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use detcd_driver::load::Connection;
 use http::{HeaderMap, HeaderValue, Request, Version, header};
 use hyper::body::Body as _;
 use prost_reflect::MethodDescriptor;
 use std::{
     error::Error,
     future::poll_fn,
-    net::IpAddr,
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -32,7 +32,7 @@ pub fn frame(message: &[u8]) -> Bytes {
 /// Starts an in-process gRPC call. `body` holds the framed requests.
 pub async fn call<B>(
     services: &Services,
-    client_ip: Option<IpAddr>,
+    connection: &Connection,
     method: &MethodDescriptor,
     metadata: HeaderMap,
     body: B,
@@ -50,10 +50,10 @@ where
     *request.headers_mut() = metadata;
     request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
-    if let Some(client_ip) = client_ip {
-        request.extensions_mut().insert(GatewayClient(client_ip));
+    if let Some(address) = connection.address() {
+        request.extensions_mut().insert(GatewayClient(address.ip()));
     }
-    let (head, body) = services.call_with_deadline(deadline, None, request).await.into_parts();
+    let (head, body) = services.call_with_deadline(deadline, connection, None, request).await.into_parts();
     check_status(&head.headers)?;
     Ok(ResponseReader {
         body,

@@ -16,6 +16,7 @@ use crate::{
     transport::percent,
 };
 use bytes::Bytes;
+use detcd_driver::load::Connection;
 use error::{error_line, error_response, http_status, json_response};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -24,7 +25,6 @@ use hyper::body::Frame;
 use json::{InvalidObject, JsonLimits, ObjectSplitter};
 use prost_reflect::MethodDescriptor;
 use sliced_json::JsonSlices;
-use std::net::IpAddr;
 use streams::{JsonRequestStream, RequestBody};
 use tokio::time::Instant;
 use tonic::{Status, body::Body};
@@ -66,7 +66,7 @@ pub fn is_subtree_root(path: &str) -> bool {
 /// Serves a gateway request. `path` is the canonical path that [`path`] returned.
 pub async fn respond<B: RequestBody>(
     services: &Services,
-    client_ip: Option<IpAddr>,
+    connection: &Connection,
     path: &str,
     request: Request<B>,
 ) -> Response<Body> {
@@ -78,7 +78,7 @@ pub async fn respond<B: RequestBody>(
     if !is_post(&request) {
         return error_response(&Status::unimplemented("Method Not Allowed"));
     }
-    match start_call(services, client_ip, &method, request).await {
+    match start_call(services, connection, &method, request).await {
         Ok(response) => response,
         Err(status) => error_response(&status),
     }
@@ -100,12 +100,12 @@ fn is_post<B>(request: &Request<B>) -> bool {
 /// Makes the call and begins the response. Returns the errors that occur before the response starts.
 async fn start_call<B: RequestBody>(
     services: &Services,
-    client_ip: Option<IpAddr>,
+    connection: &Connection,
     method: &MethodDescriptor,
     request: Request<B>,
 ) -> Result<Response<Body>, Status> {
     let (parts, body) = request.into_parts();
-    let metadata = metadata::from_headers(&parts.headers, client_ip);
+    let metadata = metadata::from_headers(&parts.headers, connection.address().map(|address| address.ip()));
     let deadline = metadata::timeout(&parts.headers)?.map(|timeout| Instant::now() + timeout);
     let operations = services.node().config().max_txn_ops;
     let json_limits = JsonLimits {
@@ -114,7 +114,7 @@ async fn start_call<B: RequestBody>(
     };
     let replies = if method.is_client_streaming() {
         let requests = JsonRequestStream::new(body, method.input(), json_limits);
-        call::call(services, client_ip, method, metadata, requests, deadline).await
+        call::call(services, connection, method, metadata, requests, deadline).await
     } else {
         let (mut reservations, mut bytes_received) = (Vec::new(), 0);
         let body = first_message(body, json_limits, |len| {
@@ -138,7 +138,7 @@ async fn start_call<B: RequestBody>(
         };
         let frame = Full::new(call::frame(&message));
         drop((message, reservations));
-        call::call(services, client_ip, method, metadata, frame, deadline).await
+        call::call(services, connection, method, metadata, frame, deadline).await
     };
     let slices = replies.map(|replies| sliced_json::convert(method.output(), replies));
     if method.is_server_streaming() {

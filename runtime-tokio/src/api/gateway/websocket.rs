@@ -6,6 +6,7 @@ use crate::{
     protocol::{drain::DrainOnDrop, response as page},
 };
 use bytes::{Bytes, BytesMut};
+use detcd_driver::load::Connection;
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::BodyExt as _;
@@ -13,8 +14,8 @@ use hyper::body::{Body as HttpBody, Frame};
 use hyper_util::rt::TokioIo;
 use std::{
     convert::Infallible,
-    net::IpAddr,
     pin::{Pin, pin},
+    sync::Arc,
     task::{Context, Poll},
 };
 use tokio::sync::mpsc;
@@ -45,7 +46,7 @@ pub fn is_upgrade(headers: &HeaderMap) -> bool {
 /// Accepts the upgrade and runs the call on the upgraded connection.
 pub fn accept_upgrade(
     services: &Services,
-    client_ip: Option<IpAddr>,
+    connection: &Arc<Connection>,
     path: String,
     request: Request<DrainOnDrop>,
 ) -> Response<Body> {
@@ -69,13 +70,14 @@ pub fn accept_upgrade(
     let services = services.clone();
     let bytes_max = services.request_bytes_max().saturating_mul(JSON_EXPANSION_MAX);
     let call_headers = forwarded_headers(headers);
+    let client = connection.clone();
     tokio::spawn(async move {
         match hyper::upgrade::on(request).await {
             Ok(connection) => {
                 let limits = WebSocketConfig::default().max_message_size(Some(bytes_max));
                 let connection = TokioIo::new(connection);
                 let socket = WebSocketStream::from_raw_socket(connection, Role::Server, Some(limits)).await;
-                run_call(&services, client_ip, &path, call_headers, socket).await;
+                run_call(&services, &client, &path, call_headers, socket).await;
             }
             Err(error) => crate::warn_throttled!(error = error.to_string(), "websocket upgrade failed"),
         }
@@ -112,7 +114,7 @@ fn forwarded_headers(headers: &HeaderMap) -> HeaderMap {
 
 async fn run_call<S>(
     services: &Services,
-    client_ip: Option<IpAddr>,
+    connection: &Arc<Connection>,
     path: &str,
     headers: HeaderMap,
     socket: WebSocketStream<S>,
@@ -125,7 +127,7 @@ async fn run_call<S>(
     *request.method_mut() = Method::POST;
     *request.headers_mut() = headers;
     let call = async {
-        let response = respond(services, client_ip, path, request).await;
+        let response = respond(services, connection, path, request).await;
         // Sending fails if the client has disconnected.
         send_lines(response.into_body(), &mut replies).await.ok();
         replies.close().await.ok();

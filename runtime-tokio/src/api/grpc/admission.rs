@@ -11,8 +11,13 @@ const TOKEN_HEADER: HeaderName = HeaderName::from_static("token");
 const GATEWAY_MARKER_HEADER: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
 /// A learner serves only these calls.
-const LEARNER_CALLS: [&str; 3] =
-    ["/etcdserverpb.KV/Range", "/etcdserverpb.Maintenance/Status", "/etcdserverpb.Maintenance/Snapshot"];
+const LEARNER_CALLS: [&str; 5] = [
+    "/detcdpb.Load/Top",
+    "/detcdpb.Load/Terminate",
+    "/etcdserverpb.KV/Range",
+    "/etcdserverpb.Maintenance/Status",
+    "/etcdserverpb.Maintenance/Snapshot",
+];
 
 /// Additional calls that a learner serves with the `LearnerReads` feature gate. Write transactions are still rejected.
 const LEARNER_READ_CALLS: [&str; 9] = [

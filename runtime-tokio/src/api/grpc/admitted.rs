@@ -8,14 +8,17 @@ use super::{
     unary_encoding,
     unread::RetainedMemory,
 };
-use crate::protocol::{codec::Codec, frames};
+use crate::{
+    Tokio,
+    protocol::{codec::Codec, frames},
+};
 use bytes::Bytes;
+use detcd_driver::{Caller, Node};
 use futures_util::{FutureExt as _, Stream, TryFutureExt as _, future::BoxFuture};
 use http::request::Parts;
 use http_body_util::Full;
 use prost::Message;
-use std::mem::take;
-use tonic::{Request, Response, Status, Streaming, body::Body, codec::Codec as _, metadata::MetadataMap};
+use tonic::{Request, Response, Status, Streaming, body::Body, codec::Codec as _};
 
 /// Builds a handler that calls the given `Node` method as the request's user.
 macro_rules! node {
@@ -28,12 +31,21 @@ macro_rules! node {
 }
 pub(super) use node;
 
+/// Like `node`, for [`AdmittedCall::direct`].
+macro_rules! hot {
+    ($method:ident) => {
+        |node, request| async move { node.$method(request).await.map_err($crate::api::grpc::status) }
+    };
+}
+pub(super) use hot;
+
 pub struct AdmittedCall<'a> {
     pub api: &'a Api,
     /// The request's URI, headers and extensions. Boxed, or they would enlarge every future that the call passes
     /// through.
     pub request_parts: Box<Parts>,
     pub body: RequestBody,
+    pub caller: Caller,
 }
 
 pub enum RequestBody {
@@ -70,7 +82,10 @@ impl<'a> AdmittedCall<'a> {
     }
 
     /// Serves a call with one request and one response.
-    pub fn unary<Q, A, F>(self, handler: fn(&'a Api, Request<Q>) -> F) -> BoxedCallFuture<'a>
+    pub fn unary<Q, A, F>(
+        self,
+        handler: impl Fn(&'a Api, Request<Q>) -> F + Copy + Send + Sync + 'a,
+    ) -> BoxedCallFuture<'a>
     where
         Q: Message + Default + 'static,
         A: Message + 'static,
@@ -138,8 +153,8 @@ impl<'a> AdmittedCall<'a> {
     /// Like [`Self::unary`], but avoids the boxed future and tonic's buffers if the request can be decoded in place.
     #[expect(clippy::manual_async_fn, reason = "the future of an async function holds its arguments twice")]
     pub fn direct<Q, A, F>(
-        mut self,
-        handler: fn(&'a Api, Request<Q>) -> F,
+        self,
+        handler: fn(Node<Tokio>, Q) -> F,
     ) -> impl Future<Output = Result<CallResponse, Status>> + Send
     where
         Q: Message + Default + 'static,
@@ -147,24 +162,26 @@ impl<'a> AdmittedCall<'a> {
         F: Future<Output = Result<A, Status>> + Send + 'a,
     {
         async move {
-            let Some(request) = self.take_message() else { return self.unary(handler).await };
-            let response = handler(self.into_api(), request).await?;
+            let Some(request) = self.decode_in_place() else {
+                return self
+                    .unary(move |api, request| handler(api.node_for(&request), request.into_inner()))
+                    .await;
+            };
+            let response = handler(self.into_node(), request).await?;
             unary_encoding::frame(response).await.map(CallResponse::Message)
         }
     }
 
     /// Decodes a fully read request without copying its keys and values. Returns `None` unless the body is exactly one
     /// valid, uncompressed message; the call is then left intact for tonic to report the error.
-    pub fn take_message<Q: Message + Default>(&mut self) -> Option<Request<Q>> {
+    pub fn decode_in_place<Q: Message + Default>(&self) -> Option<Q> {
         let RequestBody::Buffered(frame) = &self.body else { return None };
-        let message = Q::decode(frames::message(frame)?).ok()?;
-        let metadata = MetadataMap::from_headers(take(&mut self.request_parts.headers));
-        Some(Request::from_parts(metadata, take(&mut self.request_parts.extensions), message))
+        Q::decode(frames::message(frame)?).ok()
     }
 
     /// Drops the request's buffers, so that they are not held while the handler waits.
-    pub fn into_api(self) -> &'a Api {
-        self.api
+    pub fn into_node(self) -> Node<Tokio> {
+        self.api.node.with_caller(self.caller)
     }
 
     /// Returns the decoded request stream (uncompressed or gzip), for a handler that encodes its own responses.
@@ -179,7 +196,8 @@ impl<'a> AdmittedCall<'a> {
         )
     }
 
-    fn into_bounded_request(self) -> BoundedRequest {
+    fn into_bounded_request(mut self) -> BoundedRequest {
+        self.request_parts.extensions.insert(self.caller);
         let request = http::Request::from_parts(*self.request_parts, self.body.into_body());
         BoundedRequest { request, bytes_max: self.api.request_bytes_max }
     }

@@ -12,6 +12,7 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use detcd_driver::load::{Call, CallGuard, Method};
 use http::Response;
 use hyper::body::{Frame, SizeHint};
 use prometheus::{
@@ -55,7 +56,7 @@ const STATUS_CODE_NAMES: [&str; 17] = [
 
 /// As in etcd, the counters of these protobuf packages appear with the first call. All other counters are exported from
 /// startup.
-const LAZY_COUNTER_PACKAGES: [&str; 2] = ["v3lockpb", "v3electionpb"];
+const LAZY_COUNTER_PACKAGES: [&str; 3] = ["detcdpb", "v3lockpb", "v3electionpb"];
 
 const LOGGED_SERVICE: &str = "etcdserverpb.KV";
 
@@ -81,6 +82,7 @@ struct MetricFamilies {
 struct MethodMetrics {
     labels: [String; 3],
     is_stream: bool,
+    accounted_as: Method,
     descriptor: MethodDescriptor,
     /// The request's type, if its content may be logged. Set only for unary KV calls: other requests can contain
     /// passwords.
@@ -112,6 +114,7 @@ impl CallMetrics {
             let method = MethodMetrics {
                 labels: [descriptor.name().into(), service.full_name().into(), grpc_type(&descriptor).into()],
                 is_stream,
+                accounted_as: Method::new(descriptors::static_name(&descriptor)),
                 descriptor: descriptor.clone(),
                 loggable_request_type: is_logged.then(|| descriptor.input()),
                 counters: OnceLock::new(),
@@ -160,9 +163,20 @@ impl CallMetrics {
 
     /// Starts counting a call. `None` for an unknown method.
     pub fn begin(self: &Arc<Self>, path: &str, observed_call: Option<ObservedCall>) -> Option<CallTracker> {
+        self.begin_accounted(path, observed_call, |_| None)
+    }
+
+    /// Like [`Self::begin`], for a member, which also accounts the call to its client.
+    pub fn begin_accounted(
+        self: &Arc<Self>,
+        path: &str,
+        observed_call: Option<ObservedCall>,
+        account: impl FnOnce(Method) -> Option<CallGuard>,
+    ) -> Option<CallTracker> {
         let method = self.methods.get(path)?.clone();
         method.counters(&self.families).calls_started.inc();
         let state = CallState {
+            account: account(method.accounted_as),
             call_metrics: self.clone(),
             method,
             started_at: Instant::now(),
@@ -277,6 +291,7 @@ impl MethodMetrics {
 pub struct CallTracker(Arc<CallState>);
 
 struct CallState {
+    account: Option<CallGuard>,
     call_metrics: Arc<CallMetrics>,
     method: Arc<MethodMetrics>,
     started_at: Instant,
@@ -337,6 +352,18 @@ impl Drop for CallState {
 }
 
 impl CallTracker {
+    pub fn account(&self) -> Option<&Call> {
+        self.0.account.as_ref().map(CallGuard::call)
+    }
+
+    /// Ready when an admin has ended this call.
+    pub fn poll_terminated(&self, context: &mut Context<'_>) -> Poll<Status> {
+        self.0
+            .account
+            .as_ref()
+            .map_or(Poll::Pending, |account| account.poll_terminated(context).map(super::status))
+    }
+
     /// Whether either direction can carry more than one message.
     pub fn is_stream(&self) -> bool {
         self.0.method.is_stream
@@ -368,6 +395,7 @@ impl CallTracker {
         if self.0.method.loggable_request_type.is_some() && !data.is_empty() {
             self.0.request_prefix.get_or_init(|| slow_log::truncate_request(data));
         }
+        self.account().iter().for_each(|account| account.count_received(bytes));
         self.0.call_metrics.families.received_bytes.inc_by(bytes);
         self.0.counters().messages_received.inc_by(messages);
     }
@@ -408,6 +436,7 @@ impl CallTracker {
 
     fn record_sent(&self, messages: u64, bytes: u64) {
         self.0.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.account().iter().for_each(|account| account.count_sent(bytes));
         self.0.call_metrics.families.sent_bytes.inc_by(bytes);
         self.0.counters().messages_sent.inc_by(messages);
     }

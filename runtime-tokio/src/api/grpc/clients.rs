@@ -1,7 +1,7 @@
 //! Clients of the gRPC services, for `etcdctl`, discovery and tests.
 use crate::protocol::codec::Codec;
 use bytes::Bytes;
-use detcd_proto::{etcdserverpb::*, healthpb::*, v3electionpb::*, v3lockpb::*};
+use detcd_proto::{detcdpb::*, etcdserverpb::*, healthpb::*, v3electionpb::*, v3lockpb::*};
 use http::uri::PathAndQuery;
 use std::error::Error;
 use tonic::{
@@ -156,6 +156,11 @@ clients! {
         unary leader "Leader" LeaderRequest => LeaderResponse;
         server_streaming observe "Observe" LeaderRequest => LeaderResponse;
         unary resign "Resign" ResignRequest => ResignResponse;
+    }
+
+    LoadClient "detcdpb.Load" {
+        unary top "Top" TopRequest => TopResponse;
+        unary terminate "Terminate" TerminateRequest => TerminateResponse;
     }
 
     HealthClient "grpc.health.v1.Health" {

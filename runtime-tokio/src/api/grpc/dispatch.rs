@@ -1,6 +1,6 @@
 //! The dispatch table that maps each gRPC path to its handler.
 use super::{
-    admitted::{AdmittedCall, CallResponse, node},
+    admitted::{AdmittedCall, CallResponse, hot, node},
     election, health, kv, lease, lock, maintenance, watch,
 };
 use tonic::Status;
@@ -23,9 +23,9 @@ macro_rules! table {
 
 table!(match call {
     "/etcdserverpb.KV/Range" => kv::range(call),
-    "/etcdserverpb.KV/Put" => call.direct(node!(put)),
-    "/etcdserverpb.KV/Txn" => call.direct(node!(txn)),
-    "/etcdserverpb.KV/DeleteRange" => call.direct(node!(delete_range)),
+    "/etcdserverpb.KV/Put" => call.direct(hot!(put)),
+    "/etcdserverpb.KV/Txn" => call.direct(hot!(txn)),
+    "/etcdserverpb.KV/DeleteRange" => call.direct(hot!(delete_range)),
     "/etcdserverpb.KV/RangeStream" => call.server_streaming(kv::range_stream),
     "/etcdserverpb.KV/Compact" => call.unary(node!(compact)),
 
@@ -79,6 +79,9 @@ table!(match call {
     "/v3electionpb.Election/Observe" => call.server_streaming(election::observe),
     "/v3electionpb.Election/Resign" => call.unary(node!(resign)),
 
+    "/detcdpb.Load/Top" => call.unary(node!(top)),
+    "/detcdpb.Load/Terminate" => call.unary(node!(terminate)),
+
     "/grpc.health.v1.Health/Check" => call.unary(health::check),
     "/grpc.health.v1.Health/Watch" => call.server_streaming(health::watch),
     "/grpc.health.v1.Health/List" => call.unary(health::list),
@@ -115,7 +118,7 @@ mod tests {
             let expected = [
                 format!("call.{call_kind}(node!({name}))"),
                 format!("call.{call_kind}({service}{})", name.strip_prefix("lease").unwrap_or(&name)),
-                format!("call.direct(node!({name}))"),
+                format!("call.direct(hot!({name}))"),
                 format!("{service}{name}(call)"),
             ];
             assert!(expected.contains(&normalized_handler), "{path} => {handler}");

@@ -7,11 +7,9 @@ use super::{
     unread::RetainedMemory,
 };
 use crate::{
-    Tokio,
     process::workers,
     protocol::frames::{self, COPIED_CHUNK_BYTES},
 };
-use detcd_driver::Node;
 use detcd_proto::etcdserverpb::{RangeRequest, RangeStreamResponse};
 use tonic::{Request, Status};
 
@@ -20,12 +18,12 @@ const READ_AHEAD_CHUNKS_MAX: usize = 1;
 
 /// Serves Range like [`AdmittedCall::direct`], except that the core encodes a multi-key range as it reads it.
 #[expect(clippy::manual_async_fn, reason = "the future of an async function holds its arguments twice")]
-pub fn range(mut call: AdmittedCall<'_>) -> impl Future<Output = Result<CallResponse, Status>> + Send {
+pub fn range(call: AdmittedCall<'_>) -> impl Future<Output = Result<CallResponse, Status>> + Send {
     async move {
-        let Some(request) = call.take_message::<RangeRequest>() else {
+        let Some(request) = call.decode_in_place::<RangeRequest>() else {
             return call.unary(node!(range)).await;
         };
-        let (node, request) = into_node_and_message(call.into_api(), request);
+        let node = call.into_node();
         if request.range_end.is_empty() {
             return frames::frame(&node.range(request).await.map_err(status)?).map(CallResponse::Message);
         }
@@ -37,11 +35,6 @@ pub fn range(mut call: AdmittedCall<'_>) -> impl Future<Output = Result<CallResp
         }
         Ok(CallResponse::Response(response))
     }
-}
-
-/// Returns the request's `Node` and message. A separate function keeps the metadata out of the caller's future.
-fn into_node_and_message(api: &Api, request: Request<RangeRequest>) -> (Node<Tokio>, RangeRequest) {
-    (api.node_for(&request), request.into_inner())
 }
 
 pub async fn range_stream(

@@ -40,10 +40,17 @@ use admitted::{AdmittedCall, CallResponse, RequestBody};
 use bytes::Bytes;
 use call_metrics::{CallMetrics, CallTracker};
 use detcd_core::ClientError;
-use detcd_driver::Node;
+use detcd_driver::{Caller, Node, load::Connection};
 use http::{Request, Response, request::Parts};
 use limit::LimitedBody;
-use std::{future::ready, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+use std::{
+    future::{poll_fn, ready},
+    net::SocketAddr,
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
 use tokio::time::Instant;
 use tonic::{Code, Status, body::Body};
 use unread::RetainedMemory;
@@ -62,13 +69,13 @@ pub struct Api {
 impl Api {
     /// Returns a `Node` handle that acts with the request's credentials.
     fn node_for<T>(&self, request: &tonic::Request<T>) -> Node<Tokio> {
-        let common_name = request.extensions().get::<CommonName>();
-        self.node.with_caller(admission::caller(request.metadata().as_ref(), common_name))
+        self.node.with_caller(request.extensions().get().cloned().unwrap_or_default())
     }
 
     fn dispatch<B>(
         &self,
         call: &CallTracker,
+        caller: Caller,
         mut request_parts: Box<Parts>,
         body: B,
     ) -> impl Future<Output = Result<CallResponse, Status>> + Send
@@ -96,7 +103,8 @@ impl Api {
             } else {
                 RequestBody::Unread(Body::new(body))
             };
-            let call_response = dispatch::serve(AdmittedCall { api: self, request_parts, body }).await?;
+            let call_response =
+                dispatch::serve(AdmittedCall { api: self, request_parts, body, caller }).await?;
             Ok(if gzip.is_some_and(|gzip| gzip.is_response_gzip) {
                 gzip::compress(call_response)
             } else {
@@ -161,14 +169,14 @@ impl Services {
         self.api.request_bytes_max
     }
 
-    /// Serves a call from the network, within the client's deadline. `remote`: the client's address.
-    pub fn call<B>(&self, remote: Option<SocketAddr>, request: Request<B>) -> BoxedFuture<Response<Body>>
+    /// Serves a call from the network, within the client's deadline.
+    pub fn call<B>(&self, connection: &Connection, request: Request<B>) -> BoxedFuture<Response<Body>>
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         match headers::check(request.method(), request.headers()) {
-            Ok(deadline) => self.call_with_deadline(deadline, remote, request),
+            Ok(deadline) => self.call_with_deadline(deadline, connection, connection.address(), request),
             Err(rejection) => Box::pin(ready(headers::rejection_response(rejection))),
         }
     }
@@ -179,6 +187,7 @@ impl Services {
     pub fn call_with_deadline<B>(
         &self,
         deadline: Option<Instant>,
+        connection: &Connection,
         remote: Option<SocketAddr>,
         mut request: Request<B>,
     ) -> BoxedFuture<Response<Body>>
@@ -186,38 +195,48 @@ impl Services {
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
+        let caller = admission::caller(request.headers(), request.extensions().get());
         let observed = self.observers.as_ref().and_then(|observers| {
             let (headers, extensions) = (request.headers(), request.extensions());
-            let node = self.api.node.with_caller(admission::caller(headers, extensions.get()));
+            let node = self.api.node.with_caller(caller.clone());
             observers.begin(node, remote, headers, extensions)
         });
         let is_observed = observed.is_some();
-        let Some(call) = self.call_metrics.begin(request.uri().path(), observed) else {
+        let mut refusal = None;
+        let account = |method| {
+            self.api.node.begin_call(connection, &caller, method).map_err(|error| refusal = Some(error)).ok()
+        };
+        let Some(call) = self.call_metrics.begin_accounted(request.uri().path(), observed, account) else {
             return Box::pin(ready(self.unknown_method_error(request.uri().path()).into_http()));
         };
         if is_observed {
             request.extensions_mut().insert(call.clone());
         }
-        if let Err(error) = self.admit(&call, &request) {
+        if let Err(error) = self.admit(&call, &request).and(refusal.map_or(Ok(()), Err)) {
             call.record_handled(remote, self.slow_threshold, CallSteps::default());
             return Box::pin(ready(call.track_response(status(error).into_http())));
         }
         let (head, body) = request.into_parts();
         let head = Box::new(head);
+        let caller = call.account().cloned().into_iter().fold(caller, Caller::with_call);
         let (api, slow_threshold) = (self.api.clone(), self.slow_threshold);
         // Allocating first lets the future be built in place. Otherwise its whole, mostly uninitialized, state would be
         // copied.
         let future = Box::write(Box::new_uninit(), async move {
             let call_response = {
                 // Pin here and pass a reference, because the future of an async function stores its arguments twice.
-                let call_response = pin!(Some(api.dispatch(&call, head, body)));
+                let call_response = pin!(Some(api.dispatch(&call, caller, head, body)));
                 // The callback also runs on drop, so a slow call is logged even if its client has disconnected.
-                let call_response = pin!(TimedCall::new(call_response, |steps| call.record_handled(
+                let mut call_response = pin!(TimedCall::new(call_response, |steps| call.record_handled(
                     remote,
                     slow_threshold,
                     steps
                 )));
-                deadline::enforce(deadline, call_response).await
+                let unless_terminated = poll_fn(|context| match call_response.as_mut().poll(context) {
+                    Poll::Pending => call.poll_terminated(context).map(Err),
+                    ready => ready,
+                });
+                deadline::enforce(deadline, unless_terminated).await
             };
             match call_response {
                 Ok(CallResponse::Message(frame)) => {

@@ -27,6 +27,7 @@ use crate::{
     },
     transport::socket::Stream,
 };
+use detcd_driver::load::Connection;
 use detcd_h2_authority::LenientAuthority;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
@@ -160,9 +161,15 @@ pub struct ClientInfo {
     server_address: Option<ServerAddress>,
     pub is_secure: bool,
     common_name: Option<CommonName>,
+    /// `None` unless a member serves the connection.
+    connection: Option<Arc<Connection>>,
 }
 
 impl ClientInfo {
+    fn connection(&self) -> &Arc<Connection> {
+        self.connection.as_ref().expect("a member accepts each of its connections")
+    }
+
     /// Whether a request is a gRPC call. Over TLS the content type decides, because browsers and curl use HTTP/2 there
     /// too.
     pub fn is_grpc_call<B>(&self, request: &Request<B>) -> bool {
@@ -226,6 +233,12 @@ pub(super) async fn serve_connection(
         server_address,
         is_secure: stream.is_secure(),
         common_name,
+        connection: match &handler.0 {
+            Responder::Member(member) => {
+                Some(Arc::new(member.services.node().accept(stream.client_address(), stream.common_name())))
+            }
+            Responder::Custom(_) => None,
+        },
     };
     let address = client.address;
     let is_grpc_only = matches!(
@@ -364,7 +377,7 @@ fn respond(
     if let Some(server) = client.server_address {
         request.extensions_mut().insert(server);
     }
-    member.services.call(client.address, prefetch_queue.enqueue(request))
+    member.services.call(client.connection(), prefetch_queue.enqueue(request))
 }
 
 async fn respond_http(
@@ -380,7 +393,7 @@ async fn respond_http(
         };
         return pages::with_date_header(response).map(Body::new);
     };
-    let client_ip = client.address.map(|address| address.ip());
+    let connection = client.connection().clone();
     // TLS already prevents DNS rebinding: a browser rejects a certificate that does not match the host name.
     if !client.is_secure
         && let Some(host) = access.rejected_host(&request)
@@ -409,9 +422,9 @@ async fn respond_http(
         _ if request.method() == Method::OPTIONS => response::empty(StatusCode::OK).map(Body::new),
         (Some(response), _) => response.map(Body::new),
         (_, Some(path)) if gateway && gateway::websocket::is_upgrade(request.headers()) => {
-            gateway::websocket::accept_upgrade(services, client_ip, path, request)
+            gateway::websocket::accept_upgrade(services, &connection, path, request)
         }
-        (_, Some(path)) if gateway => gateway::respond(services, client_ip, &path, request).await,
+        (_, Some(path)) if gateway => gateway::respond(services, &connection, &path, request).await,
         _ if profile::serves_path(uri.path()) => crate::api::pprof::respond(request).await.map(Body::new),
         _ => match v2.as_ref().filter(|_| v2::serves_path(uri.path())) {
             Some(v2) => {

@@ -35,6 +35,7 @@ const DRIVER: &[&[&str]] = &[
     &["runtime"],
     &["observe", "sync"],
     &["budget", "transport"],
+    &["load"],
     &["storage", "watch"],
     &["peer", "startup"],
     &["node"],

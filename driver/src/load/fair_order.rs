@@ -1,0 +1,88 @@
+//! The order of a fair queue: self-clocked fair queueing between clients, and between the connections of each client.
+//! More connections therefore give a client no larger share.
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The default key is that of the member's own work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ShareKey {
+    pub client: u64,
+    pub connection: u64,
+}
+
+/// An item's place among the items of its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place {
+    /// False for an item that goes first.
+    pub is_ordinary: bool,
+    pub id: u64,
+}
+
+#[derive(Default)]
+pub struct FairOrder(Lanes<Lanes<BTreeMap<Place, u64>>>);
+
+impl FairOrder {
+    pub fn push(&mut self, key: ShareKey, place: Place, cost: u64) {
+        self.0.edit(key.client, |client| client.edit(key.connection, |items| items.insert(place, cost)));
+    }
+
+    pub fn remove(&mut self, key: ShareKey, place: Place) {
+        self.0.edit(key.client, |client| client.edit(key.connection, |items| items.remove(&place)));
+    }
+
+    pub fn pop(&mut self) -> Option<Place> {
+        self.0.serve(|client| client.serve(BTreeMap::pop_first)).map(|(place, _)| place)
+    }
+}
+
+trait Backlog: Default {
+    fn next_cost(&self) -> Option<u64>;
+}
+
+impl Backlog for BTreeMap<Place, u64> {
+    fn next_cost(&self) -> Option<u64> {
+        self.values().next().copied()
+    }
+}
+
+/// The lane whose next item would finish first in virtual time is served. An item pays before it is served, so an empty
+/// lane has no debt and is forgotten.
+#[derive(Default)]
+struct Lanes<B> {
+    /// Each backlog, with the virtual start time of its next item.
+    lanes: BTreeMap<u64, (u64, B)>,
+    by_finish: BTreeSet<(u64, u64)>,
+    virtual_now: u64,
+}
+
+impl<B: Backlog> Backlog for Lanes<B> {
+    fn next_cost(&self) -> Option<u64> {
+        self.lanes.get(&self.by_finish.first()?.1)?.1.next_cost()
+    }
+}
+
+impl<B: Backlog> Lanes<B> {
+    fn edit<T>(&mut self, key: u64, edit: impl FnOnce(&mut B) -> T) -> T {
+        self.reschedule(key, None, edit)
+    }
+
+    fn serve<T>(&mut self, take: impl FnOnce(&mut B) -> Option<T>) -> Option<T> {
+        let (finish, key) = *self.by_finish.first()?;
+        self.virtual_now = self.virtual_now.max(finish);
+        self.reschedule(key, Some(finish), take)
+    }
+
+    fn reschedule<T>(&mut self, key: u64, new_start: Option<u64>, edit: impl FnOnce(&mut B) -> T) -> T {
+        let (start, backlog) = self.lanes.entry(key).or_insert_with(|| (self.virtual_now, B::default()));
+        if let Some(cost) = backlog.next_cost() {
+            self.by_finish.remove(&(*start + cost, key));
+        }
+        let result = edit(backlog);
+        *start = new_start.unwrap_or(*start);
+        if let Some(cost) = backlog.next_cost() {
+            self.by_finish.insert((*start + cost, key));
+        } else {
+            self.lanes.remove(&key);
+        }
+        result
+    }
+}

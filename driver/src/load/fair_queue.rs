@@ -1,0 +1,183 @@
+//! A semaphore whose waiters are served fairly by client and cost. With a single key it is FIFO.
+use super::fair_order::{FairOrder, Place, ShareKey};
+use crate::budget::lock;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+    task::{Context, Poll, Waker},
+};
+
+#[derive(Clone)]
+pub struct FairQueue(Arc<Mutex<QueueState>>);
+
+#[derive(Default)]
+struct QueueState {
+    /// Any cost is granted while `used` is below this, so no claim is too large.
+    capacity: u64,
+    used: u64,
+    /// Claims of earlier epochs do not count in `used`.
+    epoch: u64,
+    order: FairOrder,
+    /// By ID, and so by age.
+    waiters: BTreeMap<u64, Waiter>,
+    /// Claims that left the queue and were not polled since.
+    decided: BTreeMap<u64, ClaimState>,
+    last_id: u64,
+    ticks: u64,
+    has_granted_in_tick: bool,
+}
+
+struct Waiter {
+    bid: Bid,
+    since_tick: u64,
+    waker: Waker,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Bid {
+    pub key: ShareKey,
+    pub cost: u64,
+    /// Goes before the other claims of its connection, and is never shed.
+    pub is_urgent: bool,
+    /// From a light client: may use as much capacity again, and as many places in the queue again.
+    pub is_light: bool,
+}
+
+impl Bid {
+    pub fn one_slot(key: ShareKey) -> Bid {
+        Bid { key, cost: 1, is_urgent: false, is_light: false }
+    }
+
+    fn place(&self, id: u64) -> Place {
+        Place { is_ordinary: !self.is_urgent, id }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum ClaimState {
+    Waiting { id: u64 },
+    Granted { epoch: u64 },
+    Shed,
+}
+
+/// Capacity, or a place in the queue for it. Released on drop.
+pub struct Claim {
+    queue: FairQueue,
+    cost: u64,
+    state: ClaimState,
+}
+
+impl FairQueue {
+    pub fn new(capacity: u64) -> FairQueue {
+        FairQueue(Arc::new(Mutex::new(QueueState { capacity, ..QueueState::default() })))
+    }
+
+    /// Takes capacity or joins the queue. Returns `None` if `waiting_max` claims are already queued.
+    pub fn claim(&self, bid: Bid, waiting_max: usize) -> Option<Claim> {
+        let mut queue = lock(&self.0);
+        let allowance = 1 + u8::from(bid.is_light);
+        let state = if queue.used < queue.capacity.saturating_mul(allowance.into()) {
+            queue.grant(bid.cost)
+        } else if queue.waiters.len() < waiting_max.saturating_mul(allowance.into()) {
+            queue.last_id += 1;
+            let (id, since_tick) = (queue.last_id, queue.ticks);
+            queue.order.push(bid.key, bid.place(id), bid.cost);
+            queue.waiters.insert(id, Waiter { bid, since_tick, waker: Waker::noop().clone() });
+            ClaimState::Waiting { id }
+        } else {
+            return None;
+        };
+        Some(Claim { queue: self.clone(), cost: bid.cost, state })
+    }
+
+    pub fn waiting(&self) -> usize {
+        lock(&self.0).waiters.len()
+    }
+
+    pub fn set_capacity(&self, capacity: u64) {
+        let mut queue = lock(&self.0);
+        queue.capacity = capacity;
+        grant_and_wake(queue, Vec::new());
+    }
+
+    /// Sheds the claims that have waited for more than `ticks_max` ticks. If the queue stood still for the whole tick,
+    /// its holders stop counting: a proposal that was lost with its leader holds its claim until it times out.
+    pub fn tick(&self, ticks_max: u64) {
+        let mut guard = lock(&self.0);
+        let queue = &mut *guard;
+        queue.ticks += 1;
+        let is_late = |(_, waiter): &(&u64, &Waiter)| queue.ticks - waiter.since_tick > ticks_max;
+        let late = queue.waiters.iter().take_while(is_late).filter(|(_, waiter)| !waiter.bid.is_urgent);
+        let mut wakers = Vec::new();
+        for id in late.map(|(id, _)| *id).collect::<Vec<_>>() {
+            wakers.extend(queue.dequeue(id));
+            queue.decided.insert(id, ClaimState::Shed);
+        }
+        if !std::mem::take(&mut queue.has_granted_in_tick) && !queue.waiters.is_empty() {
+            (queue.used, queue.epoch) = (0, queue.epoch + 1);
+        }
+        grant_and_wake(guard, wakers);
+    }
+}
+
+impl QueueState {
+    fn grant(&mut self, cost: u64) -> ClaimState {
+        (self.used, self.has_granted_in_tick) = (self.used + cost, true);
+        ClaimState::Granted { epoch: self.epoch }
+    }
+
+    fn dequeue(&mut self, id: u64) -> Option<Waker> {
+        let Waiter { bid, waker, .. } = self.waiters.remove(&id)?;
+        self.order.remove(bid.key, bid.place(id));
+        Some(waker)
+    }
+}
+
+/// Wakers are used and dropped only outside the lock: a waker may own the last reference to a task with a claim, whose
+/// drop takes the lock.
+fn grant_and_wake(mut queue: MutexGuard<'_, QueueState>, mut wakers: Vec<Waker>) {
+    while queue.used < queue.capacity
+        && let Some(Place { id, .. }) = queue.order.pop()
+    {
+        let Waiter { bid, waker, .. } = queue.waiters.remove(&id).expect("the order holds only waiters");
+        let granted = queue.grant(bid.cost);
+        queue.decided.insert(id, granted);
+        wakers.push(waker);
+    }
+    drop(queue);
+    wakers.into_iter().for_each(Waker::wake);
+}
+
+impl Claim {
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.state, ClaimState::Waiting { .. })
+    }
+
+    /// Ready with false if [`FairQueue::tick`] has shed the claim.
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        if let ClaimState::Waiting { id } = self.state {
+            let mut queue = lock(&self.queue.0);
+            if let Some(waiter) = queue.waiters.get_mut(&id) {
+                let _previous = std::mem::replace(&mut waiter.waker, cx.waker().clone());
+                drop(queue);
+                return Poll::Pending;
+            }
+            self.state = queue.decided.remove(&id).expect("a claim waits until it is decided");
+        }
+        Poll::Ready(matches!(self.state, ClaimState::Granted { .. }))
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let mut queue = lock(&self.queue.0);
+        let (state, _waker) = match self.state {
+            ClaimState::Waiting { id } => (queue.decided.remove(&id), queue.dequeue(id)),
+            decided => (Some(decided), None),
+        };
+        if matches!(state, Some(ClaimState::Granted { epoch }) if epoch == queue.epoch) {
+            queue.used -= self.cost;
+        }
+        grant_and_wake(queue, Vec::new());
+    }
+}

@@ -1,0 +1,250 @@
+//! The load of one member: its clients and sessions, its ledger, and whether it is sharing.
+use super::{
+    ClientLimits, cost,
+    demand::{Demand, Resource},
+    fair_queue::FairQueue,
+    flow::ClientName,
+    leases::LeaseOwners,
+    ledger::Ledger,
+    limiter::Limiter,
+    session::Session,
+    write_window::WriteWindow,
+};
+use crate::budget::lock;
+use detcd_core::{Config, Line, Moment, Span};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, Weak,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+/// Sharing goes on for this many ticks after the last call of a light client.
+const SHARING_TICKS: u64 = 10;
+const NAME_CHARS_MAX: usize = 128;
+/// Exceeded limits are logged once in this many ticks, and for at most this many clients.
+const LOG_TICKS: u64 = 20;
+const LOGGED_CLIENTS_MAX: usize = 16;
+
+/// Lock order: a session's state, `clients`, a limiter; `window`, `writes`. No other lock is held with another.
+pub struct Load {
+    pub config: Arc<Config>,
+    last_id: AtomicU64,
+    clients: Mutex<Clients>,
+    pub(super) sessions: Mutex<BTreeMap<u64, Weak<Session>>>,
+    pub(super) ledger: Mutex<Ledger>,
+    pub(super) leases: Mutex<LeaseOwners>,
+    pub(super) demand: [Demand; 2],
+    /// The ticks for which heavy clients are still held back.
+    sharing_ticks: [AtomicU64; 2],
+    pub writes: FairQueue,
+    /// `None` unless writes are shared.
+    window: Mutex<Option<WriteWindow>>,
+    pub(super) shed: AtomicU64,
+    pub(super) excesses: Mutex<Excesses>,
+}
+
+#[derive(Default)]
+struct Clients {
+    /// Clients with their numbers of sessions. A limited client stays until it has paid off its use, or reconnecting would
+    /// reset its rates.
+    by_name: BTreeMap<ClientName, (Arc<Client>, usize)>,
+    without_session: usize,
+    limits: ClientLimits,
+}
+
+pub struct Client {
+    pub id: u64,
+    pub name: ClientName,
+    /// The name in the ledger, which outlives the client.
+    pub short_name: ClientName,
+    pub demand: [Demand; 2],
+    /// Spares an unlimited client the limiter's lock.
+    pub limits_calls: AtomicBool,
+    pub limiter: Mutex<Limiter>,
+}
+
+impl Client {
+    fn set_limits(&self, limits: &ClientLimits) {
+        let limit = limits.of(&self.name.name);
+        lock(&self.limiter).set_limit(limit);
+        self.limits_calls.store(limit.limits_calls(), Relaxed);
+    }
+}
+
+#[derive(Default)]
+pub struct Excesses {
+    pub refused: u64,
+    pub reported: u64,
+    /// Counts by client, limit and whether the limit only reports.
+    unlogged: BTreeMap<(ClientName, &'static str, bool), u64>,
+    ticks_until_log: u64,
+}
+
+/// Writes never fill the core's queues, so that renewals and health checks always find room.
+fn writes_cost_max(config: &Config) -> u64 {
+    config.limits.inbox.min(config.limits.requests_waiting) as u64 / 2 * cost::WRITE_MIN
+}
+
+impl Load {
+    pub fn new(config: Arc<Config>, now: Moment, first_id: u64) -> Load {
+        Load {
+            last_id: AtomicU64::new(first_id),
+            clients: Mutex::default(),
+            sessions: Mutex::default(),
+            ledger: Mutex::new(Ledger::new(now, config.limits.load_flows)),
+            leases: Mutex::default(),
+            demand: Default::default(),
+            sharing_ticks: Default::default(),
+            writes: FairQueue::new(writes_cost_max(&config)),
+            window: Mutex::default(),
+            shed: AtomicU64::default(),
+            excesses: Mutex::default(),
+            config,
+        }
+    }
+
+    pub fn tick_interval(&self) -> Span {
+        Span::millis(self.config.limits.load_tick_ms as u64)
+    }
+
+    pub(super) fn next_id(&self) -> u64 {
+        self.last_id.fetch_add(1, Relaxed) + 1
+    }
+
+    pub(super) fn attach_client(&self, name: ClientName) -> Arc<Client> {
+        let clients = &mut *lock(&self.clients);
+        if let Some((client, sessions)) = clients.by_name.get_mut(&name) {
+            clients.without_session -= usize::from(*sessions == 0);
+            *sessions += 1;
+            return client.clone();
+        }
+        let short_name = String::from_iter(name.name.chars().take(NAME_CHARS_MAX)).into();
+        let client = Arc::new(Client {
+            id: self.next_id(),
+            short_name: ClientName { kind: name.kind, name: short_name },
+            name: name.clone(),
+            demand: Default::default(),
+            limits_calls: AtomicBool::default(),
+            limiter: Mutex::default(),
+        });
+        client.set_limits(&clients.limits);
+        clients.by_name.insert(name, (client.clone(), 1));
+        client
+    }
+
+    pub(super) fn detach_client(&self, client: &Client) {
+        let clients = &mut *lock(&self.clients);
+        let (_, sessions) = clients.by_name.get_mut(&client.name).expect("a session keeps its client");
+        *sessions -= 1;
+        if *sessions > 0 {
+            return;
+        }
+        let has_room = clients.without_session < 16 * self.config.limits.load_flows
+            || clients.limits.by_name.contains_key(&*client.name.name);
+        if client.limits_calls.load(Relaxed) && has_room {
+            clients.without_session += 1;
+        } else {
+            clients.by_name.remove(&client.name);
+        }
+    }
+
+    pub(super) fn client_count(&self) -> usize {
+        lock(&self.clients).by_name.len()
+    }
+
+    pub fn set_limits(&self, limits: ClientLimits) {
+        let mut clients = lock(&self.clients);
+        clients.by_name.values().for_each(|(client, _)| client.set_limits(&limits));
+        clients.limits = limits;
+    }
+
+    pub(super) fn note_excess(&self, client: &Client, limit: &'static str, report_only: bool) {
+        let excesses = &mut *lock(&self.excesses);
+        *if report_only { &mut excesses.reported } else { &mut excesses.refused } += 1;
+        let key = (client.short_name.clone(), limit, report_only);
+        if excesses.unlogged.len() < LOGGED_CLIENTS_MAX || excesses.unlogged.contains_key(&key) {
+            *excesses.unlogged.entry(key).or_default() += 1;
+        }
+    }
+
+    pub fn is_overloaded(&self, resource: Resource) -> bool {
+        resource.of(&self.demand).peak() >= self.config.limits.overload_us as u64
+    }
+
+    pub fn is_sharing(&self, resource: Resource) -> bool {
+        resource.of(&self.sharing_ticks).load(Relaxed) > 0
+    }
+
+    /// Holds heavy clients back, because a light client is active under overload.
+    pub fn share(&self, resource: Resource) {
+        if resource.of(&self.sharing_ticks).swap(SHARING_TICKS, Relaxed) == 0 {
+            self.resize_window();
+        }
+    }
+
+    fn resize_window(&self) {
+        let (mut window, cost_max) = (lock(&self.window), writes_cost_max(&self.config));
+        let fresh = || WriteWindow::new(self.config.limits.write_window_us as u64, cost_max);
+        *window = self.is_sharing(Resource::Writes).then(|| window.take().unwrap_or_else(fresh));
+        let capacity = window.as_ref().map_or(cost_max, WriteWindow::size);
+        // Waking a waiter can drop its call, which may come here again. A race is repaired by the next tick.
+        drop(window);
+        self.writes.set_capacity(capacity);
+    }
+
+    pub fn record_write(&self, cost: u64, has_waited: bool, admitted_at: Moment, now: Moment) {
+        if lock(&self.window).as_mut().is_some_and(|window| window.record(cost, has_waited, admitted_at, now))
+        {
+            self.resize_window();
+        }
+    }
+
+    /// Ends a tick, after the sessions were harvested. Returns warnings to log.
+    pub fn tick(&self, now: Moment) -> Vec<Line> {
+        lock(&self.ledger).rotate(now);
+        for resource in Resource::ALL {
+            resource.of(&self.demand).tick(None);
+            let left =
+                |ticks: u64| Some(if self.is_overloaded(resource) { ticks.saturating_sub(1) } else { 0 });
+            resource.of(&self.sharing_ticks).fetch_update(Relaxed, Relaxed, left).ok();
+        }
+        self.tick_clients(now);
+        self.resize_window();
+        self.writes.tick(self.config.request_timeout().0.div_ceil(self.tick_interval().0));
+        self.take_warnings()
+    }
+
+    fn tick_clients(&self, now: Moment) {
+        let clients = &mut *lock(&self.clients);
+        clients.by_name.retain(|_, (client, sessions)| {
+            client.demand.iter().zip(&self.demand).for_each(|(demand, member)| demand.tick(Some(member)));
+            let is_gone = lock(&client.limiter).settle(now) && *sessions == 0;
+            clients.without_session -= usize::from(is_gone);
+            !is_gone
+        });
+    }
+
+    fn take_warnings(&self) -> Vec<Line> {
+        let mut excesses = lock(&self.excesses);
+        excesses.ticks_until_log = excesses.ticks_until_log.saturating_sub(1);
+        if excesses.ticks_until_log > 0 || excesses.unlogged.is_empty() {
+            return Vec::new();
+        }
+        excesses.ticks_until_log = LOG_TICKS;
+        let lines = std::mem::take(&mut excesses.unlogged).into_iter().map(
+            |((client, limit, report_only), count)| {
+                let message = match report_only {
+                    true => "a client limit would have refused requests",
+                    false => "a client limit refused requests",
+                };
+                Line::new(message)
+                    .with_text("client", client.name)
+                    .with_text("limit", limit)
+                    .with_text("count", count)
+            },
+        );
+        lines.collect()
+    }
+}

@@ -1,0 +1,1 @@
+//! Tests of the accounting and of the fair queue.
