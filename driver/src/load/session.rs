@@ -51,6 +51,11 @@ impl Connection {
         self.address
     }
 
+    /// Whether the transport should serve this connection in short time slices, for the sake of other connections.
+    pub fn should_yield(&self) -> bool {
+        Resource::ALL.iter().any(|resource| self.load.is_sharing(*resource))
+    }
+
     /// Waits until an admin has ended this connection. The transport then closes it.
     pub async fn terminated(&self) {
         self.terminated.wait().await;

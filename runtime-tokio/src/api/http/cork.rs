@@ -3,6 +3,7 @@
 //! h2 writes and flushes each DATA frame of 1 KiB or more separately. This layer buffers the frames until
 //! [`Cork::drive`] has finished polling the connection. Large frames go straight to the kernel, which coalesces them
 //! into packets. Connections other than HTTP/2 pass through unchanged.
+use super::time_slice;
 use crate::transport::socket::CoalescingWrite;
 use detcd_h2_authority::PREFACE;
 use std::{
@@ -41,6 +42,9 @@ struct CorkState<C> {
     has_partial_packet: bool,
     /// Whether the client speaks HTTP/2; `None` until its first bytes arrive.
     is_http2: Option<bool>,
+    /// Whether this poll of the connection has read, and has written a large frame.
+    has_read: bool,
+    has_written: bool,
 }
 
 pub fn cork<C>(connection: C) -> (CorkedConnection<C>, Cork<C>) {
@@ -50,6 +54,8 @@ pub fn cork<C>(connection: C) -> (CorkedConnection<C>, Cork<C>) {
         bytes_sent: 0,
         has_partial_packet: false,
         is_http2: None,
+        has_read: false,
+        has_written: false,
     };
     let shared = Arc::new(Mutex::new(inner));
     (CorkedConnection(shared.clone()), Cork(shared))
@@ -65,6 +71,7 @@ impl<C: CoalescingWrite + Unpin> Cork<C> {
         poll_fn(|context| {
             let polled = connection.as_mut().poll(context);
             let mut inner = lock(&self.0);
+            (inner.has_read, inner.has_written) = (false, false);
             if let Poll::Ready(Err(_)) = inner.poll_flush_buffer(context) {
                 // The error is not lost: the next read or write of the connection fails too.
                 inner.clear();
@@ -73,6 +80,15 @@ impl<C: CoalescingWrite + Unpin> Cork<C> {
         })
         .await
     }
+}
+
+/// Interrupts a poll whose time slice is over. Each poll may read and write once, so that it makes progress.
+fn poll_time_slice(has_run: &mut bool, context: &mut Context<'_>) -> Poll<()> {
+    if std::mem::replace(has_run, true) && time_slice::is_over() {
+        context.waker().wake_by_ref();
+        return Poll::Pending;
+    }
+    Poll::Ready(())
 }
 
 impl<C> CorkState<C> {
@@ -138,6 +154,7 @@ impl<C: AsyncRead + Unpin> AsyncRead for CorkedConnection<C> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let mut inner = lock(&self.0);
+        ready!(poll_time_slice(&mut inner.has_read, context));
         let before = buffer.filled().len();
         ready!(Pin::new(&mut inner.connection).poll_read(context, buffer))?;
         if inner.is_http2.is_none() {
@@ -163,6 +180,9 @@ impl<C: CoalescingWrite + Unpin> AsyncWrite for CorkedConnection<C> {
             return Pin::new(&mut inner.connection).poll_write_vectored(context, slices);
         }
         let len = slices.iter().map(|slice| slice.len()).sum::<usize>();
+        if len >= UNBUFFERED_BYTES_MIN {
+            ready!(poll_time_slice(&mut inner.has_written, context));
+        }
         let is_direct = len >= UNBUFFERED_BYTES_MIN && inner.connection.can_coalesce();
         while is_direct || (len > 0 && inner.buffered.len() + len > BUFFERED_BYTES_MAX) {
             let written = ready!(inner.poll_write(context, slices))?;

@@ -3,16 +3,15 @@
 //! With one task per call, a reactor would first read from all its connections, then start all calls, and so on. Each
 //! phase would find its data evicted from the CPU cache. Other streams are spawned: thousands of them in one task would
 //! exhaust its tokio coop budget, and be polled without making progress.
+use super::time_slice::{self, FlagWaker, TimeSlices};
 use crate::BoxedFuture;
-use futures_util::{StreamExt as _, stream::FuturesUnordered, task::AtomicWaker};
+use detcd_driver::load::Connection;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{
     future::poll_fn,
     pin::pin,
-    sync::{
-        Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, Ordering},
-    },
-    task::{Context, Poll, Wake, Waker},
+    sync::{Arc, Mutex, MutexGuard, atomic::Ordering},
+    task::{Context, Poll, Waker},
 };
 
 /// The hyper executor for one connection's streams.
@@ -24,23 +23,6 @@ struct PendingCalls {
     is_next_call_short: bool,
     /// Calls that were not polled yet.
     calls: Vec<BoxedFuture<()>>,
-}
-
-/// A waker that distinguishes the connection's wake-ups from its calls' wake-ups.
-struct ConnectionWaker {
-    is_woken: AtomicBool,
-    task: AtomicWaker,
-}
-
-impl Wake for ConnectionWaker {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        self.is_woken.store(true, Ordering::Release);
-        self.task.wake();
-    }
 }
 
 impl StreamExecutor {
@@ -58,22 +40,28 @@ impl StreamExecutor {
 /// The short calls that run in one connection's task. Dropping this cancels them.
 pub struct ShortCalls {
     executor: StreamExecutor,
+    client: Option<Arc<Connection>>,
     before_batch: Box<dyn Fn() + Send>,
     calls: FuturesUnordered<BoxedFuture<()>>,
 }
 
 impl ShortCalls {
     /// `before_batch` runs before each batch of newly arrived calls is first polled.
-    pub fn new(executor: StreamExecutor, before_batch: impl Fn() + Send + 'static) -> ShortCalls {
-        ShortCalls { executor, before_batch: Box::new(before_batch), calls: FuturesUnordered::new() }
+    pub fn new(
+        executor: StreamExecutor,
+        client: Option<Arc<Connection>>,
+        before_batch: impl Fn() + Send + 'static,
+    ) -> ShortCalls {
+        ShortCalls { executor, client, before_batch: Box::new(before_batch), calls: FuturesUnordered::new() }
     }
 
     /// Runs the calls until the connection ends.
     pub async fn run_with<F: Future>(&mut self, connection: F) -> F::Output {
-        let connection_waker =
-            Arc::new(ConnectionWaker { is_woken: AtomicBool::new(true), task: AtomicWaker::new() });
+        // A separate waker distinguishes the connection's wake-ups from its calls' wake-ups.
+        let (connection_waker, mut slices, client) =
+            (FlagWaker::woken(), TimeSlices::default(), self.client.clone());
         let (waker, mut connection) = (Waker::from(connection_waker.clone()), pin!(connection));
-        poll_fn(|context| {
+        let mut poll = |context: &mut Context<'_>| {
             self.poll_calls(context);
             if connection_waker.is_woken.swap(false, Ordering::AcqRel) {
                 if let Poll::Ready(end) = connection.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -89,12 +77,17 @@ impl ShortCalls {
                 context.waker().wake_by_ref();
             }
             Poll::Pending
-        })
-        .await
+        };
+        let should_yield = || client.as_ref().is_some_and(|client| client.should_yield());
+        poll_fn(|context| slices.poll(should_yield(), context, &mut poll)).await
     }
 
     fn poll_calls(&mut self, context: &mut Context<'_>) {
-        while self.calls.poll_next_unpin(context) == Poll::Ready(Some(())) {}
+        while self.calls.poll_next_unpin(context) == Poll::Ready(Some(())) {
+            if time_slice::is_over() {
+                return context.waker().wake_by_ref();
+            }
+        }
     }
 }
 
@@ -128,7 +121,7 @@ mod tests {
     /// Serves one stream, and returns whether it ran in the task of the connection.
     async fn runs_in_connection(is_short: bool) -> bool {
         let executor = StreamExecutor::default();
-        let mut calls = ShortCalls::new(executor.clone(), || ());
+        let mut calls = ShortCalls::new(executor.clone(), None, || ());
         let connection = async {
             let (sender, receiver) = oneshot::channel();
             executor.set_next_call_short(is_short);
@@ -151,7 +144,7 @@ mod tests {
     #[tokio::test]
     async fn a_busy_connection_lets_other_tasks_run_and_its_calls_end_with_it() {
         let (executor, calls_started) = (StreamExecutor::default(), Arc::new(AtomicUsize::new(0)));
-        let mut calls = ShortCalls::new(executor.clone(), || ());
+        let mut calls = ShortCalls::new(executor.clone(), None, || ());
         let connection = poll_fn(|context| {
             let captured = (executor.clone(), calls_started.clone());
             executor.set_next_call_short(true);

@@ -9,6 +9,7 @@ mod pages;
 mod pings;
 mod preface;
 mod serve;
+mod time_slice;
 
 pub use accept::serve;
 pub use access::AccessPolicy;

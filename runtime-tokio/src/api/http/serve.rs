@@ -278,7 +278,7 @@ pub(super) async fn serve_connection(
     }
     let streams = StreamExecutor::default();
     let builder = http2_builder(streams.clone(), limits, client.is_secure);
-    let mut calls = ShortCalls::new(streams.clone(), {
+    let mut calls = ShortCalls::new(streams.clone(), client.connection.clone(), {
         let (handler, prefetch_queue) = (handler.clone(), prefetch_queue.clone());
         move || handler.prefetch_range_keys(&prefetch_queue)
     });
