@@ -13,7 +13,8 @@ Usage: load ADDRESS REQUEST [NAME=VALUE]...
 REQUEST: put, get, serializable-get, txn, range, batch (100 puts), watch, or listen (watch without the puts)
 
 These fill an empty server with `keys` keys, and report the maximum latency of a probe beside a heavy client:
-stall-sorted, stall-txn, stall-history, stall-unread, stall-delete, stall-revoke, stall-renewals
+stall-sorted, stall-txn, stall-history, stall-unread, stall-delete, stall-revoke, stall-renewals,
+share-puts, share-lists, quiet (no heavy client)
 
   connections=1    connections, each with its own thread
   clients=1        requests in flight on all connections; watch streams
@@ -79,8 +80,9 @@ fn stall(load: Load, heavy: Heavy) -> Result<(), String> {
     let rest = Duration::from_secs(2);
     let (probed, worked) = Stall { address, heavy, keys, value_bytes, time, rest }.run()?;
     let [put, get, renewal] = probed.latencies_max.map(|latency| latency.as_micros());
+    let [put_p99, get_p99, _] = probed.p99;
     println!(
-        "max-us={} put-us={put} get-us={get} renewal-us={renewal} lease-lost={} heavy-failed={}",
+        "max-us={} put-us={put} get-us={get} renewal-us={renewal} put-p99={put_p99} get-p99={get_p99} lease-lost={} heavy-failed={}",
         put.max(get).max(renewal),
         u8::from(probed.is_lease_lost),
         u8::from(worked.is_err()),

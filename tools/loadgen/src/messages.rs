@@ -139,6 +139,11 @@ fn top_ten(out: &mut Vec<u8>) {
     integer(out, 6, VALUE);
 }
 
+/// A range request for all numbered keys.
+pub fn list() -> Vec<u8> {
+    framed(all_keys)
+}
+
 /// A range request for the ten highest values.
 pub fn sorted() -> Vec<u8> {
     framed(top_ten)

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::client::Client;
 use crate::messages::{self, Request};
-use crate::{SILENCE_MAX, WARM_UP};
+use crate::{SILENCE_MAX, WARM_UP, percentile};
 
 const INTERVAL: Duration = Duration::from_millis(10);
 const LEASE: u64 = 1 << 40;
@@ -15,6 +15,8 @@ const LEASE_SECONDS: u64 = 3;
 pub struct Probed {
     /// The longest time until a put, a get and a renewal succeeded. Failed attempts count towards it.
     pub latencies_max: [Duration; 3],
+    /// The p99 latency of each kind of call, in microseconds.
+    pub p99: [u32; 3],
     pub is_lease_lost: bool,
 }
 
@@ -40,30 +42,41 @@ pub fn beside<T>(address: &str, work: impl FnOnce() -> T) -> Result<(Probed, T),
     let (put, get, renewal) = (put?, get?, renewal?);
     // An expired lease never comes back, so the last renewal tells.
     let is_lease_lost = messages::renewed(&renewal.1)? == 0;
-    Ok((Probed { latencies_max: [put.0, get.0, renewal.0], is_lease_lost }, worked))
+    Client::connect(address, messages::REVOKE)?.try_call(&messages::lease(LEASE))?;
+    let at =
+        |percent| [&put.0, &get.0, &renewal.0].map(|latencies| percentile(latencies, percent).unwrap_or(0));
+    Ok((
+        Probed {
+            latencies_max: at(100).map(|micros| Duration::from_micros(micros.into())),
+            p99: at(99),
+            is_lease_lost,
+        },
+        worked,
+    ))
 }
 
-/// Returns the maximum latency and the last response.
+/// Returns the latencies in microseconds, ascending, and the last response.
 fn repeat(
     address: &str,
     path: &'static str,
     body: &[u8],
     is_done: &AtomicBool,
-) -> Result<(Duration, Vec<u8>), String> {
+) -> Result<(Vec<u32>, Vec<u8>), String> {
     let mut client = Client::connect(address, path)?;
-    let (mut latency_max, mut failing_since) = (Duration::ZERO, None);
+    let (mut latencies, mut failing_since) = (Vec::new(), None);
     loop {
         let begun = failing_since.take().unwrap_or_else(Instant::now);
         let is_last = is_done.load(Relaxed);
         let response = client.try_call(body)?;
-        latency_max = latency_max.max(begun.elapsed());
+        latencies.push(begun.elapsed().as_micros() as u32);
         if response.is_empty() {
             if begun.elapsed() > SILENCE_MAX {
                 return Err(format!("{path} keeps failing"));
             }
             failing_since = Some(begun);
         } else if is_last {
-            return Ok((latency_max, response));
+            latencies.sort_unstable();
+            return Ok((latencies, response));
         }
         std::thread::sleep(INTERVAL);
     }

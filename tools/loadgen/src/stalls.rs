@@ -23,6 +23,12 @@ pub enum Heavy {
     Revoke,
     /// Renews leases on one stream, as many as other cases have keys.
     Renewals,
+    /// 3,000 puts in flight.
+    Puts,
+    /// 100 lists of all keys in flight.
+    Lists,
+    /// No heavy client: the probe's latency on a quiet server.
+    Absent,
 }
 
 /// A heavy client for an empty server.
@@ -42,7 +48,7 @@ const LEASE: u64 = 1;
 const LEASE_SECONDS: u64 = 3600;
 
 impl Heavy {
-    pub const ALL: [(&str, Heavy); 7] = [
+    pub const ALL: [(&str, Heavy); 10] = [
         ("stall-sorted", Heavy::Sorted),
         ("stall-txn", Heavy::SortedTxn),
         ("stall-history", Heavy::History),
@@ -50,6 +56,9 @@ impl Heavy {
         ("stall-delete", Heavy::Delete),
         ("stall-revoke", Heavy::Revoke),
         ("stall-renewals", Heavy::Renewals),
+        ("share-puts", Heavy::Puts),
+        ("share-lists", Heavy::Lists),
+        ("quiet", Heavy::Absent),
     ];
 }
 
@@ -91,6 +100,24 @@ impl Stall {
             Heavy::Sorted => {
                 let ranges = std::iter::repeat_with(messages::sorted).take_while(|_| is_running());
                 self.client(Request::Range.path())?.call_all(ranges, 8)
+            }
+            Heavy::Puts => {
+                let mut random = Random::new(2, self.value_bytes);
+                let put = || {
+                    let mut body = Vec::new();
+                    Request::Put.write(&mut body, random.below(self.keys), random.value());
+                    body
+                };
+                self.client(Request::Put.path())?
+                    .call_all(std::iter::repeat_with(put).take_while(|_| is_running()), 3000)
+            }
+            Heavy::Lists => {
+                let lists = std::iter::repeat_with(messages::list).take_while(|_| is_running());
+                self.client(Request::Range.path())?.call_all(lists, 100)
+            }
+            Heavy::Absent => {
+                std::thread::sleep(self.time);
+                Ok(())
             }
             Heavy::SortedTxn => self.client(Request::Txn.path())?.call(&messages::sorted_txn(32)).map(drop),
             Heavy::History => {

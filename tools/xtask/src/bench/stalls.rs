@@ -10,6 +10,9 @@ impl Bench {
     /// The probe's maximum latency in milliseconds. Fails if our cluster has an election, loses the probe's lease, or
     /// does not serve the heavy client; for the other cluster, these only show in the latency.
     pub fn stall(&self, folder: &Path, row: &Row) -> Result<Values, String> {
+        if row.name.starts_with("share-") {
+            return self.share(folder, row);
+        }
         let size = match row.name {
             "stall-revoke" => 200_000,
             "stall-renewals" => 20_000,
@@ -25,6 +28,28 @@ impl Bench {
             }
             values.ours.push(latency);
             values.theirs.push(self.probe(&self.programs[1], folder, &load)?.0);
+        }
+        Ok(values)
+    }
+
+    /// The probe's p99 latency beside a greedy client, divided by its quiet p99: the worse of put and get.
+    fn share(&self, folder: &Path, row: &Row) -> Result<Values, String> {
+        let seconds = if self.is_quick { 3 } else { 10 };
+        let slowdown = |etcd: &Path| {
+            let folder = super::Folder::create(folder.join("members"))?;
+            let cluster = Cluster::start(etcd, &folder.0, 3, &self.stop)?;
+            let run = |name| self.generator.run(&cluster, &format!("{name} keys=20000 seconds={seconds}"));
+            let (quiet, loaded) = (run("quiet")?, run(row.name)?);
+            if loaded.number("heavy-failed")? > 0.0 {
+                return Err(format!("{}: the heavy client failed", etcd.display()));
+            }
+            let ratio = |name| Ok::<_, String>(loaded.number(name)? / quiet.number(name)?);
+            Ok(ratio("put-p99")?.max(ratio("get-p99")?))
+        };
+        let mut values = Values::default();
+        for _ in 0..self.rounds {
+            values.ours.push(slowdown(&self.programs[0])?);
+            values.theirs.push(slowdown(&self.programs[1])?);
         }
         Ok(values)
     }

@@ -105,6 +105,8 @@ pub const ROWS: &[Row] = &[
     row("stall-delete", "max beside a watched delete", "ms", Goal::Ratio(1.0), Group::Stalls),
     row("stall-revoke", "max beside a large revocation", "ms", Goal::Ratio(1.0), Group::Stalls),
     row("stall-renewals", "max beside 20,000 renewals", "ms", Goal::Ratio(1.0), Group::Stalls),
+    row("share-puts", "p99 beside 3,000 puts / quiet", "", Goal::Own(3.0), Group::Stalls),
+    row("share-lists", "p99 beside 100 lists / quiet", "", Goal::Own(3.0), Group::Stalls),
     row("limit-needed", "2 GB of data: the limit it works in", "MiB", Goal::None, Group::Limited),
     row("limit-start", "in that limit: start after kill -9", "ms", Goal::None, Group::Limited),
     row("limit-get-p50", "in that limit: get, p50", "µs", Goal::None, Group::Limited),
