@@ -33,6 +33,7 @@ pub mod crc32c;
 pub mod deferred;
 pub mod effect;
 pub mod error;
+pub mod fair_order;
 mod header;
 pub mod id;
 pub mod input;

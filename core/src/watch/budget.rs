@@ -7,6 +7,15 @@ use crate::meter;
 pub struct TurnBudget(pub usize);
 
 impl TurnBudget {
+    /// Runs work that bounds itself, and deducts its cost. Also returns that cost, which may exceed the budget.
+    pub fn measure<T>(&mut self, work: impl FnOnce(&mut TurnBudget) -> T) -> (T, usize) {
+        let mut unlimited = TurnBudget(usize::MAX);
+        let result = work(&mut unlimited);
+        let cost = usize::MAX - unlimited.0;
+        self.spend_already_metered(cost);
+        (result, cost)
+    }
+
     pub fn is_spent(&self) -> bool {
         self.0 == 0
     }

@@ -1,4 +1,4 @@
-//! Sends past events to lagging watchers from the latest view, in bounded batches and round robin. Watchers that need
+//! Sends past events to lagging watchers from the latest view, in bounded batches and fair shares. Watchers that need
 //! the same batch share its scan and its encoding, even across streams.
 use super::{
     budget::TurnBudget,
@@ -7,7 +7,6 @@ use super::{
     interface::{ResponseSink, StreamId, WatcherId},
     reply::{SharedReply, response},
     scan::{CatchUpQuery, HistoryScan},
-    stream::next_round_robin,
     unencoded,
     watcher::{Watcher, WatcherState},
 };
@@ -20,8 +19,6 @@ use detcd_proto::etcdserverpb::WatchResponse;
 
 #[derive(Debug, Default)]
 pub struct CatchUp {
-    /// The round-robin cursor: the stream served last.
-    last_served: Option<StreamId>,
     /// A paused scan of a large revision, and the watcher that it serves. No other scan starts before it finishes, so
     /// only one scan holds memory.
     paused_scan: Option<(WatcherId, HistoryScan)>,
@@ -79,11 +76,20 @@ impl Hub {
         let mut budget = TurnBudget(self.changes_max());
         for _ in 0..self.config.limits.watch_slices {
             let Some(watcher) = self.next_lagging_watcher(&mut budget, sink) else { break };
-            self.serve_watcher(watcher, &mut budget, sink);
+            let (sent_bytes, cost) = budget.measure(|budget| self.serve_watcher(watcher, budget, sink));
+            sink.charge_catch_up(watcher.0, cost);
+            // A cached or deferred batch is cheap for the hub, but workers and connections handle all its bytes.
+            self.charge_and_reschedule(watcher.0, cost + sent_bytes / self.config.limits.watch_unit_bytes);
             if budget.is_spent() {
                 break;
             }
         }
+    }
+
+    fn charge_and_reschedule(&mut self, id: StreamId, cost: usize) {
+        let stream = self.streams.get(&id).expect("a stream with slow watchers is open");
+        self.lagging_streams.charge(stream.owner, cost);
+        stream.reschedule_catch_up(id, &mut self.lagging_streams);
     }
 
     fn changes_max(&self) -> usize {
@@ -101,7 +107,7 @@ impl Hub {
     ) -> Option<WatcherId> {
         if let Some((id, scan)) = self.catch_up.paused_scan.take() {
             // The client may have cancelled the watcher and reused its ID, so compare the query too.
-            if self.lagging_streams.contains(&id.0)
+            if self.streams.get(&id.0).is_some_and(|stream| !stream.is_full)
                 && self.watcher(id).and_then(query).as_ref() == Some(&scan.query)
             {
                 self.catch_up.paused_scan = Some((id, scan));
@@ -111,8 +117,7 @@ impl Hub {
             // outside the hub.
             unencoded::events_from_history(scan.batch.changes, &self.config, budget, sink);
         }
-        let stream = next_round_robin(&self.lagging_streams, self.catch_up.last_served)?;
-        self.catch_up.last_served = Some(stream);
+        let stream = self.lagging_streams.select_next()?;
         Some((stream, self.streams.get(&stream)?.next_lagging()?))
     }
 
@@ -142,12 +147,13 @@ impl Hub {
     }
 
     /// Sends one batch to a lagging watcher, and to the following watchers of its stream that need the same events.
+    /// Returns the bytes of the events for all these watchers.
     fn serve_watcher(
         &mut self,
         (stream_id, id): WatcherId,
         budget: &mut TurnBudget,
         sink: &mut impl ResponseSink,
-    ) {
+    ) -> usize {
         let keyspace = &self.latest_update.view.keyspace;
         let (revision, compact_revision) = (keyspace.revision(), keyspace.compact_revision());
         let query = self.watcher((stream_id, id)).and_then(query).expect("only slow watchers are served");
@@ -156,7 +162,7 @@ impl Hub {
             && !self.config.bugs.has(SeededBug::SlowWatcherSkipsCompacted);
         let batch = if is_compacted { None } else { self.read_batch((stream_id, id), query, budget, sink) };
         if batch.is_none() && !is_compacted {
-            return;
+            return 0;
         }
         let stream = self.streams.get_mut(&stream_id).expect("a stream with slow watchers is open");
         let watcher = stream.watchers.get(&id).expect("a slow watcher is known");
@@ -167,8 +173,10 @@ impl Hub {
         let mut watch_ids: Vec<i64> = following.take_while(needs_same_events).collect();
         budget.spend(watch_ids.len());
         let has_events = batch.as_ref().is_some_and(|(events, _)| !events.is_empty());
+        let bytes = batch.as_ref().map_or(0, |(events, _)| events.size_bytes());
         let next_state = match batch {
             None => {
+                sink.release_watchers(stream_id, watch_ids.len());
                 for id in &watch_ids {
                     // As in etcd, the header revision is 0 and there is no cancel reason: clients read
                     // `compact_revision`.
@@ -201,7 +209,7 @@ impl Hub {
             }
         };
         stream.last_served = watch_ids.last().copied().or(stream.last_served);
-        for id in watch_ids {
+        for &id in &watch_ids {
             let watcher = stream.watchers.get_mut(&id).expect("a slow watcher is known");
             watcher.state = next_state;
             watcher.has_recent_events |= has_events;
@@ -213,7 +221,7 @@ impl Hub {
                 self.index.insert(&watcher.range, (stream_id, id));
             }
         }
-        stream.reschedule_catch_up(stream_id, &mut self.lagging_streams);
+        bytes.saturating_mul(watch_ids.len())
     }
 }
 

@@ -5,12 +5,13 @@ use super::{
     fan_out::FanOut,
     index::WatcherIndex,
     interface::{HubConfig, HubInput, ResponseSink, StreamCloseReason, StreamId, WatcherCounts, WatcherId},
+    lagging::LaggingStreams,
     reply::{rejection_response, response},
     stream::Stream,
     sweep::WatcherSweep,
     watcher::{Watcher, WatcherState},
 };
-use crate::{ClientError, KeyRange, Moment, Rng, SeededBug, Span, StateUpdate};
+use crate::{ClientError, KeyRange, Moment, Rng, SeededBug, Span, StateUpdate, fair_order::ShareKey};
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     format,
@@ -41,8 +42,7 @@ pub struct Hub {
     pub(super) latest_update: Arc<StateUpdate>,
     pub(super) streams: BTreeMap<StreamId, Stream>,
     pub(super) index: WatcherIndex,
-    /// Streams that have lagging watchers and can accept a reply.
-    pub(super) lagging_streams: BTreeSet<StreamId>,
+    pub(super) lagging_streams: LaggingStreams,
     pub(super) catch_up: CatchUp,
     /// The number of watchers in all streams, including the lagging watchers.
     watcher_count: usize,
@@ -65,7 +65,7 @@ impl Hub {
             latest_update,
             streams: BTreeMap::new(),
             index: WatcherIndex::new(rng),
-            lagging_streams: BTreeSet::new(),
+            lagging_streams: LaggingStreams::default(),
             catch_up: CatchUp::default(),
             watcher_count: 0,
             lagging_watcher_count: 0,
@@ -203,8 +203,13 @@ impl Hub {
         match input {
             HubInput::StateUpdate(update) => self.handle_state_update(now, update.is_from_snapshot, update),
             HubInput::UpdatesSkipped(update) => self.handle_state_update(now, true, update),
-            HubInput::Open { stream, require_leader } => {
-                self.streams.insert(stream, Stream::default());
+            HubInput::Open { stream, require_leader, owner } => {
+                let owner = if self.config.bugs.has(SeededBug::CatchUpByStream) {
+                    ShareKey::default()
+                } else {
+                    owner
+                };
+                self.streams.insert(stream, Stream { owner, ..Stream::default() });
                 if require_leader {
                     self.streams_requiring_leader.insert(stream);
                 }
@@ -218,7 +223,7 @@ impl Hub {
                 None => {}
             },
             HubInput::CreateRejected { stream, error } => {
-                let reason = format!("rpc error: code = {:?} desc = {error}", error.code());
+                let reason = rejection_reason(&error);
                 sink.send_control(
                     stream,
                     rejection_response(self.latest_update.view.keyspace.revision(), reason),
@@ -278,6 +283,12 @@ impl Hub {
         if range.is_empty() {
             return sink.send_control(stream_id, reject(EMPTY_RANGE_REASON.to_string()));
         }
+        if request.watch_id != 0 && stream.watchers.contains_key(&request.watch_id) {
+            return sink.send_control(stream_id, reject(DUPLICATE_ID_REASON.to_string()));
+        }
+        if let Err(error) = sink.admit_watcher(stream_id) {
+            return sink.send_control(stream_id, reject(rejection_reason(&error)));
+        }
         let id = match request.watch_id {
             0 => {
                 while stream.watchers.contains_key(&stream.next_id) {
@@ -285,9 +296,6 @@ impl Hub {
                 }
                 stream.next_id += 1;
                 stream.next_id - 1
-            }
-            id if stream.watchers.contains_key(&id) => {
-                return sink.send_control(stream_id, reject(DUPLICATE_ID_REASON.to_string()));
             }
             id => id,
         };
@@ -318,12 +326,17 @@ impl Hub {
         let Some(watcher) = stream.remove(id) else { return };
         stream.reschedule_catch_up(stream_id, &mut self.lagging_streams);
         self.unregister_watcher((stream_id, id), &watcher);
+        if watcher.state != WatcherState::Compacted {
+            sink.release_watchers(stream_id, 1);
+        }
         sink.send_control(stream_id, WatchResponse { canceled: true, ..response(id, revision) });
     }
 
     fn close_stream(&mut self, id: StreamId) {
         self.streams_requiring_leader.remove(&id);
-        self.lagging_streams.remove(&id);
+        if let Some(stream) = self.streams.get(&id) {
+            self.lagging_streams.remove(stream.owner, id);
+        }
         self.job = self.streams.remove(&id).map(|stream| Job::Sweep(WatcherSweep::Close { id, stream }));
         if self.streams.is_empty() {
             self.catch_up.clear_cache();
@@ -349,6 +362,10 @@ impl Hub {
             sink.send_control(stream_id, response(-1, revision));
         }
     }
+}
+
+fn rejection_reason(error: &ClientError) -> String {
+    format!("rpc error: code = {:?} desc = {error}", error.code())
 }
 
 /// The first key of the watched range. An empty key means the smallest key, `\0`.

@@ -1,6 +1,6 @@
 //! The inputs and outputs of a [`Hub`](super::Hub).
 use super::{events::DeferredEncoding, reply::SharedReply, unencoded::UnencodedEvents};
-use crate::{ClientError, Limits, SeededBugs, Span, StateUpdate};
+use crate::{ClientError, Limits, SeededBugs, Span, StateUpdate, fair_order::ShareKey};
 use alloc::sync::Arc;
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
 
@@ -20,6 +20,7 @@ pub enum HubInput {
     Open {
         stream: StreamId,
         require_leader: bool,
+        owner: ShareKey,
     },
     Request {
         stream: StreamId,
@@ -56,6 +57,14 @@ pub trait ResponseSink {
     fn defer_encoding(&mut self, draft: UnencodedEvents) -> Arc<dyn DeferredEncoding>;
     /// Closes the stream with an error.
     fn close_stream(&mut self, stream: StreamId, end: StreamCloseReason);
+    /// Counts the watcher of a valid create request. An error rejects the request.
+    fn admit_watcher(&mut self, _stream: StreamId) -> Result<(), ClientError> {
+        Ok(())
+    }
+    /// The client or a compaction has cancelled admitted watchers. Not called when a stream closes.
+    fn release_watchers(&mut self, _stream: StreamId, _count: usize) {}
+    /// Reports the cost of a catch-up step, in visited changes. Deferred encoding is not included.
+    fn charge_catch_up(&mut self, _stream: StreamId, _cost: usize) {}
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 //! A *synced* watcher receives each state update's events (`matching`, `fan_out`). A *lagging* (slow) watcher reads
 //! past revisions from the latest [`View`](crate::View) (`scan`, `catch_up`) until it is synced again, or is cancelled
 //! because its next revision was compacted. Backpressure from a full stream makes only that stream's watchers lag
-//! (`Hub::deliver`).
+//! (`Hub::deliver`). Clients get equal shares of the catch-up work (`lagging`).
 //!
 //! Each turn has a `budget`; larger work continues in the next turn. Expensive responses are encoded outside the hub
 //! (`unencoded`).
@@ -19,6 +19,7 @@ mod hub;
 mod index;
 mod interface;
 mod interval_tree;
+mod lagging;
 mod matching;
 mod reply;
 mod scan;

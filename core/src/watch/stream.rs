@@ -1,13 +1,16 @@
 //! One client's stream and its watchers.
 use super::{
     interface::StreamId,
+    lagging::LaggingStreams,
     watcher::{Watcher, WatcherState},
 };
+use crate::fair_order::ShareKey;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound::{Excluded, Unbounded};
 
 #[derive(Debug, Default)]
 pub struct Stream {
+    pub owner: ShareKey,
     pub watchers: BTreeMap<i64, Watcher>,
     /// The IDs of the lagging watchers.
     pub lagging_watchers: BTreeSet<i64>,
@@ -29,11 +32,11 @@ impl Stream {
 
     /// Adds the stream to the hub's catch-up set if it has lagging watchers and is not full. Otherwise removes it from
     /// that set.
-    pub fn reschedule_catch_up(&self, id: StreamId, lagging: &mut BTreeSet<StreamId>) {
+    pub fn reschedule_catch_up(&self, id: StreamId, lagging: &mut LaggingStreams) {
         if self.is_full || self.lagging_watchers.is_empty() {
-            lagging.remove(&id);
+            lagging.remove(self.owner, id);
         } else {
-            lagging.insert(id);
+            lagging.insert(self.owner, id);
         }
     }
 

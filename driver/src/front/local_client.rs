@@ -7,6 +7,7 @@ use super::watch::WatchReplies;
 use crate::{
     Node, Runtime,
     sync::{latch::Latch, mailbox::Mailbox},
+    watch::owner::StreamKind,
 };
 use bytes::Bytes;
 use detcd_core::{ClientError, SeededBug};
@@ -90,7 +91,8 @@ impl<R: Runtime> LocalClient<R> {
         &self,
         create_requests: impl IntoIterator<Item = WatchCreateRequest>,
     ) -> Result<WatchReplies, ClientError> {
-        let (requests, replies) = self.node.watch(false).map_err(wrap_inner_error)?;
+        let (requests, replies) =
+            self.node.open_watch_stream(false, StreamKind::Internal).map_err(wrap_inner_error)?;
         for create in create_requests {
             let request_union = Some(watch_request::RequestUnion::CreateRequest(create));
             requests.send(WatchRequest { request_union }).await.map_err(wrap_inner_error)?;

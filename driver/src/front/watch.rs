@@ -7,6 +7,7 @@ use crate::{
     watch::{
         hubs::HubStream,
         outbox::{OutboxItem, Reply},
+        owner::{StreamKind, StreamOwner},
     },
 };
 use bytes::{Buf as _, Bytes};
@@ -93,11 +94,20 @@ const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
 impl<R: Runtime> Node<R> {
     /// Opens a watch stream. With `require_leader`, it ends when no leader has been known for some time.
     pub fn watch(&self, require_leader: bool) -> Result<(WatchRequests<R>, WatchReplies), ClientError> {
+        self.open_watch_stream(require_leader, StreamKind::Client)
+    }
+
+    pub(crate) fn open_watch_stream(
+        &self,
+        require_leader: bool,
+        kind: StreamKind,
+    ) -> Result<(WatchRequests<R>, WatchReplies), ClientError> {
         self.require_may_serve_reads()?;
         if require_leader {
             self.require_leader()?;
         }
-        let stream = self.inner.watch_hubs.open(require_leader)?;
+        let owner = self.caller.call().map(|call| StreamOwner::new(call.clone(), kind));
+        let stream = self.inner.watch_hubs.open(require_leader, owner)?;
         let node = self.clone();
         let replies = WatchReplies {
             stream: stream.clone(),
@@ -120,12 +130,15 @@ impl<R: Runtime> WatchRequests<R> {
     pub async fn send(&self, request: WatchRequest) -> Result<(), ClientError> {
         self.stream.outbox.wait_for_room().await;
         let error = match &request.request_union {
-            Some(RequestUnion::CreateRequest(request)) => self.check_permission(request).await,
+            Some(RequestUnion::CreateRequest(request)) => {
+                self.node.note_key(&request.key);
+                self.check_permission(request).await
+            }
             Some(RequestUnion::CancelRequest(_) | RequestUnion::ProgressRequest(_)) | None => None,
         };
         match error {
-            Some(reason) => self.stream.reject_request(reason),
-            None => self.stream.request(request),
+            Some(reason) => self.stream.reject_request(reason).await,
+            None => self.stream.request(request).await,
         }
     }
 

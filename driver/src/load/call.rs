@@ -206,17 +206,17 @@ impl Call {
     }
 
     /// Counts a new watcher, unless the client's limit refuses it.
-    pub fn add_watcher(&self) -> Result<(), ClientError> {
+    pub(crate) fn add_watcher(&self) -> Result<(), ClientError> {
         let mut limiter = lock(&self.0.session.client.limiter);
         limiter.watchers += 1;
         self.0.counters.watchers.fetch_add(1, Relaxed);
         let is_over = limiter.limit.watchers.is_some_and(|max| limiter.watchers > max);
         drop(limiter);
-        self.charge(cost::CALL + cost::RECORD_CHANGED);
+        self.charge(cost::RECORD_CHANGED);
         if is_over { self.exceed("watchers").inspect_err(|_| self.remove_watchers(1)) } else { Ok(()) }
     }
 
-    pub fn remove_watchers(&self, count: u64) {
+    pub(crate) fn remove_watchers(&self, count: u64) {
         let mut limiter = lock(&self.0.session.client.limiter);
         let count = count.min(self.0.counters.watchers.load(Relaxed));
         self.0.counters.watchers.fetch_sub(count, Relaxed);

@@ -1,6 +1,6 @@
 //! A semaphore whose waiters are served fairly by client and cost. With a single key it is FIFO.
-use super::fair_order::{FairOrder, Place, ShareKey};
 use crate::budget::lock;
+use detcd_core::fair_order::{FairOrder, Place, ShareKey};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard},

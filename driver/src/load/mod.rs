@@ -6,7 +6,6 @@
 mod call;
 pub(crate) mod cost;
 pub(crate) mod demand;
-mod fair_order;
 pub(crate) mod fair_queue;
 mod flow;
 mod leases;
@@ -23,7 +22,7 @@ pub use limiter::{ClientLimit, ClientLimits};
 pub use session::Connection;
 pub use survey::LoadSummary;
 
-pub(crate) use {fair_order::ShareKey, registry::Load};
+pub(crate) use {detcd_core::fair_order::ShareKey, registry::Load};
 
 #[cfg(test)]
 mod tests;

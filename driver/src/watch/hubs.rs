@@ -3,11 +3,16 @@
 use crate::{
     Runtime,
     budget::{Charge, StreamAccount, UnreadBudget, Waiter},
+    load::{
+        ShareKey, cost,
+        fair_queue::{Bid, Claim, FairQueue},
+    },
     observe::{meters::Meters, size_probe::SizeProbe},
     sync::mailbox::{Mailbox, PushError},
     watch::{
         encoder,
         outbox::Outbox,
+        owner::{StreamKind, StreamOwner},
         updates::{self, Admission, UpdateBacklog},
     },
 };
@@ -22,6 +27,7 @@ use detcd_core::{
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
+    future::poll_fn,
     iter, mem,
     sync::{
         Arc, Weak,
@@ -32,10 +38,13 @@ use std::{
 
 pub(crate) enum HubMessage {
     Hub(HubInput),
+    /// A request of a call, with its slot in the inbox.
+    Admitted(HubInput, Arc<Claim>),
     /// Registers a new watch stream, with the handle through which its client gets responses.
     Open {
         stream: StreamId,
         require_leader: bool,
+        owner: ShareKey,
         hub_stream: Weak<HubStream>,
     },
     /// A placeholder for the updates that overflowed the [`UpdateBacklog`]: the hub skips to the newest update.
@@ -48,6 +57,9 @@ pub(crate) enum HubMessage {
 #[derive(Clone)]
 pub struct WatchHubs {
     hubs: Arc<[Mailbox<HubMessage>]>,
+    /// For each hub: admits requests for one turn at a time, fairly by client. A flood of requests therefore waits in its
+    /// own streams, and neither fills the inbox nor delays state updates.
+    request_slots: Arc<[FairQueue]>,
     backlogs: Arc<[Arc<UpdateBacklog>]>,
     size_probes: Arc<[SizeProbe]>,
     next_stream_id: Arc<AtomicU64>,
@@ -77,10 +89,13 @@ impl WatchHubs {
         let turns: Vec<HubLoop<R>> = (0..limits.watch_hubs).map(make).collect();
         let backlogs = turns.iter().map(|hub| hub.backlog.clone()).collect();
         let hubs = turns.iter().map(|hub| hub.inbox.clone()).collect();
+        let slots = limits.watch_inputs_per_turn.min(limits.watch_inbox / 2) as u64;
+        let request_slots = turns.iter().map(|_| FairQueue::new(slots)).collect();
         let size_probes = turns.iter().map(|hub| hub.size_probe.clone()).collect();
         (
             WatchHubs {
                 hubs,
+                request_slots,
                 backlogs,
                 size_probes,
                 next_stream_id: Arc::default(),
@@ -135,15 +150,27 @@ impl WatchHubs {
         }
     }
 
-    pub fn open(&self, require_leader: bool) -> Result<Arc<HubStream>, ClientError> {
+    pub fn open(
+        &self,
+        require_leader: bool,
+        owner: Option<StreamOwner>,
+    ) -> Result<Arc<HubStream>, ClientError> {
         let stream = StreamId(self.next_stream_id.fetch_add(1, Ordering::Relaxed));
-        let hub = self.hubs[stream.0 as usize % self.hubs.len()].clone();
+        let number = stream.0 as usize % self.hubs.len();
+        let (hub, request_slots) = (self.hubs[number].clone(), self.request_slots[number].clone());
+        let call = owner.as_ref().map(|owner| owner.call.clone());
+        let share_key = call.as_ref().map(|call| call.share_key()).unwrap_or_default();
         let account = self.unread.bytes_max.map(|_| self.unread.open_account());
-        let outbox = Outbox::new(self.replies_max, &self.limits, self.meters.clone(), account.clone());
-        let hub_stream = Arc::new(HubStream { hub, stream, outbox, account });
+        let outbox = Outbox::new(self.replies_max, &self.limits, self.meters.clone(), account.clone(), call);
+        let hub_stream = Arc::new(HubStream { hub, request_slots, stream, owner, outbox, account });
         hub_stream
             .hub
-            .push(HubMessage::Open { stream, require_leader, hub_stream: Arc::downgrade(&hub_stream) })
+            .push(HubMessage::Open {
+                stream,
+                require_leader,
+                owner: share_key,
+                hub_stream: Arc::downgrade(&hub_stream),
+            })
             .map_err(to_client_error)?;
         Ok(hub_stream)
     }
@@ -152,7 +179,9 @@ impl WatchHubs {
 /// A stream's connection to its hub.
 pub struct HubStream {
     hub: Mailbox<HubMessage>,
+    request_slots: FairQueue,
     stream: StreamId,
+    owner: Option<StreamOwner>,
     pub outbox: Outbox,
     /// The stream's account in the budget for unread responses; `None` without a memory limit.
     pub account: Option<Arc<StreamAccount>>,
@@ -166,17 +195,30 @@ impl Waiter for HubStream {
 }
 
 impl HubStream {
-    pub fn request(&self, request: WatchRequest) -> Result<(), ClientError> {
-        self.hub
-            .push(HubMessage::Hub(HubInput::Request { stream: self.stream, request }))
-            .map_err(to_client_error)
+    pub async fn request(&self, request: WatchRequest) -> Result<(), ClientError> {
+        self.submit(HubInput::Request { stream: self.stream, request }).await
     }
 
     /// Queues a rejection in place of a request that the client may not make.
-    pub fn reject_request(&self, reason: ClientError) -> Result<(), ClientError> {
-        self.hub
-            .push(HubMessage::Hub(HubInput::CreateRejected { stream: self.stream, error: reason }))
-            .map_err(to_client_error)
+    pub async fn reject_request(&self, reason: ClientError) -> Result<(), ClientError> {
+        self.submit(HubInput::CreateRejected { stream: self.stream, error: reason }).await
+    }
+
+    async fn submit(&self, input: HubInput) -> Result<(), ClientError> {
+        // An internal stream sends few requests, and flow control can suspend its task, which would then keep a slot.
+        let Some(StreamOwner { call, kind: StreamKind::Client, .. }) = &self.owner else {
+            return self.hub.push(HubMessage::Hub(input)).map_err(to_client_error);
+        };
+        call.charge(cost::CALL);
+        // Each stream waits with a single request, so the number of streams bounds the queue.
+        let mut slot = self
+            .request_slots
+            .claim(Bid::one_slot(call.share_key()), usize::MAX)
+            .ok_or_else(|| call.shed())?;
+        poll_fn(|cx| slot.poll(cx)).await;
+        // The inbox drops a refused message under its lock, where releasing the slot must not wake other streams.
+        let slot = Arc::new(slot);
+        self.hub.push(HubMessage::Admitted(input, slot.clone())).map_err(to_client_error)
     }
 
     /// Charges events to the budget for unread responses. Returns `None` if the budget is exhausted: the stream's
@@ -215,6 +257,7 @@ impl HubStream {
     }
 
     pub fn close(&self) {
+        self.owner.iter().for_each(StreamOwner::close);
         self.hub.push_completion(HubMessage::Hub(HubInput::Close { stream: self.stream }));
     }
 }
@@ -235,19 +278,53 @@ struct Outboxes<R> {
     /// Streams with new events. They are woken when the hub has finished its batch of inputs, so that each sends all events
     /// of the batch in one write. One write per event and stream would make a hub with many streams fall behind.
     readers: VecDeque<Waker>,
+    /// The number and size of the events that were deferred last. The first stream that is offered them pays.
+    unpaid_encoding: Option<(usize, usize)>,
     rt: R,
     limits: Limits,
 }
 
+impl<R> Outboxes<R> {
+    fn owner(&self, stream: StreamId) -> Option<&StreamOwner> {
+        self.open.get(&stream)?.owner.as_ref()
+    }
+}
+
 impl<R: Runtime> ResponseSink for Outboxes<R> {
+    fn admit_watcher(&mut self, stream: StreamId) -> Result<(), ClientError> {
+        self.owner(stream).map_or(Ok(()), StreamOwner::admit_watcher)
+    }
+
+    fn release_watchers(&mut self, stream: StreamId, count: usize) {
+        if let Some(owner) = self.owner(stream) {
+            owner.release_watchers(count as u64);
+        }
+    }
+
+    fn charge_catch_up(&mut self, stream: StreamId, changes: usize) {
+        if let Some(owner) = self.owner(stream) {
+            owner.call.charge(cost::CALL + cost::records_read(changes));
+        }
+    }
+
     fn defer_encoding(&mut self, draft: UnencodedEvents) -> Arc<dyn DeferredEncoding> {
-        encoder::start(&self.rt, draft, self.limits, self.unread.bytes_max)
+        let size = draft.count_and_estimated_bytes();
+        let encoding = encoder::start(&self.rt, draft, self.limits, self.unread.bytes_max);
+        // Streamed events are encoded on the worker pool, which charges each stream.
+        self.unpaid_encoding = encoding.events_to_stream().is_none().then_some(size);
+        encoding
     }
 
     fn try_send_events(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
-        let Outboxes { open, unread, last_charged, limits, readers, .. } = self;
+        let Outboxes { open, unread, last_charged, limits, readers, unpaid_encoding, .. } = self;
         let Some(hub_stream) = open.get(&stream) else { return Ok(()) };
         let events = &reply.events;
+        if let Some((len, bytes)) =
+            unpaid_encoding.take_if(|size| *size == (events.len(), events.size_bytes()))
+            && let Some(owner) = &hub_stream.owner
+        {
+            owner.call.charge(cost::records_read(len) + cost::transfer(bytes as u64));
+        }
         let charge = match &hub_stream.account {
             Some(account) if !events.is_empty() => {
                 let ticket = account.replace_prepaid_charge(None);
@@ -273,6 +350,7 @@ impl<R: Runtime> ResponseSink for Outboxes<R> {
 
     fn close_stream(&mut self, stream: StreamId, end: StreamCloseReason) {
         if let Some(hub_stream) = self.open.remove(&stream) {
+            hub_stream.owner.iter().for_each(StreamOwner::close);
             hub_stream.outbox.end(end);
         }
     }
@@ -341,6 +419,7 @@ impl<R: Runtime> HubLoop<R> {
                 limits,
                 unread,
                 last_charged: None,
+                unpaid_encoding: None,
             },
             rt,
             hub,
@@ -392,14 +471,18 @@ impl<R: Runtime> HubLoop<R> {
                 HubMessage::Hub(HubInput::Writable { stream }) => {
                     self.prepaid.insert(*stream);
                 }
-                HubMessage::Hub(_) | HubMessage::SkipToNewest | HubMessage::ReportSizes => {}
+                HubMessage::Hub(_)
+                | HubMessage::Admitted(..)
+                | HubMessage::SkipToNewest
+                | HubMessage::ReportSizes => {}
             }
         }
         let inputs = self.batch.drain(..).filter_map(|message| match message {
-            HubMessage::Open { stream, require_leader, .. } => {
-                Some(HubInput::Open { stream, require_leader })
+            HubMessage::Open { stream, require_leader, owner, .. } => {
+                Some(HubInput::Open { stream, require_leader, owner })
             }
             HubMessage::Hub(input) => Some(input),
+            HubMessage::Admitted(input, _slot) => Some(input),
             HubMessage::SkipToNewest | HubMessage::ReportSizes => None,
         });
         self.wake = self.hub.turn(now, inputs, &mut self.outboxes);

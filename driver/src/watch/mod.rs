@@ -2,4 +2,5 @@
 pub mod encoder;
 pub mod hubs;
 pub mod outbox;
+pub mod owner;
 pub mod updates;

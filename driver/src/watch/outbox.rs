@@ -4,6 +4,7 @@
 //! to requests are never rejected; instead, the client cannot send more requests while too many of them are unread.
 use crate::{
     budget::{Charge, StreamAccount},
+    load::Call,
     observe::meters::Meters,
 };
 use detcd_core::{
@@ -29,6 +30,11 @@ pub struct Outbox(Arc<Mutex<Inner>>);
 struct Inner {
     /// The stream's account in the budget for unread responses; `None` without a memory limit.
     account: Option<Arc<StreamAccount>>,
+    call: Option<Call>,
+    /// The unread bytes that `call` knows of.
+    reported_bytes: usize,
+    /// The size of the reply that the reader took last. It is unread until the reader polls again.
+    taken_bytes: usize,
     meters: Arc<Meters>,
     queue: VecDeque<Reply>,
     /// Maximum number of unread event replies.
@@ -89,10 +95,14 @@ impl Outbox {
         limits: &Limits,
         meters: Arc<Meters>,
         account: Option<Arc<StreamAccount>>,
+        call: Option<Call>,
     ) -> Outbox {
         let outbox = Outbox(Arc::new(Mutex::new(Inner {
             meters,
             account: account.clone(),
+            call,
+            reported_bytes: 0,
+            taken_bytes: 0,
             queue: VecDeque::new(),
             events_max,
             control_replies_max: limits.watch_unread_answers,
@@ -119,6 +129,7 @@ impl Outbox {
         // Close the stream under the same lock, so that no later reply can follow the dropped replies.
         (inner.bytes, inner.control_replies, inner.end) =
             (0, 0, Some(StreamCloseReason(ClientError::Unread)));
+        inner.report_unread();
         drop(inner);
         self.end(StreamCloseReason(ClientError::Unread));
     }
@@ -193,6 +204,8 @@ impl Outbox {
 
     pub fn poll_next(&self, cx: &mut Context<'_>) -> Poll<OutboxItem> {
         let mut inner = self.lock();
+        inner.taken_bytes = 0;
+        inner.report_unread();
         if let Some(account) = &inner.account {
             // The reply about to be returned stays counted as unread until the next poll.
             account.set_queued_bytes(inner.bytes as u64);
@@ -214,7 +227,8 @@ impl Outbox {
         let events = reply.event_count();
         inner.meters.events_pending.sub(events);
         inner.meters.events_sent.add(events);
-        inner.bytes -= reply.bytes();
+        inner.taken_bytes = reply.bytes();
+        inner.bytes -= inner.taken_bytes;
         let is_control = matches!(reply, Reply::Control(_));
         inner.control_replies -= usize::from(is_control);
         let is_half_read = inner.queue.len() <= inner.events_max / 2 && inner.bytes <= inner.bytes_max / 2;
@@ -243,11 +257,25 @@ impl Inner {
             account.set_queued_bytes(self.bytes as u64);
         }
         self.queue.push_back(reply);
+        self.report_unread();
+    }
+
+    /// Skips changes within the same KiB, so that a fan-out of small events does not touch the call of every stream.
+    fn report_unread(&mut self) {
+        let bytes = self.bytes + self.taken_bytes;
+        if bytes / 1024 != self.reported_bytes / 1024
+            && let Some(call) = &self.call
+        {
+            self.reported_bytes = bytes / 1024 * 1024;
+            call.set_unread_bytes(self.reported_bytes as u64);
+        }
     }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
+        (self.bytes, self.taken_bytes) = (0, 0);
+        self.report_unread();
         self.meters.events_pending.sub(self.queue.iter().map(Reply::event_count).sum());
     }
 }
@@ -269,7 +297,7 @@ mod tests {
     #[test]
     fn all_requests_that_wait_for_room_are_woken() {
         let limits = Limits { watch_unread_answers: 1, ..Limits::default() };
-        let outbox = Outbox::new(1, &limits, Arc::default(), None);
+        let outbox = Outbox::new(1, &limits, Arc::default(), None, None);
         outbox.push_control(WatchResponse::default());
         let woken = [Arc::<CountingWaker>::default(), Arc::default()];
         let (mut one, mut two) = (pin!(outbox.wait_for_room()), pin!(outbox.wait_for_room()));

@@ -30,7 +30,7 @@ fn delete_all(world: &mut World) {
 
 fn open_and_watch(world: &mut World, stream: u64, request: WatchCreateRequest) {
     let stream = StreamId(10 + stream);
-    world.turn([HubInput::Open { stream, require_leader: false }]);
+    world.turn([HubInput::Open { stream, require_leader: false, owner: ShareKey::default() }]);
     world.create_watcher(stream, request);
 }
 

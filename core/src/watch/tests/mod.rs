@@ -5,8 +5,8 @@ mod shared;
 
 use super::*;
 use crate::{
-    KeyRange, Limits, MemberId, Moment, RaftStatus, Rng, SeededBugs, Span, StateUpdate, View, lease,
-    store::Store,
+    KeyRange, Limits, MemberId, Moment, RaftStatus, Rng, SeededBugs, Span, StateUpdate, View,
+    fair_order::ShareKey, lease, store::Store,
 };
 use alloc::{
     collections::BTreeMap,
@@ -194,8 +194,8 @@ impl World {
         };
         world.publish_changes(Vec::new());
         world.turn([
-            HubInput::Open { stream: STREAM_A, require_leader: false },
-            HubInput::Open { stream: STREAM_B, require_leader: true },
+            HubInput::Open { stream: STREAM_A, require_leader: false, owner: ShareKey::default() },
+            HubInput::Open { stream: STREAM_B, require_leader: true, owner: ShareKey::default() },
         ]);
         world
     }

@@ -123,7 +123,7 @@ impl Rig {
 
     fn open(&mut self, stream: StreamId) -> Checked {
         self.clients.streams.insert(stream, Stream::default());
-        self.feed(vec![HubInput::Open { stream, require_leader: false }]).map(drop)
+        self.feed(vec![HubInput::Open { stream, require_leader: false, owner: Default::default() }]).map(drop)
     }
 
     fn cached_batches(&self) -> usize {

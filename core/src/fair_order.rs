@@ -1,6 +1,6 @@
 //! The order of a fair queue: self-clocked fair queueing between clients, and between the connections of each client.
 //! More connections therefore give a client no larger share.
-use std::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet};
 
 /// The default key is that of the member's own work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,7 +17,7 @@ pub struct Place {
     pub id: u64,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct FairOrder(Lanes<Lanes<BTreeMap<Place, u64>>>);
 
 impl FairOrder {
@@ -32,6 +32,17 @@ impl FairOrder {
     pub fn pop(&mut self) -> Option<Place> {
         self.0.serve(|client| client.serve(BTreeMap::pop_first)).map(|(place, _)| place)
     }
+
+    /// The key of the item that [`FairOrder::pop`] would return.
+    pub fn next_key(&self) -> Option<ShareKey> {
+        let (client, connections) = self.0.first()?;
+        Some(ShareKey { client, connection: connections.first()?.0 })
+    }
+
+    /// Delays the queued items of `key`, to pay for work whose cost was known only afterwards.
+    pub fn charge(&mut self, key: ShareKey, cost: u64) {
+        self.0.charge(key.client, cost, |client| client.charge(key.connection, cost, |_| ()));
+    }
 }
 
 trait Backlog: Default {
@@ -44,9 +55,9 @@ impl Backlog for BTreeMap<Place, u64> {
     }
 }
 
-/// The lane whose next item would finish first in virtual time is served. An item pays before it is served, so an empty
-/// lane has no debt and is forgotten.
-#[derive(Default)]
+/// The lane whose next item would finish first in virtual time is served. An empty lane is forgotten, with any debt from
+/// `charge`.
+#[derive(Debug, Default)]
 struct Lanes<B> {
     /// Each backlog, with the virtual start time of its next item.
     lanes: BTreeMap<u64, (u64, B)>,
@@ -56,11 +67,25 @@ struct Lanes<B> {
 
 impl<B: Backlog> Backlog for Lanes<B> {
     fn next_cost(&self) -> Option<u64> {
-        self.lanes.get(&self.by_finish.first()?.1)?.1.next_cost()
+        self.first()?.1.next_cost()
     }
 }
 
 impl<B: Backlog> Lanes<B> {
+    fn first(&self) -> Option<(u64, &B)> {
+        let (_, key) = *self.by_finish.first()?;
+        Some((key, &self.lanes.get(&key)?.1))
+    }
+
+    fn charge(&mut self, key: u64, cost: u64, edit: impl FnOnce(&mut B)) {
+        let Some(&(start, _)) = self.lanes.get(&key) else { return };
+        self.reschedule(key, Some(start + cost), edit);
+        // A new lane starts behind the next lane, so a lane that leaves and returns cannot starve the other lanes.
+        if let Some(&(finish, _)) = self.by_finish.first() {
+            self.virtual_now = self.virtual_now.max(finish);
+        }
+    }
+
     fn edit<T>(&mut self, key: u64, edit: impl FnOnce(&mut B) -> T) -> T {
         self.reschedule(key, None, edit)
     }
