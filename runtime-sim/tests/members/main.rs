@@ -10,3 +10,4 @@ mod one;
 mod recorded;
 mod restored;
 mod three;
+mod watch_load;

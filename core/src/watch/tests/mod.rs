@@ -2,6 +2,7 @@ mod behind;
 mod large;
 mod model;
 mod shared;
+mod shares;
 
 use super::*;
 use crate::{
