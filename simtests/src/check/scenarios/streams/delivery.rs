@@ -24,6 +24,7 @@ use detcd_proto::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchRequest, watch_request::RequestUnion,
 };
 use detcd_runtime_sim::Rng;
+use futures_util::FutureExt as _;
 use std::{
     sync::{Arc, Weak},
     task::Waker,
@@ -170,7 +171,7 @@ impl Rig<'_> {
     }
 
     fn open(&mut self) -> Checked {
-        let stream = self.hubs.open(false).map_err(|error| error.to_string())?;
+        let stream = self.hubs.open(false, None).map_err(|error| error.to_string())?;
         send(&stream, RequestUnion::CreateRequest(self.watcher.clone()))?;
         let next_revision = self.history.revision + 1;
         self.clients.push(Client { stream, reader: Arc::default(), next_revision, holds_events: false });
@@ -359,7 +360,8 @@ impl Rig<'_> {
 }
 
 fn send(stream: &HubStream, request: RequestUnion) -> Checked {
-    stream.request(WatchRequest { request_union: Some(request) }).map_err(|error| error.to_string())
+    let sent = stream.request(WatchRequest { request_union: Some(request) }).now_or_never();
+    sent.expect("only the requests of a call wait").map_err(|error| error.to_string())
 }
 
 fn encode_in_parts(rt: &Executor, draft: UnencodedEvents, limits: &Limits) -> Checked<Bytes> {

@@ -183,7 +183,7 @@ fn outbox(Context { rng, .. }: &mut Context) -> Checked {
         ..Limits::default()
     };
     let (outbox, reader) =
-        (Outbox::new(replies_max, &limits, Arc::default(), None), Arc::<Parker>::default());
+        (Outbox::new(replies_max, &limits, Arc::default(), None, None), Arc::<Parker>::default());
     // The number of watch IDs in each reply; `None` for the response to a request.
     let mut queue = VecDeque::<Option<usize>>::new();
     let (mut writers, mut is_closed, mut hub_waits) = (Vec::new(), false, false);
