@@ -78,6 +78,7 @@ struct Counters {
     over_limit: AtomicU64,
     watchers: AtomicU64,
     unread_bytes: AtomicU64,
+    outbox_bytes: AtomicU64,
 }
 
 impl CallGuard {
@@ -189,6 +190,11 @@ impl Call {
     /// The bytes that the member holds until the client reads them.
     pub fn set_unread_bytes(&self, bytes: u64) {
         self.0.counters.unread_bytes.store(bytes, Relaxed);
+    }
+
+    /// The unread bytes in a watch stream's outbox, including the reply that the transport took last.
+    pub(crate) fn set_outbox_bytes(&self, bytes: u64) {
+        self.0.counters.outbox_bytes.store(bytes, Relaxed);
     }
 
     /// Adds estimated microseconds of work.
@@ -312,7 +318,7 @@ impl Call {
             over_limit: counters.over_limit.load(Relaxed),
             running: 1,
             watchers: counters.watchers.load(Relaxed),
-            unread_bytes: counters.unread_bytes.load(Relaxed),
+            unread_bytes: counters.unread_bytes.load(Relaxed).max(counters.outbox_bytes.load(Relaxed)),
             leases: 0,
         }
     }

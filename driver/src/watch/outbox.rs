@@ -267,7 +267,7 @@ impl Inner {
             && let Some(call) = &self.call
         {
             self.reported_bytes = bytes / 1024 * 1024;
-            call.set_unread_bytes(self.reported_bytes as u64);
+            call.set_outbox_bytes(self.reported_bytes as u64);
         }
     }
 }
