@@ -32,6 +32,7 @@ pub fn bcrypt(bcrypt_cost: u32) -> u64 {
 }
 
 /// Holding watchers and unread bytes for one tick. They take no CPU, but their owner must rank above an idle client.
+/// The bytes are capped, because streams share the events of a large revision, whose writer must rank first.
 pub fn holding(watchers: u64, unread_bytes: u64) -> u64 {
-    watchers + transfer(unread_bytes)
+    watchers + transfer(unread_bytes.min(2 << 20))
 }
