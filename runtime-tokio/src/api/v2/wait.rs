@@ -92,6 +92,9 @@ pub async fn watch_range(node: &Session, create: WatchCreateRequest) -> Result<W
     let (requests, mut replies) = node.watch(false)?;
     requests.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }).await?;
     let first = replies.next().await?;
+    if first.cancel_reason.ends_with(&*ClientError::Throttled.message()) {
+        return Err(ClientError::Throttled);
+    }
     if first.canceled { Err(ClientError::PermissionDenied) } else { Ok(replies) }
 }
 
