@@ -1,4 +1,4 @@
-//! Reloads key and certificate files that change while the member runs.
+//! Reloads keys, certificates and other files that change while the member runs.
 use crate::process::{clock, log::log};
 use detcd_driver::Level;
 use std::{
@@ -68,6 +68,18 @@ impl<T, E: Clone + PartialEq> Reloadable<T, E> {
         Ok(Reloadable { files, read: Box::new(read), current, last_attempt })
     }
 
+    /// Holds the default value until a reload succeeds.
+    pub fn unread(
+        files: Vec<PathBuf>,
+        read: impl Fn() -> Result<T, E> + Send + Sync + 'static,
+    ) -> Reloadable<T, E>
+    where
+        T: Default,
+    {
+        let last_attempt = Mutex::new(LoadAttempt { stamps: Vec::new(), error: None, failures: 0 });
+        Reloadable { files, read: Box::new(read), current: RwLock::default(), last_attempt }
+    }
+
     pub fn current(&self) -> Arc<T> {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -92,6 +104,8 @@ impl<T, E: Clone + PartialEq> Reloadable<T, E> {
                 last_attempt.failures = if is_repeated { last_attempt.failures + 1 } else { 1 };
                 last_attempt.error = Some(error.clone());
                 if is_forced || last_attempt.failures == 2 {
+                    // The next poll must not repeat the report of a forced attempt.
+                    last_attempt.failures = 2;
                     ReloadOutcome::Failed(error)
                 } else {
                     ReloadOutcome::Unchanged
@@ -124,7 +138,14 @@ pub struct Expiry {
     pub at_secs: u64,
 }
 
-/// Keys or certificates that a [`Reloader`] keeps current.
+/// A metric that tells whether the last reload failed.
+pub struct StatusGauge {
+    pub name: &'static str,
+    pub help: &'static str,
+    pub has_failed: bool,
+}
+
+/// Files that a [`Reloader`] keeps current.
 pub trait Reload: Send + Sync {
     /// Rereads the files if they changed or if `is_forced`. If they are invalid, logs the error and keeps the old
     /// content.
@@ -132,6 +153,10 @@ pub trait Reload: Send + Sync {
 
     fn expiries(&self) -> Vec<Expiry> {
         Vec::new()
+    }
+
+    fn status_gauge(&self) -> Option<StatusGauge> {
+        None
     }
 }
 

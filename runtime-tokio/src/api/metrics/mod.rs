@@ -130,6 +130,9 @@ impl Metrics {
         process::add(&mut families, self.start_time_secs);
         placeholders::add(&mut families);
         self.add_certificate_expiries(&mut families);
+        for gauge in self.certificates.iter().filter_map(|item| item.status_gauge()) {
+            families.gauge(gauge.name, gauge.help, f64::from(gauge.has_failed));
+        }
         families.0.extend(self.registry.gather());
         families.0
     }
