@@ -1,6 +1,6 @@
 //! `--check-config` prints all settings with their origins, or the first error. It starts and writes nothing.
 use super::{
-    Certificates, EnvironmentError, FLAGS, Settings, Values,
+    Certificates, EnvironmentError, FLAGS, Settings, Values, client_limits,
     file::File,
     flags::Kind,
     variable::{self, PREFIX},
@@ -90,6 +90,11 @@ fn checked(values: &Values) -> Result<Settings, String> {
     settings.core_config((!is_first_start).then_some((MemberId(1), ClusterId(1))))?;
     settings.authentication()?;
     settings.archive.as_ref().map(|archive| archive.store(false)).transpose()?;
+    // A start only logs this error.
+    if let Some(path) = &settings.client_limits_file {
+        client_limits::load(path, settings.memory_limit)
+            .map_err(|why| format!("{}: {why}", path.display()))?;
+    }
     // With these flags, opening the certificates would write new ones.
     if !values.switch("auto-tls") && !values.switch("peer-auto-tls") {
         Certificates::open(&settings)?;

@@ -1,6 +1,10 @@
 //! Reads a YAML file, of which JSON is a part, into a tree whose values know their lines.
 use saphyr_parser::{Event, Parser, ScalarStyle};
-use std::{collections::BTreeMap, fmt, rc::Rc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    rc::Rc,
+};
 
 /// Maximum nesting, so that a file cannot overflow the stack. The configuration has four levels.
 const DEPTH_MAX: usize = 16;
@@ -35,8 +39,24 @@ impl fmt::Display for Problem {
 
 /// The keys of the first document; none for an empty file.
 pub fn read(bytes: &[u8]) -> Result<Vec<Entry>, Problem> {
+    read_with(bytes, LaterDocuments::Ignored)
+}
+
+/// Like [`read`], but a second document is an error.
+pub fn read_single(bytes: &[u8]) -> Result<Vec<Entry>, Problem> {
+    read_with(bytes, LaterDocuments::Refused)
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum LaterDocuments {
+    /// As in etcd's configuration file.
+    Ignored,
+    Refused,
+}
+
+fn read_with(bytes: &[u8], later: LaterDocuments) -> Result<Vec<Entry>, Problem> {
     let text = decode(bytes)?;
-    let root = match parse(&text) {
+    let root = match parse(&text, later) {
         Ok(root) => root,
         Err(problem) => return Err(cause(&text, problem.line).unwrap_or(problem)),
     };
@@ -118,9 +138,10 @@ struct OpenCollection {
     items: Vec<(usize, Rc<Content>)>,
 }
 
-fn parse(text: &str) -> Result<Option<Rc<Content>>, Problem> {
+fn parse(text: &str, later: LaterDocuments) -> Result<Option<Rc<Content>>, Problem> {
     let mut anchors: BTreeMap<usize, Rc<Content>> = BTreeMap::new();
     let mut open: Vec<OpenCollection> = Vec::new();
+    let mut root = None;
     for event in Parser::new_from_str(text) {
         let (event, span) =
             event.map_err(|error| Problem { line: error.marker().line(), why: error.info().to_string() })?;
@@ -164,29 +185,39 @@ fn parse(text: &str) -> Result<Option<Rc<Content>>, Problem> {
         anchors.insert(anchor, content.clone());
         match open.last_mut() {
             Some(outer) => outer.items.push((line, content)),
-            // As in etcd, only the first document counts.
-            None => return Ok(Some(content)),
+            None if later == LaterDocuments::Ignored => return Ok(Some(content)),
+            None if matches!(*content, Content::Null) => {}
+            None if root.is_none() => root = Some(content),
+            None => return Err(Problem { line, why: "a second document begins here".to_string() }),
         }
     }
-    Ok(None)
+    Ok(root)
 }
 
 /// Pairs keys with values. The key `<<` inserts another section, whose keys yield to those beside it.
 fn entries(items: &[(usize, Rc<Content>)]) -> Result<Vec<Entry>, Problem> {
     let (mut inserted, mut own) = (Vec::new(), Vec::new());
+    let mut merged = BTreeSet::new();
     for pair in items.chunks_exact(2) {
         let [(line, key), (_, value)] = pair else { continue };
         match (&**key, &**value) {
             (Content::Text(key), Content::Section(entries)) if key == "<<" => {
-                inserted.extend(entries.iter().cloned());
+                // Without the filter, repeated merges could double a section in each line.
+                inserted.extend(
+                    entries
+                        .iter()
+                        .filter(|entry| merged.insert((entry.line, &entry.key, Rc::as_ptr(&entry.value))))
+                        .cloned(),
+                );
             }
             (Content::Text(key), _) => {
                 own.push(Entry { key: key.clone(), line: *line, value: value.clone() });
             }
-            _ => return Err(Problem { line: *line, why: "a key must be a word".to_string() }),
+            _ => return Err(Problem { line: *line, why: "a key must be a word, or in quotes".to_string() }),
         }
     }
-    inserted.retain(|entry: &Entry| own.iter().all(|beside| beside.key != entry.key));
+    let own_keys = BTreeSet::from_iter(own.iter().map(|entry| &entry.key));
+    inserted.retain(|entry: &Entry| !own_keys.contains(&entry.key));
     inserted.extend(own);
     Ok(inserted)
 }

@@ -2,6 +2,7 @@
 pub mod archive;
 mod auth;
 pub mod check;
+pub mod client_limits;
 mod discovery;
 mod document;
 pub mod file;
@@ -140,6 +141,7 @@ pub struct Settings {
     pub observation: Observation,
     pub archive: Option<archive::Archive>,
     pub pods_file: Option<PathBuf>,
+    pub client_limits_file: Option<PathBuf>,
     pub gates: Gates,
     pub unsafe_no_fsync: bool,
 }
@@ -173,10 +175,11 @@ impl Settings {
             // `--name` alone suffices for a cluster of one.
             advertise_peer_urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
         };
+        let path = |flag| Some(values.text(flag)).filter(|path| !path.is_empty()).map(PathBuf::from);
         let settings = Settings {
             name,
             data_dir: data_dir.into(),
-            wal_dir: Some(values.text("wal-dir")).filter(|given| !given.is_empty()).map(PathBuf::from),
+            wal_dir: path("wal-dir"),
             listen_peer_urls: values.urls("listen-peer-urls"),
             listen_client_urls: values.urls("listen-client-urls"),
             advertise_peer_urls,
@@ -233,7 +236,8 @@ impl Settings {
             memory_mlock: values.switch("memory-mlock"),
             memory_limit: memory::limit(values)?,
             observation: Observation::from_values(values)?,
-            pods_file: Some(values.text("pods-file")).filter(|path| !path.is_empty()).map(PathBuf::from),
+            pods_file: path("pods-file"),
+            client_limits_file: path("client-limits-file"),
             archive: archive::Archive::from_values(values)?,
             gates: Gates::parse(values.text("feature-gates"))?,
             unsafe_no_fsync: values.switch("unsafe-no-fsync"),

@@ -107,6 +107,7 @@ pub const FLAGS: &[Flag] = flags! {
     "auth-token" Text "simple" "auth token type and its options";
     "auth-token-ttl" Unsigned "300" "time (in seconds) after which an unused simple token expires";
     "bcrypt-cost" Unsigned "10" "bcrypt cost of password hashes, 4 to 31";
+    "client-limits-file" Text "" "YAML file with rate and concurrency limits per client; reloaded when it changes";
     "memory-limit-bytes" Signed "0" "memory limit to stay within; 0 means the cgroup's limit, negative none";
     "memory-mlock" Switch "false" "lock the process's memory so that it is not swapped out";
     "logger" Text "zap" "logger; only zap is supported";

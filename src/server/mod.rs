@@ -1,4 +1,5 @@
 //! The `etcd` process: flags, log, signals and exit codes.
+mod client_limits;
 mod host;
 pub mod listen;
 mod notices;

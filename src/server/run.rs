@@ -1,5 +1,6 @@
 //! Starts and stops a member.
 use super::{
+    client_limits::LimitsFile,
     host::{self, FILES, Machine, Ports, ended},
     listen::{Listeners, asynchronous, sockets},
     notices, pods,
@@ -182,6 +183,9 @@ pub async fn start(
     reloads
         .extend(settings.archive.as_ref().and_then(|archive| Some(archive.keys.clone()? as Arc<dyn Reload>)));
     reloads.extend(signer.map(|signer| signer as Arc<dyn Reload>));
+    let limited_node = node.clone();
+    let limits_file = LimitsFile::open(settings, move |limits| limited_node.set_client_limits(limits));
+    reloads.extend(limits_file.map(|file| Arc::new(file) as Arc<dyn Reload>));
     opener.open(net.clone(), node.clone());
     let serve = |(address, serving)| {
         tracing::info!(address, "serving peer traffic");
@@ -418,7 +422,7 @@ fn log_settings(settings: &Settings, config: &Config, is_initialized: bool) {
 }
 
 impl Member {
-    /// Reads certificates and keys again, even if their files look unchanged.
+    /// Reads certificates, keys and client limits again, even if their files look unchanged.
     pub async fn reload(&self) {
         self.reloader.reload_all().await;
     }

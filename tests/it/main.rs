@@ -10,6 +10,7 @@ mod auth_bootstrap;
 mod authorities;
 mod catch_up;
 mod checkpoints;
+mod client_limits;
 mod connections;
 mod ctl_tls;
 mod diagnose;

@@ -91,6 +91,7 @@ const TOPICS: &[(&str, &[&str])] = &[
             "snapshot-count",
             "snapshot-catchup-entries",
             "experimental-snapshot-catchup-entries",
+            "client-limits-file",
             "memory-limit-bytes",
             "memory-mlock",
             "unsafe-no-fsync",
