@@ -26,6 +26,8 @@ config:
   auto-compaction-retention: 1h
 # Extra flags, such as --max-txn-ops=256.
 extraArgs: []
+# Limits per client, such as {clients: {batch-job: {calls-per-second: 100}}}. A change restarts no pod.
+clientLimits: {}
 
 tls:
   # A Secret with ca.crt, tls.crt and tls.key (cert-manager's layout), for client and peer TLS. README.md lists the
