@@ -1,4 +1,5 @@
 //! `etcd --archive-key-file`, `etcdutl archive --key-file` and `etcdutl archive keygen`.
+use crate::archive::until;
 use crate::support::{TIMEOUT, TempDir, alone, error_of, etcdutl, json, retry, started, stdout_of};
 use std::{
     fs,
@@ -150,4 +151,35 @@ fn keygen_writes_a_private_file_and_never_replaces_it() {
     assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o077, 0);
     assert!(error_of(etcdutl(&["archive", "keygen", &path])).1.contains("exists"));
     assert_eq!(fs::read_to_string(path).unwrap(), content);
+}
+
+#[test]
+fn a_copied_data_directory_without_the_key_uploads_no_plaintext() {
+    let [dir, clone_dir] = ["encryption-original", "encryption-clone"].map(TempDir::new);
+    let (url, (keys, ..)) = (dir.file("archive"), keygen(&dir, "keys"));
+    fs::create_dir(&url).unwrap();
+    let (archive, key_file) = (format!("--archive={url}"), format!("--archive-key-file={keys}"));
+    let mut original = started(&dir, &[&archive, &key_file]);
+    await_keys(&url, &keys, 0);
+    original.terminate();
+
+    let mut clone = alone(&clone_dir);
+    stdout_of(
+        Command::new("cp")
+            .args(["-Rp", original.setting("data-dir"), clone.setting("data-dir")])
+            .output()
+            .unwrap(),
+    );
+    clone.flag(&archive);
+    clone.start_healthy();
+    until("the clone fails or uploads", || {
+        clone.log_text().contains("no key was given") || clone.metric("etcd_server_archive_index") != "0"
+    });
+    clone.kill();
+    assert_encrypted(&Path::new(&url).join("full"));
+
+    // A lost key must not stop the backup.
+    clone.flag(&format!("--archive-key-file={}", keygen(&dir, "new").0));
+    clone.start_healthy();
+    clone.wait_for_line("beginning a new chain beside the original's");
 }

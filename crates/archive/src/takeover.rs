@@ -41,6 +41,9 @@ pub async fn survey(store: &dyn Store, cluster: ClusterId, me: Option<Writer>) -
     // A follower may not have claimed the owner's newest chain yet.
     let excluding = chains.iter().filter(|chain| me.is_some_and(|me| chain.excludes(me)));
     let foreign_owners: Vec<Owner> = excluding.filter_map(Chain::owner).collect();
+    let has_own_chain = chains
+        .iter()
+        .any(|chain| !chain.copies.is_empty() && chain.claims().any(|claim| Some(claim.writer) == me));
     let (mut survey, mut examined) = (Survey::default(), 0);
     for (rank, chain) in chains.iter_mut().enumerate() {
         let Some(&copy) = chain.copies.last().filter(|_| examined < CHAINS_EXAMINED) else { break };
@@ -51,6 +54,11 @@ pub async fn survey(store: &dyn Store, cluster: ClusterId, me: Option<Writer>) -
         chain.list_files(store, copy.index, None).await?;
         survey.time = survey.time.max(Some(chain.alive_until()));
         if is_excluded {
+            // A copy without a key must not upload the original's data in plaintext. But a clone that encrypts must not
+            // stop the backup of an original that does not.
+            if !has_own_chain && let Err(error @ Error::Io(_)) = tail(store, chain, copy).await {
+                return Err(error);
+            }
             continue;
         }
         examined += 1;
