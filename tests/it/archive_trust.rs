@@ -1,7 +1,7 @@
 //! Archives with a second writer, missing objects or old times, in a directory.
 use crate::archive::{archive_in, keys, lone, refusal, restored, until};
 use crate::support::{Member, TempDir, alone, error_of, etcdutl, hash_kv, json, retry, stdout_of, texts};
-use detcd_archive::{ChainId, ChainName, Claim, Link, Marker, Owner, Packing, Writer};
+use detcd_archive::{ChainId, ChainName, Claim, Link, Marker, Owner, Packing, Point, Writer};
 use detcd_core::{ClusterId, MemberId, checkpoint::LoadedState};
 use std::{
     fs,
@@ -125,6 +125,32 @@ fn the_uploader_heals_missing_and_corrupt_objects_and_copies_on_request() {
     let copied = json(&stdout_of(etcdutl(&["archive", "copy", &url, "-w=json"])));
     assert_eq!(copied["fullCopy"]["revision"].as_u64(), Some(hash_kv(&member).1));
     assert_eq!(restored_keys(&url, &[]), "a b c d e");
+}
+
+#[test]
+fn a_requested_copy_does_not_inherit_the_clock_of_a_clone() {
+    let directory = TempDir::new("trust-request");
+    let url = archive_in(&directory);
+    let mut member = uploader(&directory, &url);
+    member.start_healthy();
+    archive_key(&member, "a");
+    let listed = json(&stdout_of(etcdutl(&["archive", "list", &url, "-w=json"])));
+    let own_chain = listed[0]["restorable"][0]["chain"].as_str().unwrap();
+    let status = json(&retry(&member, &["endpoint", "status", "-w=json"]));
+    let cluster = ClusterId(status[0]["Status"]["header"]["cluster_id"].as_u64().unwrap());
+
+    let future = chrono::Utc::now() + chrono::Duration::days(3650);
+    let time = future.timestamp_millis().cast_unsigned();
+    let clone = ChainName { cluster, id: ChainId { time, salt: 1 } };
+    let manifest = root(&url).join(clone.manifest(Point { index: 1, revision: 1, time }));
+    fs::create_dir_all(manifest.parent().unwrap()).unwrap();
+    fs::write(manifest, "{}").unwrap();
+    member.wait_for_line("another writer has begun a chain");
+
+    let copied = json(&stdout_of(etcdutl(&["archive", "copy", &url, "--chain", own_chain, "-w=json"])));
+    let copied_at =
+        chrono::DateTime::parse_from_rfc3339(copied["fullCopy"]["time"].as_str().unwrap()).unwrap();
+    assert!(copied_at < future - chrono::Duration::days(1), "{copied}");
 }
 
 #[test]

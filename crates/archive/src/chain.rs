@@ -40,8 +40,17 @@ impl Chain {
 
     /// The highest index, revision and time that the chain's cluster is known to have reached.
     pub fn reached(&self) -> Point {
-        let is_state =
-            |marker: &Marker| matches!(marker, Marker::Claim(_) | Marker::Complete | Marker::Alive);
+        self.reached_with(|marker| matches!(marker, Marker::Claim(_) | Marker::Complete | Marker::Alive))
+    }
+
+    /// The point for a [`Marker::CopyRequest`]. The full copy inherits its time, so it ignores the requester's clock, and
+    /// [`Marker::Alive`], which may have the time of a clone.
+    pub fn next_copy_request(&self) -> Point {
+        let own = self.reached_with(|marker| matches!(marker, Marker::Claim(_) | Marker::Complete));
+        Point { time: own.time + 1, ..self.reached() }
+    }
+
+    fn reached_with(&self, is_state: fn(&Marker) -> bool) -> Point {
         let marked = self.markers.iter().filter(|(_, marker)| is_state(marker)).map(|(point, _)| *point);
         marked.chain(self.parts.iter().map(|(copy, _)| *copy)).fold(self.end(), Point::or_later)
     }

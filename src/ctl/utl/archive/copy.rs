@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use detcd_archive::coverage::STALE_AFTER_MS;
-use detcd_archive::{Chain, ChainId, Error, Marker, Point, chains, put_marker};
+use detcd_archive::{Chain, ChainId, Error, Marker, chains, put_marker};
 use serde_json::json;
 
 use super::{Source, describe, point_json, time};
@@ -38,8 +38,7 @@ impl CopyArgs {
             chain.list_since(&*store, u64::MAX).await.map_err(explain)?;
         }
         let chain = live_chain(listed).map_err(explain)?;
-        // The chain's own time, because this machine's clock may differ from the uploader's.
-        let request = Point { time: chain.reached().time + 1, ..chain.reached() };
+        let request = chain.next_copy_request();
         let sent = put_marker(&*store, chain.name, request, Marker::CopyRequest).await;
         sent.map_err(|error| Exit::error(format!("cannot write the request: {error}")))?;
         error_line!("Asked for a full copy in chain {}; waiting for the uploader.", chain.name.id);

@@ -13,7 +13,7 @@ use crate::check::{
     archive::at_once,
     scenarios::{Context, same},
 };
-use detcd_archive::{Marker, Point, StoreError, put_marker, restore::Target};
+use detcd_archive::{Marker, StoreError, put_marker, restore::Target};
 use detcd_core::Span;
 use detcd_driver::{ArchiveMeters, ArchiveSettings};
 use detcd_runtime_sim::{Rng, Slot};
@@ -199,7 +199,7 @@ impl Life {
     /// A request causes exactly one full copy.
     async fn request_copy(&self) -> Result<(), String> {
         let (chain, mark) = (self.chains()?.pop().ok_or("there is no chain")?, self.mark());
-        let point = Point { time: chain.reached().time + 1, ..chain.reached() };
+        let point = chain.next_copy_request();
         at_once(put_marker(&self.bucket.objects, chain.name, point, Marker::CopyRequest))
             .map_err(|error| error.to_string())?;
         self.stage.sleep_ms(4 * AUDIT_MS).await;
