@@ -173,7 +173,7 @@ impl Settings {
             values.text("initial-cluster").to_string()
         } else {
             // `--name` alone suffices for a cluster of one.
-            advertise_peer_urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
+            bootstrap::named_urls(&name, &advertise_peer_urls)
         };
         let path = |flag| Some(values.text(flag)).filter(|path| !path.is_empty()).map(PathBuf::from);
         let settings = Settings {

@@ -1,10 +1,10 @@
-//! Reads passwords from the terminal without echo, or from a pipe.
+//! Reads passwords and confirmations from the terminal, or from a pipe.
 
 use std::io::{Read as _, Write as _};
 
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
-use crate::cli::Exit;
+use crate::cli::{Exit, write_err};
 
 /// Prompts for a new password twice.
 pub fn ask_for_new(user: &str) -> Result<String, Exit> {
@@ -29,6 +29,16 @@ pub fn ask(prompt: &str) -> std::io::Result<String> {
     out.write_all(b"\n")?;
     out.flush()?;
     Ok(line)
+}
+
+/// Asks a yes-or-no question on standard error. The default is no.
+pub fn confirm(question: &str) -> std::io::Result<bool> {
+    write_err(format!("{question} [y/N] ").as_bytes());
+    let answer = read_line()?;
+    if !rustix::termios::isatty(std::io::stdin()) {
+        write_err(b"\n");
+    }
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
 /// The first word of a line of standard input, as Go's `fmt.Scanf`; empty at the end.

@@ -5,6 +5,7 @@ mod srv;
 use crate::{
     config::Settings,
     dns::{Resolver, srv::blocking},
+    urls::bootstrap,
 };
 use registry::Joined;
 
@@ -49,13 +50,12 @@ async fn join(settings: &Settings) -> Result<DiscoveredCluster, String> {
         return Err("discovery URL should not be set when joining existing initial cluster".to_string());
     }
     tracing::info!("Bootstrapping cluster using v3 discovery.");
-    let own: Vec<String> = settings.advertise_peer_urls.iter().map(|url| format!("{name}={url}")).collect();
+    let own = bootstrap::named_urls(name, &settings.advertise_peer_urls);
     let with = |members: String| Settings {
         initial_cluster: members,
         initial_cluster_token: discovery.token.clone(),
         ..settings.clone()
     };
-    let own = own.join(",");
     // The ID depends only on the URLs and the token.
     let me = with(own.clone()).bootstrap()?.first().expect("the list names this member").id;
     match registry::join(discovery, me, &own).await {

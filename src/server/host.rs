@@ -12,8 +12,7 @@ use detcd_runtime_tokio::{
     peer::{self, Dialer},
     process::{clock, log::log_line, stop::Stop},
 };
-use std::{net::IpAddr, pin::Pin, time::Duration};
-use std::{os::unix::fs::MetadataExt as _, sync::Arc};
+use std::{net::IpAddr, pin::Pin, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 
 pub const FILES: Files =
@@ -90,11 +89,11 @@ pub fn archive_target(
     // A restore and a file-level copy create this directory anew. A rename and a remount keep its inode and birth time.
     let path = settings.data_dir.join("member");
     FILES.create_dir_all(&path)?;
-    let metadata = path.metadata().map_err(|error| format!("cannot stat {}: {error}", path.display()))?;
-    let born = metadata.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    let metadata =
+        FILES.metadata(&path).map_err(|error| format!("cannot stat {}: {error}", path.display()))?;
     let mut checksum = flate2::Crc::new();
     checksum.update(
-        format!("{} {} {}", metadata.ino(), born.unwrap_or_default().as_nanos(), settings.name).as_bytes(),
+        format!("{} {} {}", metadata.inode, metadata.birth_time.unwrap_or(0), settings.name).as_bytes(),
     );
     Ok(Some(ArchiveTarget { store, settings: archive.settings, directory: checksum.sum() }))
 }

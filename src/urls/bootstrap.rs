@@ -11,6 +11,11 @@ use std::{
 const RESOLVE_WAIT: Duration = Duration::from_secs(30);
 const RESOLVE_RETRY: Duration = Duration::from_secs(1);
 
+/// One member's part of `--initial-cluster`: `name=url,name=url`.
+pub fn named_urls(name: &str, urls: &[String]) -> String {
+    urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
+}
+
 /// The members of a new cluster, ascending by ID. Errors have etcd's texts.
 pub fn members(
     name: &str,
@@ -65,9 +70,7 @@ fn check_own_urls(name: &str, members: &[Member], advertise_peer_urls: &[String]
         }
         sleep(RESOLVE_RETRY);
     };
-    let named =
-        |urls: &[String]| urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",");
-    let (theirs, ours) = (named(&me.peer_urls), advertise_peer_urls.join(","));
+    let (theirs, ours) = (named_urls(name, &me.peer_urls), advertise_peer_urls.join(","));
     Err(match me.peer_urls.iter().all(|url| advertise_peer_urls.contains(url)) {
         true => {
             format!(

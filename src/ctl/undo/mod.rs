@@ -196,13 +196,9 @@ impl UndoArgs {
 }
 
 async fn confirm(plan: &Plan, endpoints: &[String]) -> Result<bool, Exit> {
-    write_err(format!("Write {} to {}? [y/N] ", keys(plan.writes.len()), endpoints.join(",")).as_bytes());
+    let question = format!("Write {} to {}?", keys(plan.writes.len()), endpoints.join(","));
     // The connection must answer pings while the operator reads.
-    let answer = tokio::task::spawn_blocking(password::scan).await.map_err(Exit::error)??;
-    if !rustix::termios::isatty(std::io::stdin()) {
-        write_err(b"\n");
-    }
-    Ok(["y", "yes"].contains(&answer.to_lowercase().as_str()))
+    Ok(tokio::task::spawn_blocking(move || password::confirm(&question)).await.map_err(Exit::error)??)
 }
 
 async fn write(live: &mut Live, plan: &Plan, options: Options, progress: &mut Progress) -> Result<(), Exit> {

@@ -10,6 +10,7 @@ use super::{listen::Listeners, run};
 use crate::{
     client::pods::Client,
     config::{Settings, pods::read_spec},
+    urls::bootstrap,
 };
 use detcd_core::{ClusterId, MemberChange, MemberId};
 use detcd_driver::Node;
@@ -34,7 +35,7 @@ const NEXT_REPORT: Duration = Duration::from_secs(30);
 
 pub struct Pod {
     ordinal: u8,
-    settings: Settings,
+    settings: Arc<Settings>,
     spec_file: PathBuf,
     client: Client,
     started: Instant,
@@ -84,7 +85,7 @@ impl Pod {
             wait: None,
         };
         let (volume, shared) = (Mutex::new(Volume(settings.data_dir.clone())), Mutex::new(shared));
-        let (settings, started) = (settings.clone(), Instant::now());
+        let (settings, started) = (Arc::new(settings.clone()), Instant::now());
         Ok(Some(Arc::new(Pod { ordinal, settings, spec_file, client, started, volume, shared })))
     }
 
@@ -96,7 +97,7 @@ impl Pod {
     ) -> Result<(Settings, Start), String> {
         self.open_volume().await?;
         let (mut settings, mut start) =
-            (self.settings.clone(), Start { handler: Some(self.handler()), identity: None });
+            (Settings::clone(&self.settings), Start { handler: Some(self.handler()), identity: None });
         if self.shared().state == State::Starting {
             return Ok((settings, start));
         }
@@ -262,16 +263,12 @@ impl Pod {
 
     /// The settings of a new cluster of this pod alone. The random token keeps the data of old claims out of it.
     fn founder(&self) -> Settings {
-        let Settings { name, advertise_peer_urls, .. } = &self.settings;
+        let Settings { name, advertise_peer_urls, .. } = &*self.settings;
         Settings {
-            initial_cluster: advertise_peer_urls
-                .iter()
-                .map(|url| format!("{name}={url}"))
-                .collect::<Vec<_>>()
-                .join(","),
+            initial_cluster: bootstrap::named_urls(name, advertise_peer_urls),
             initial_cluster_token: format!("{:016x}", random_id()),
             initial_cluster_is_new: true,
-            ..self.settings.clone()
+            ..Settings::clone(&self.settings)
         }
     }
 

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::{Source, counted, coverage, describe, point_json, time};
 use crate::cli::{Exit, error_line, shell_quote, write_out};
-use crate::ctl::utl::FILES;
+use crate::ctl::{password, utl::FILES};
 use crate::data_dir::files;
 use crate::go::format_time;
 
@@ -109,12 +109,9 @@ impl RestoreArgs {
             error_line!("{} exists and will be replaced.", self.file.display());
             return Ok(());
         }
-        error_line!("{} exists. Replace it? [y/N]", self.file.display());
-        let mut answer = String::new();
-        std::io::stdin().read_line(&mut answer)?;
-        match answer.trim().to_ascii_lowercase().as_str() {
-            "y" | "yes" => Ok(()),
-            _ => Err(Exit::error("the file was left as it is; --overwrite replaces it without asking")),
+        match password::confirm(&format!("{} exists. Replace it?", self.file.display()))? {
+            true => Ok(()),
+            false => Err(Exit::error("the file was left as it is; --overwrite replaces it without asking")),
         }
     }
 }
