@@ -44,6 +44,10 @@ has 'max-txn-ops: "256"' --set 'extraArgs={--max-txn-ops=256,--enable-pprof}'
 has 'enable-pprof: "true"' --set 'extraArgs={--max-txn-ops=256,--enable-pprof}'
 has 'quota-backend-bytes: 8589934592' --set config.quota-backend-bytes=8589934592
 refuses 'set --peer-cert-file by tls.secret' --set 'extraArgs={--peer-cert-file=/x}'
+has 'client-limits.json: | {}'
+checksum=$(grep --only-matching 'checksum/config: .*' "$folder/manifests")
+has "$checksum" --set clientLimits.default.watchers=5
+has 'client-limits.json: | { "default": { "watchers": 5 } }' --set clientLimits.default.watchers=5
 
 # The archive
 lacks 'envFrom'

@@ -14,8 +14,8 @@ metadata:
   labels: {{- include "etcd.labels" . | nindent 4 }}
 data:
   {{- /* Always present, so that the first limit needs no restart. */}}
-  client-limits: |
-    {{- toYaml (.Values.clientLimits | default dict) | nindent 4 }}
+  client-limits.json: |
+    {{- toPrettyJson (.Values.clientLimits | default dict) | nindent 4 }}
   {{- /* Zero replicas stop the cluster, and must not shrink it. */}}
   {{- if and $managed (int .Values.replicas) }}
   pods.json: |
@@ -34,7 +34,7 @@ data:
   {{- $config := dict
       "name" (printf "%s-%d" $name $member)
       "data-dir" "/var/lib/etcd/data"
-      "client-limits-file" "/etc/etcd/config/client-limits"
+      "client-limits-file" "/etc/etcd/config/client-limits.json"
       "initial-cluster" (join "," $cluster)
       "initial-cluster-state" (ternary "new" "existing" (lt $member $initial))
       "initial-cluster-token" (printf "%s/%s" $.Release.Namespace $name)
