@@ -127,6 +127,7 @@ fn cause(text: &str, near: usize) -> Option<Problem> {
         &|line| line.starts_with("ETCD_") && line.contains('='),
         "variables belong into the environment; this file has settings such as `name: m1`",
     )
+    .or_else(|| find(&|line| line.trim_start().starts_with("//"), "a comment begins with #, not with //"))
     .or_else(|| find(&has_tab, "YAML permits no tabs in the indentation; use spaces"))
     .or_else(|| find(&|line| line.contains('\u{a0}'), "a no-break space stands where a space belongs"))
 }
@@ -142,6 +143,8 @@ fn parse(text: &str, later: LaterDocuments) -> Result<Option<Rc<Content>>, Probl
     let mut anchors: BTreeMap<usize, Rc<Content>> = BTreeMap::new();
     let mut open: Vec<OpenCollection> = Vec::new();
     let mut root = None;
+    // Merges copy entries, so a small file could fill the memory.
+    let mut entries_left = text.len();
     for event in Parser::new_from_str(text) {
         let (event, span) =
             event.map_err(|error| Problem { line: error.marker().line(), why: error.info().to_string() })?;
@@ -174,7 +177,11 @@ fn parse(text: &str, later: LaterDocuments) -> Result<Option<Rc<Content>>, Probl
             }
             Event::MappingEnd => {
                 let section = open.pop().expect("the parser pairs start and end");
-                (section.line, section.anchor, Rc::new(Content::Section(entries(&section.items)?)))
+                let entries = entries(&section.items)?;
+                entries_left = entries_left
+                    .checked_sub(entries.len())
+                    .ok_or_else(|| problem("`<<` merges too many keys"))?;
+                (section.line, section.anchor, Rc::new(Content::Section(entries)))
             }
             Event::Nothing
             | Event::StreamStart

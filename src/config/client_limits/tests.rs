@@ -76,6 +76,7 @@ fn an_error_names_its_line_and_cause() {
         ("  a: 5", "a mapping"),
         ("  watchers: 5", "indented"),
         ("\ta: {}", "tabs"),
+        ("// remark", "begins with #"),
         ("mode: off", "`enforce` or `report`"),
         ("  10.0.0.0/8: {}", "single address"),
         ("  10.0.0.1:4000: {}", "single address"),
@@ -95,6 +96,8 @@ fn many_clients_share_an_anchor_but_merges_cannot_explode() {
         parsed(&format!("default: &a {{watchers: 1}}\nclients:\n{clients}---\n")).by_name.len(),
         100_000
     );
+    let wide = String::from_iter((0..100).map(|n| format!(" {n}: 1\n"))) + &"b: {<<: *a}\n".repeat(100);
+    assert!(parse(format!("a: &a\n{wide}").as_bytes()).unwrap_err().contains("merges too many"));
     let doubling =
         String::from_iter((0..16).map(|n| format!(" {n}: &a{} {{<<: *a{n}, <<: *a{n}}}\n", n + 1)));
     assert_eq!(
