@@ -19,6 +19,8 @@ pub const PROCLAIM: &str = "/v3electionpb.Election/Proclaim";
 pub const LEADER: &str = "/v3electionpb.Election/Leader";
 pub const OBSERVE: &str = "/v3electionpb.Election/Observe";
 pub const RESIGN: &str = "/v3electionpb.Election/Resign";
+pub const TOP: &str = "/detcdpb.Load/Top";
+pub const TERMINATE: &str = "/detcdpb.Load/Terminate";
 
 /// The bytes before a gRPC message: a flag and the length.
 pub const FRAME_HEAD_BYTES: usize = 5;

@@ -26,7 +26,7 @@ use detcd_runtime_tokio::{
 };
 use std::{sync::Arc, time::Instant};
 use tonic::{
-    Request,
+    Request, Status,
     body::Body,
     codegen::http::{self, Response},
 };
@@ -86,6 +86,11 @@ impl Service {
             }
             path::MEMBER_LIST if self.members.is_advertised() => {
                 unary(request, |_: Request<MemberListRequest>| self.members.list()).await
+            }
+            // A report shows prefixes outside the namespace, and ending the proxy's connection hits all its clients.
+            path::TOP | path::TERMINATE => {
+                Status::failed_precondition("grpc-proxy does not pass this call on; use a member's endpoint")
+                    .into_http()
             }
             _ if self.keyspace.namespace.is_empty() => self.keyspace.upstream.forward(request).await,
             path::RANGE_STREAM => {

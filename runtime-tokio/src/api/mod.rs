@@ -1,4 +1,5 @@
 //! The client port: gRPC, the JSON gateway, the v2 API, metrics and status pages.
+mod account;
 pub(crate) mod gateway;
 pub mod grpc;
 pub mod http;

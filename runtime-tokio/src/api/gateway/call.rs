@@ -6,7 +6,7 @@ use crate::{
     protocol::{descriptors, frames::FRAME_HEADER_BYTES},
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use detcd_driver::load::Connection;
+use detcd_driver::load::{Call, Connection};
 use http::{HeaderMap, HeaderValue, Request, Version, header};
 use hyper::body::Body as _;
 use prost_reflect::MethodDescriptor;
@@ -37,6 +37,7 @@ pub async fn call<B>(
     metadata: HeaderMap,
     body: B,
     deadline: Option<Instant>,
+    on_begin: impl FnOnce(&Call),
 ) -> Result<ResponseReader, Status>
 where
     B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
@@ -53,7 +54,8 @@ where
     if let Some(address) = connection.address() {
         request.extensions_mut().insert(GatewayClient(address.ip()));
     }
-    let (head, body) = services.call_with_deadline(deadline, connection, None, request).await.into_parts();
+    let (head, body) =
+        services.call_with_deadline(deadline, connection, None, request, on_begin).await.into_parts();
     check_status(&head.headers)?;
     Ok(ResponseReader {
         body,

@@ -10,13 +10,16 @@ mod streams;
 pub mod websocket;
 
 use crate::{
-    api::grpc::{Services, status},
+    api::{
+        account::measured,
+        grpc::{Services, status},
+    },
     process::workers,
     protocol::descriptors,
     transport::percent,
 };
 use bytes::Bytes;
-use detcd_driver::load::Connection;
+use detcd_driver::load::{Call, Connection};
 use error::{error_line, error_response, http_status, json_response};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
@@ -25,6 +28,7 @@ use hyper::body::Frame;
 use json::{InvalidObject, JsonLimits, ObjectSplitter};
 use prost_reflect::MethodDescriptor;
 use sliced_json::JsonSlices;
+use std::sync::{Arc, OnceLock};
 use streams::{JsonRequestStream, RequestBody};
 use tokio::time::Instant;
 use tonic::{Status, body::Body};
@@ -112,9 +116,11 @@ async fn start_call<B: RequestBody>(
         bytes_max: services.request_bytes_max().saturating_mul(JSON_EXPANSION_MAX),
         values_max: operations.saturating_mul(JSON_VALUES_PER_TXN_OP).saturating_add(JSON_VALUES_BASE),
     };
+    let account = Arc::new(OnceLock::<Call>::new());
+    let on_begin = |call: &Call, cost| account.get_or_init(|| call.clone()).charge(cost);
     let replies = if method.is_client_streaming() {
-        let requests = JsonRequestStream::new(body, method.input(), json_limits);
-        call::call(services, connection, method, metadata, requests, deadline).await
+        let requests = JsonRequestStream::new(body, method.input(), json_limits, account.clone());
+        call::call(services, connection, method, metadata, requests, deadline, |call| on_begin(call, 0)).await
     } else {
         let (mut reservations, mut bytes_received) = (Vec::new(), 0);
         let body = first_message(body, json_limits, |len| {
@@ -127,20 +133,23 @@ async fn start_call<B: RequestBody>(
             Ok(())
         })
         .await?;
-        let message = match body.iter().all(u8::is_ascii_whitespace) {
-            true => Bytes::new(),
+        let (message, cost) = match body.iter().all(u8::is_ascii_whitespace) {
+            true => (Bytes::new(), 0),
             false => {
                 let input = method.input();
-                let converted =
-                    workers::offload_if_large(body.len(), move || json::to_protobuf(&input, &body)).await;
-                converted.map_err(Status::invalid_argument)?
+                let (converted, cost) = workers::offload_if_large(body.len(), move || {
+                    measured(|| json::to_protobuf(&input, &body))
+                })
+                .await;
+                (converted.map_err(Status::invalid_argument)?, cost)
             }
         };
         let frame = Full::new(call::frame(&message));
         drop((message, reservations));
-        call::call(services, connection, method, metadata, frame, deadline).await
+        call::call(services, connection, method, metadata, frame, deadline, |call| on_begin(call, cost)).await
     };
-    let slices = replies.map(|replies| sliced_json::convert(method.output(), replies));
+    let slices =
+        replies.map(|replies| sliced_json::convert(method.output(), replies, account.get().cloned()));
     if method.is_server_streaming() {
         return Ok(streaming_response(slices).await);
     }

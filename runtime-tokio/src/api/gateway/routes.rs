@@ -62,7 +62,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     /// Methods that the gateway does not offer.
-    const UNROUTED_METHODS: [&str; 4] = [
+    const UNROUTED_METHODS: [&str; 6] = [
+        "detcdpb.Load/Terminate",
+        "detcdpb.Load/Top",
         "etcdserverpb.KV/RangeStream",
         "grpc.health.v1.Health/Check",
         "grpc.health.v1.Health/List",

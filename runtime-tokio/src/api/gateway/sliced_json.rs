@@ -3,8 +3,9 @@ use super::{
     call::{MessagePart, ResponseReader},
     json,
 };
-use crate::process::workers;
+use crate::{api::account::charged, process::workers};
 use bytes::{Buf as _, BytesMut};
+use detcd_driver::load::Call;
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_reflect::{Kind, MessageDescriptor};
@@ -22,16 +23,16 @@ pub struct JsonSlice {
 /// A stream of JSON fragments. An error ends the stream.
 pub type JsonSlices = BoxStream<'static, Result<JsonSlice, Status>>;
 
-pub fn convert(message: MessageDescriptor, replies: ResponseReader) -> JsonSlices {
-    let next = |(mut replies, mut writer): (ResponseReader, JsonWriter)| async move {
+pub fn convert(message: MessageDescriptor, replies: ResponseReader, call: Option<Call>) -> JsonSlices {
+    let next = |(mut replies, mut writer, call): (ResponseReader, JsonWriter, Option<Call>)| async move {
         let Some(part) = replies.next().await.transpose()? else { return Ok(None) };
         let (is_last, is_short) =
             (part.bytes_remaining == 0, writer.unconverted_bytes.len() + part.bytes.len() < SLICE_BYTES);
-        let conversion = async move { (writer.write(&part), writer) };
-        let (json, writer) = if is_short { conversion.await } else { workers::run(conversion).await };
-        Ok(Some((JsonSlice { json: json.map_err(Status::internal)?, is_last }, (replies, writer))))
+        let conversion = async move { (charged(call.as_ref(), || writer.write(&part)), writer, call) };
+        let (json, writer, call) = if is_short { conversion.await } else { workers::run(conversion).await };
+        Ok(Some((JsonSlice { json: json.map_err(Status::internal)?, is_last }, (replies, writer, call))))
     };
-    stream::try_unfold((replies, JsonWriter::new(message)), next).boxed()
+    stream::try_unfold((replies, JsonWriter::new(message), call), next).boxed()
 }
 
 struct JsonWriter {

@@ -5,13 +5,16 @@ use super::{
     json::{self, JsonLimits, ObjectSplitter},
     sliced_json::JsonSlice,
 };
+use crate::api::account::charged;
 use bytes::Bytes;
+use detcd_driver::load::Call;
 use futures_util::{Stream, StreamExt as _};
 use hyper::body::{Body, Frame};
 use prost_reflect::MessageDescriptor;
 use std::{
     error::Error,
     pin::Pin,
+    sync::{Arc, OnceLock},
     task::{Context, Poll, ready},
 };
 use tonic::Status;
@@ -32,16 +35,24 @@ pub struct JsonRequestStream<B> {
     body: B,
     message: MessageDescriptor,
     json_limits: JsonLimits,
+    /// Set when the call begins, before this body is read.
+    account: Arc<OnceLock<Call>>,
     splitter: ObjectSplitter,
     has_ended: bool,
 }
 
 impl<B: RequestBody> JsonRequestStream<B> {
-    pub fn new(body: B, message: MessageDescriptor, json_limits: JsonLimits) -> JsonRequestStream<B> {
+    pub fn new(
+        body: B,
+        message: MessageDescriptor,
+        json_limits: JsonLimits,
+        account: Arc<OnceLock<Call>>,
+    ) -> JsonRequestStream<B> {
         JsonRequestStream {
             body,
             message,
             json_limits,
+            account,
             splitter: ObjectSplitter::default(),
             has_ended: false,
         }
@@ -50,9 +61,8 @@ impl<B: RequestBody> JsonRequestStream<B> {
     fn next(&mut self) -> Result<Option<Bytes>, String> {
         match self.splitter.next(self.json_limits) {
             Ok(None) => Ok(None),
-            Ok(Some(object)) => {
-                json::to_protobuf(&self.message, &object).map(|message| Some(frame(&message)))
-            }
+            Ok(Some(object)) => charged(self.account.get(), || json::to_protobuf(&self.message, &object))
+                .map(|message| Some(frame(&message))),
             Err(json::InvalidObject) => Err("neither an object nor the end".to_string()),
         }
     }

@@ -3,7 +3,7 @@
 use super::{JSON_EXPANSION_MAX, respond};
 use crate::{
     api::grpc::Services,
-    protocol::{drain::DrainOnDrop, response as page},
+    protocol::{drain::DrainOnDrop, expiring::DeadlineTask, response as page},
 };
 use bytes::{Bytes, BytesMut};
 use detcd_driver::load::Connection;
@@ -24,13 +24,22 @@ use tokio_tungstenite::{
     tungstenite::{
         Error, Message,
         handshake::derive_accept_key,
-        protocol::{Role, WebSocketConfig},
+        protocol::{
+            Role, WebSocketConfig,
+            frame::{
+                Frame as Fragment,
+                coding::{Data, OpCode},
+            },
+        },
     },
 };
 use tonic::body::Body;
 
 /// Maximum number of WebSocket messages queued for the call. Kept low because a message can be large.
 const BUFFERED_MESSAGES_MAX: usize = 1;
+
+/// A longer line is sent in fragments, so that its call waits for a client that does not read.
+const FRAGMENT_BYTES: usize = 4 << 20;
 
 /// The sub-protocol in which a browser can pass a token.
 const BEARER: &str = "Bearer";
@@ -77,7 +86,7 @@ pub fn accept_upgrade(
                 let limits = WebSocketConfig::default().max_message_size(Some(bytes_max));
                 let connection = TokioIo::new(connection);
                 let socket = WebSocketStream::from_raw_socket(connection, Role::Server, Some(limits)).await;
-                run_call(&services, &client, &path, call_headers, socket).await;
+                DeadlineTask::new(run_call(&services, &client, &path, call_headers, socket)).await;
             }
             Err(error) => crate::warn_throttled!(error = error.to_string(), "websocket upgrade failed"),
         }
@@ -134,6 +143,7 @@ async fn run_call<S>(
     };
     tokio::select! {
         () = call => {}
+        () = connection.terminated() => {}
         // The client disconnected.
         () = forward_requests(requests, objects) => {}
     }
@@ -161,21 +171,26 @@ async fn send_lines(
     mut body: Body,
     replies: &mut (impl Sink<Message, Error = Error> + Unpin),
 ) -> Result<(), Error> {
-    let mut line_buffer = BytesMut::new();
-    while let Some(Ok(frame)) = body.frame().await {
+    let (mut unsent, mut kind) = (BytesMut::new(), Data::Text);
+    let fragment = |data: BytesMut, kind, is_final| {
+        Message::Frame(Fragment::message(data.freeze(), OpCode::Data(kind), is_final))
+    };
+    while let Some(frame) = body.frame().await {
+        // A part of a line is not a message.
+        let Ok(frame) = frame else { return Ok(()) };
         let Ok(data) = frame.into_data() else { continue };
-        line_buffer.extend_from_slice(&data);
         // A body frame never spans two lines, so only its last byte needs checking.
-        if data.ends_with(b"\n") {
-            line(&std::mem::take(&mut line_buffer), replies).await?;
+        let line_end = data.strip_suffix(b"\n");
+        unsent.extend_from_slice(line_end.unwrap_or(&data));
+        if line_end.is_some() || unsent.len() > FRAGMENT_BYTES {
+            replies.send(fragment(std::mem::take(&mut unsent), kind, line_end.is_some())).await?;
+            kind = if line_end.is_some() { Data::Text } else { Data::Continue };
         }
     }
-    line(&line_buffer, replies).await
-}
-
-async fn line(line: &[u8], replies: &mut (impl Sink<Message, Error = Error> + Unpin)) -> Result<(), Error> {
-    let text = String::from_utf8_lossy(line.trim_ascii());
-    if text.is_empty() { Ok(()) } else { replies.send(Message::text(text.into_owned())).await }
+    if unsent.is_empty() && kind == Data::Text {
+        return Ok(());
+    }
+    replies.send(fragment(unsent, kind, true)).await
 }
 
 /// Presents incoming WebSocket messages as an HTTP request body.

@@ -4,16 +4,19 @@ use super::{
     slow_log::{self, LoggedCall},
 };
 use crate::{
+    api::account::Account,
     observe::{CallOutcome, ObservedCall},
     process::steps::CallSteps,
     protocol::{
         descriptors,
+        expiring::{Terminable, expire_on_termination},
         frames::{FRAME_HEADER_BYTES, FrameScanner, next_chunk},
     },
 };
 use bytes::Bytes;
+use detcd_core::ClientError;
 use detcd_driver::load::{Call, CallGuard, Method};
-use http::Response;
+use http::{HeaderMap, Response};
 use hyper::body::{Frame, SizeHint};
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry, core::Collector,
@@ -176,7 +179,7 @@ impl CallMetrics {
         let method = self.methods.get(path)?.clone();
         method.counters(&self.families).calls_started.inc();
         let state = CallState {
-            account: account(method.accounted_as),
+            account: account(method.accounted_as).map(Account::new),
             call_metrics: self.clone(),
             method,
             started_at: Instant::now(),
@@ -291,7 +294,7 @@ impl MethodMetrics {
 pub struct CallTracker(Arc<CallState>);
 
 struct CallState {
-    account: Option<CallGuard>,
+    account: Option<Account>,
     call_metrics: Arc<CallMetrics>,
     method: Arc<MethodMetrics>,
     started_at: Instant,
@@ -310,6 +313,7 @@ impl CallState {
         if self.has_ended.set(()).is_err() {
             return;
         }
+        self.account.iter().for_each(Account::end);
         let counters = self.counters();
         if let Some(handled) =
             usize::try_from(code as i32).ok().and_then(|code| counters.calls_handled.get(code))
@@ -344,6 +348,12 @@ impl CallState {
     }
 }
 
+impl Terminable for CallState {
+    fn poll_terminated(&self, context: &mut Context<'_>) -> Poll<ClientError> {
+        self.account.as_ref().map_or(Poll::Pending, |account| account.poll_terminated(context))
+    }
+}
+
 impl Drop for CallState {
     fn drop(&mut self) {
         // The client disconnected before the response ended.
@@ -353,15 +363,12 @@ impl Drop for CallState {
 
 impl CallTracker {
     pub fn account(&self) -> Option<&Call> {
-        self.0.account.as_ref().map(CallGuard::call)
+        self.0.account.as_ref().map(Account::call)
     }
 
     /// Ready when an admin has ended this call.
     pub fn poll_terminated(&self, context: &mut Context<'_>) -> Poll<Status> {
-        self.0
-            .account
-            .as_ref()
-            .map_or(Poll::Pending, |account| account.poll_terminated(context).map(super::status))
+        self.0.poll_terminated(context).map(super::status)
     }
 
     /// Whether either direction can carry more than one message.
@@ -447,6 +454,7 @@ impl CallTracker {
             observed_call.record_response_data(&frame);
         }
         self.record_sent(1, (frame.len() - FRAME_HEADER_BYTES) as u64);
+        expire_on_termination(&self.0);
         encoded::response(Body::new(UnaryBody { call: self, unsent: frame }))
     }
 
@@ -456,6 +464,7 @@ impl CallTracker {
             self.0.end(status.code(), status.message());
             return response;
         }
+        expire_on_termination(&self.0);
         response.map(|body| Body::new(CountedBody { body, call: self, scanner: FrameScanner::default() }))
     }
 }
@@ -496,6 +505,21 @@ struct CountedBody {
     scanner: FrameScanner,
 }
 
+impl CountedBody {
+    /// Drops the rest of the response, and returns the trailers.
+    fn terminate(&mut self) -> Poll<Result<Frame<Bytes>, Status>> {
+        self.body = Body::empty();
+        if !self.scanner.is_between_messages() {
+            // Trailers cannot follow a partial message, and clients retry after the INTERNAL_ERROR that a failed body
+            // causes. The task expires instead, which resets the stream with CANCEL.
+            return Poll::Pending;
+        }
+        let mut trailers = HeaderMap::new();
+        super::status(ClientError::Terminated).add_header(&mut trailers)?;
+        Poll::Ready(Ok(Frame::trailers(trailers)))
+    }
+}
+
 impl hyper::body::Body for CountedBody {
     type Data = Bytes;
     type Error = Status;
@@ -505,7 +529,10 @@ impl hyper::body::Body for CountedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
-        let frame = ready!(Pin::new(&mut this.body).poll_frame(context));
+        let frame = match this.call.0.account.as_ref().is_some_and(Account::is_terminated) {
+            true => Some(ready!(this.terminate())),
+            false => ready!(Pin::new(&mut this.body).poll_frame(context)),
+        };
         match &frame {
             None => this.call.0.end(Code::Ok, ""),
             Some(Err(status)) => this.call.0.end(status.code(), status.message()),

@@ -2,12 +2,15 @@
 use super::{
     admitted::CallResponse,
     encoded::{self, ENCODING_HEADER},
+    unread::RetainedMemory,
 };
 use crate::{
+    api::account::charged,
     process::workers,
     protocol::frames::{self, FRAME_HEADER_BYTES},
 };
 use bytes::{Buf as _, Bytes};
+use detcd_driver::load::Call;
 use flate2::{Compression, read::GzDecoder, write::GzEncoder};
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, HeaderValue};
@@ -49,7 +52,7 @@ pub fn negotiate(request: &mut HeaderMap) -> NegotiatedGzip {
 
 /// Decompresses a request frame to at most `bytes_max` bytes. An uncompressed, invalid or oversized frame is returned
 /// unchanged, for tonic to report any error.
-pub async fn inflate(frame: Bytes, bytes_max: usize) -> Bytes {
+pub async fn inflate(frame: Bytes, bytes_max: usize, call: Option<Call>) -> Bytes {
     let try_inflate = move |frame: &[u8]| {
         let (&[COMPRESSED_FLAG, ref length @ ..], message) =
             frame.split_first_chunk::<FRAME_HEADER_BYTES>()?
@@ -67,18 +70,22 @@ pub async fn inflate(frame: Bytes, bytes_max: usize) -> Bytes {
     // A frame short enough to be inflated inline expands to at most 256 KiB, and data that compressible inflates
     // quickly.
     workers::offload_if_large(frame.len() * (COMPRESSION_RATIO_MAX / 4), move || {
-        try_inflate(&frame).unwrap_or(frame)
+        charged(call.as_ref(), || try_inflate(&frame)).unwrap_or(frame)
     })
     .await
 }
 
 /// Compresses each message of a response.
-pub fn compress(call_response: CallResponse) -> CallResponse {
+pub fn compress(call_response: CallResponse, call: Option<Call>) -> CallResponse {
     let mut response = match call_response {
         CallResponse::Response(response) => response,
         CallResponse::Message(frame) => {
+            let retained = RetainedMemory::Bytes(frame.len());
             let frames = [Frame::data(frame), Frame::trailers(encoded::ok_trailers())];
-            encoded::response(Body::new(StreamBody::new(stream::iter(frames).map(Ok::<_, Status>))))
+            let body = StreamBody::new(stream::iter(frames).map(Ok::<_, Status>));
+            let mut response = encoded::response(Body::new(body));
+            response.extensions_mut().insert(retained);
+            response
         }
     };
     if response.headers().contains_key(Status::GRPC_STATUS) {
@@ -87,7 +94,7 @@ pub fn compress(call_response: CallResponse) -> CallResponse {
     response.headers_mut().insert(ENCODING_HEADER, HeaderValue::from_static("gzip"));
     CallResponse::Response(response.map(|body| {
         let frames = stream::try_unfold(
-            MessageCompressor { body, data: Bytes::new(), unsent: Bytes::new() },
+            MessageCompressor { body, call, data: Bytes::new(), unsent: Bytes::new() },
             MessageCompressor::next,
         );
         Body::new(StreamBody::new(frames))
@@ -97,6 +104,7 @@ pub fn compress(call_response: CallResponse) -> CallResponse {
 /// Compresses a response body message by message. The body's chunks need not align with message boundaries.
 struct MessageCompressor {
     body: Body,
+    call: Option<Call>,
     /// The unconsumed bytes of the current uncompressed chunk.
     data: Bytes,
     /// The unsent bytes of the last compressed message.
@@ -128,16 +136,18 @@ impl MessageCompressor {
     }
 
     async fn deflate(mut self, mut len: usize) -> Result<MessageCompressor, Status> {
-        let mut encoder = GzEncoder::new(vec![0; FRAME_HEADER_BYTES], Compression::default());
+        let mut encoder = charged(self.call.as_ref(), || {
+            GzEncoder::new(vec![0; FRAME_HEADER_BYTES], Compression::default())
+        });
         while len > 0 {
             let part = self.take(len.min(BYTES_PER_YIELD)).await?;
-            encoder.write_all(&part)?;
+            charged(self.call.as_ref(), || encoder.write_all(&part))?;
             len -= part.len();
             if len > 0 {
                 yield_now().await;
             }
         }
-        let mut frame = encoder.finish()?;
+        let mut frame = charged(self.call.as_ref(), || encoder.finish())?;
         frames::write_header(&mut frame, 0, 0)?;
         frame[0] = COMPRESSED_FLAG;
         Ok(MessageCompressor { unsent: workers::into_shared_bytes(frame), ..self })
@@ -166,7 +176,7 @@ mod tests {
                 messages.concat().chunks(chunk).map(Bytes::copy_from_slice).map(Frame::data).collect();
             let frames = stream::iter(chunks.into_iter().chain([Frame::trailers(encoded::ok_trailers())]));
             let plain = encoded::response(Body::new(StreamBody::new(frames.map(Ok::<_, Status>))));
-            let CallResponse::Response(response) = compress(CallResponse::Response(plain)) else {
+            let CallResponse::Response(response) = compress(CallResponse::Response(plain), None) else {
                 panic!("it has a header")
             };
             assert_eq!(response.headers()[ENCODING_HEADER], "gzip");
@@ -175,8 +185,8 @@ mod tests {
                 let frame = body.frame().await.unwrap().unwrap().into_data().unwrap();
                 assert_eq!(frame[0], COMPRESSED_FLAG);
                 let len = message.len() - FRAME_HEADER_BYTES;
-                assert!(inflate(frame.clone(), len).await == *message);
-                assert!(len == 0 || inflate(frame.clone(), len - 1).await == frame, "it is too long");
+                assert!(inflate(frame.clone(), len, None).await == *message);
+                assert!(len == 0 || inflate(frame.clone(), len - 1, None).await == frame, "it is too long");
             }
             assert!(body.frame().await.unwrap().unwrap().is_trailers());
             assert!(body.frame().await.is_none());

@@ -3,6 +3,8 @@ use super::{
     Api,
     stream::{ReplyStream, stream_chunks},
 };
+use crate::api::account::charged;
+use detcd_driver::Caller;
 use detcd_proto::etcdserverpb::{
     DefragmentRequest, DefragmentResponse, HashRequest, HashResponse, SnapshotRequest, SnapshotResponse,
     StatusRequest, StatusResponse,
@@ -38,5 +40,7 @@ pub async fn snapshot(
 ) -> Result<ReplyStream<SnapshotResponse>, Status> {
     let interrupted = api.interrupted(&request);
     let mut pieces = api.node_for(&request).snapshot().await.map_err(super::status)?;
-    Ok(stream_chunks(READ_AHEAD_CHUNKS_MAX, move || pieces.next_piece(), interrupted))
+    let call = request.extensions().get().and_then(Caller::call).cloned();
+    let next_piece = move || charged(call.as_ref(), || pieces.next_piece());
+    Ok(stream_chunks(READ_AHEAD_CHUNKS_MAX, next_piece, interrupted))
 }

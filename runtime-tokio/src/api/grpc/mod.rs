@@ -34,13 +34,16 @@ use crate::{
         steps::{CallSteps, TimedCall},
         stop::StopSignal,
     },
-    protocol::frames::{self, REQUEST_OVERHEAD_BYTES},
+    protocol::frames::{self, COPIED_CHUNK_BYTES, REQUEST_OVERHEAD_BYTES},
 };
 use admitted::{AdmittedCall, CallResponse, RequestBody};
 use bytes::Bytes;
 use call_metrics::{CallMetrics, CallTracker};
 use detcd_core::ClientError;
-use detcd_driver::{Caller, Node, load::Connection};
+use detcd_driver::{
+    Caller, Node,
+    load::{Call, Connection},
+};
 use http::{Request, Response, request::Parts};
 use limit::LimitedBody;
 use std::{
@@ -96,7 +99,8 @@ impl Api {
                 .await?;
                 drop(body);
                 if !is_uncompressed {
-                    frame = Box::pin(gzip::inflate(frame, self.request_bytes_max)).await;
+                    frame =
+                        Box::pin(gzip::inflate(frame, self.request_bytes_max, call.account().cloned())).await;
                 }
                 call.keep_request_for_log(&frame);
                 RequestBody::Buffered(frame)
@@ -106,7 +110,7 @@ impl Api {
             let call_response =
                 dispatch::serve(AdmittedCall { api: self, request_parts, body, caller }).await?;
             Ok(if gzip.is_some_and(|gzip| gzip.is_response_gzip) {
-                gzip::compress(call_response)
+                gzip::compress(call_response, call.account().cloned())
             } else {
                 call_response
             })
@@ -176,20 +180,23 @@ impl Services {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         match headers::check(request.method(), request.headers()) {
-            Ok(deadline) => self.call_with_deadline(deadline, connection, connection.address(), request),
+            Ok(deadline) => {
+                self.call_with_deadline(deadline, connection, connection.address(), request, |_| ())
+            }
             Err(rejection) => Box::pin(ready(headers::rejection_response(rejection))),
         }
     }
 
     /// Serves a call within `deadline`. Admission runs outside the returned future to keep it small: a future stores
     /// its arguments for its whole life, and with many calls in flight, their size decides how many fit in the CPU
-    /// cache.
+    /// cache. `on_begin` gets the call, for charging further work to it.
     pub fn call_with_deadline<B>(
         &self,
         deadline: Option<Instant>,
         connection: &Connection,
         remote: Option<SocketAddr>,
         mut request: Request<B>,
+        on_begin: impl FnOnce(&Call),
     ) -> BoxedFuture<Response<Body>>
     where
         B: hyper::body::Body<Data = Bytes> + Send + Unpin + 'static,
@@ -209,6 +216,9 @@ impl Services {
         let Some(call) = self.call_metrics.begin_accounted(request.uri().path(), observed, account) else {
             return Box::pin(ready(self.unknown_method_error(request.uri().path()).into_http()));
         };
+        if let Some(account) = call.account() {
+            on_begin(account);
+        }
         if is_observed {
             request.extensions_mut().insert(call.clone());
         }
@@ -239,13 +249,17 @@ impl Services {
                 deadline::enforce(deadline, unless_terminated).await
             };
             match call_response {
+                Ok(CallResponse::Message(frame)) if frame.len() <= COPIED_CHUNK_BYTES => {
+                    call.unary_response(frame)
+                }
                 Ok(CallResponse::Message(frame)) => {
                     let retained = RetainedMemory::Bytes(frame.len());
-                    unread::make_cancellable(&api.node, call.unary_response(frame), Some(retained))
+                    let response = call.clone().unary_response(frame);
+                    unread::make_cancellable(&api.node, call.account(), response, Some(retained))
                 }
                 Ok(CallResponse::Response(mut response)) => {
                     let retained = response.extensions_mut().remove();
-                    let response = unread::make_cancellable(&api.node, response, retained);
+                    let response = unread::make_cancellable(&api.node, call.account(), response, retained);
                     let response = if call.is_stream() {
                         deadline::enforce_on_stream(deadline, response)
                     } else {

@@ -5,7 +5,7 @@ use crate::protocol::frames::COPIED_CHUNK_BYTES;
 use crate::{Tokio, protocol::frames::FrameScanner};
 use bytes::Bytes;
 use detcd_core::ClientError;
-use detcd_driver::{Node, StreamAccount};
+use detcd_driver::{Node, StreamAccount, load::Call};
 use http::{HeaderMap, Response};
 use hyper::body::Frame;
 use std::{
@@ -26,6 +26,7 @@ pub enum RetainedMemory {
 
 pub fn make_cancellable(
     node: &Node<Tokio>,
+    call: Option<&Call>,
     response: Response<Body>,
     retained: Option<RetainedMemory>,
 ) -> Response<Body> {
@@ -34,6 +35,7 @@ pub fn make_cancellable(
         Some(RetainedMemory::Bytes(bytes)) => {
             let account = node.unread_budget().open_account();
             account.set_transport_bytes(bytes as u64);
+            call.iter().for_each(|call| call.set_unread_bytes(bytes as u64));
             (account, false)
         }
         Some(RetainedMemory::WatchEvents(account)) => (account, true),
@@ -41,7 +43,10 @@ pub fn make_cancellable(
     response.map(|body| {
         let unsent = Arc::new(Mutex::new(Some(UnsentResponse { body, chunk: Bytes::new(), waker: None })));
         let weak = Arc::downgrade(&unsent);
+        // The driver reports the unread bytes of a watch stream.
+        let call = call.filter(|_| !is_watch).cloned();
         account.on_cancel(move || {
+            call.iter().for_each(|call| call.set_unread_bytes(0));
             let cancelled_response = weak.upgrade().and_then(|unsent| lock(&unsent).take());
             cancelled_response.and_then(|unsent| unsent.waker).into_iter().for_each(Waker::wake);
         });

@@ -34,7 +34,7 @@ use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::{
     convert::Infallible,
-    future::ready,
+    future::{pending, ready},
     net::SocketAddr,
     pin::{Pin, pin},
     sync::Arc,
@@ -258,6 +258,7 @@ pub(super) async fn serve_connection(
         () = stopping.wait_for_drain() => return,
     };
     let Ok(Ok(stream)) = sniffed else { return };
+    let terminated = wait_for_termination(client.connection.clone());
     let prefetch_queue = Arc::new(PrefetchQueue::default());
     if !stream.is_http2 {
         if is_grpc_only {
@@ -269,6 +270,7 @@ pub(super) async fn serve_connection(
             pin!(http1::serve_connection(stream, HeaderTimeout::CLIENTS, service).with_upgrades());
         tokio::select! {
             ended = connection.as_mut() => return ended.unwrap_or_else(|error| close_log::log_error(address, &error)),
+            () = terminated => return,
             () = stopping.wait_for_drain() => connection.as_mut().graceful_shutdown(),
         }
         tokio::select! {
@@ -291,11 +293,20 @@ pub(super) async fn serve_connection(
     tokio::select! {
         // The result can be ignored: `PingLimiter` logs the reason for a GOAWAY.
         _ = calls.run_with(cork.drive(connection.as_mut())) => return,
+        () = terminated => return,
         () = stopping.wait_for_drain() => connection.as_mut().graceful_shutdown(),
     }
     tokio::select! {
         _ = calls.run_with(cork.drive(connection)) => {}
         () = stopping.wait_for_close() => {}
+    }
+}
+
+/// Waits until an admin has ended the connection.
+async fn wait_for_termination(connection: Option<Arc<Connection>>) {
+    match connection {
+        Some(connection) => connection.terminated().await,
+        None => pending().await,
     }
 }
 
@@ -429,7 +440,7 @@ async fn respond_http(
         _ => match v2.as_ref().filter(|_| v2::serves_path(uri.path())) {
             Some(v2) => {
                 let audit = services.audit_log().map(|log| (log, client.address));
-                v2.respond(request, common_name.as_ref(), audit).await
+                v2.respond(&connection, request, common_name.as_ref(), audit).await
             }
             None => {
                 pages::with_date_header(pages::serve_client_page(services.node(), metrics, &request).await)

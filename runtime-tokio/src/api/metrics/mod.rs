@@ -2,6 +2,7 @@
 //! driver and the runtime.
 mod archive;
 mod family;
+mod load;
 mod member;
 mod memory;
 mod placeholders;
@@ -126,6 +127,7 @@ impl Metrics {
         member::add_peer_metrics(&mut families, &self.node, &self.net);
         snapshots::add(&mut families, self.node.meters());
         archive::add(&mut families, &self.node);
+        load::add(&mut families, &self.node);
         memory::add(&mut families, &self.node);
         process::add(&mut families, self.start_time_secs);
         placeholders::add(&mut families);

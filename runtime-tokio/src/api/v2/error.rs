@@ -90,7 +90,9 @@ impl Error {
         let Error { kind, cause, index } = self;
         let json = ErrorJson { code: *kind as u16, message: kind.message(), cause, index: *index };
         let mut response = response::json(response::to_json(&json) + "\n");
-        *response.status_mut() = kind.status();
+        // etcd's v2 API has no error code for overload.
+        let is_throttled = *self == ClientError::Throttled.into();
+        *response.status_mut() = if is_throttled { StatusCode::TOO_MANY_REQUESTS } else { kind.status() };
         response.headers_mut().insert(ETCD_INDEX_HEADER, HeaderValue::from(*index));
         response
     }

@@ -4,11 +4,15 @@ use crate::{Tokio, api::grpc::CommonName};
 use aws_lc_rs::digest;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use detcd_core::ClientError;
-use detcd_driver::{Caller, Node};
+use detcd_driver::{
+    Caller, Node,
+    load::{Connection, Method},
+};
 use detcd_proto::etcdserverpb::AuthenticateRequest;
 use http::{HeaderMap, header};
 use std::{
     collections::BTreeMap,
+    future::poll_fn,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -44,36 +48,44 @@ fn parse_basic_auth(headers: &HeaderMap) -> Option<(String, String)> {
 }
 
 impl Api {
-    /// Authenticates a request. Returns a session for its user, and whether that user may read the v2 tree.
+    /// Authenticates a request. Returns the credentials of its user, and whether that user may read the v2 tree.
     pub async fn log_in(
         &self,
+        connection: &Connection,
         headers: &HeaderMap,
         common_name: Option<&CommonName>,
-    ) -> Result<(Session, Result<(), Error>), ClientError> {
+    ) -> Result<(Caller, Result<(), Error>), ClientError> {
         if !self.node.latest().view.auth.is_enabled() {
-            return Ok((self.node.clone(), Ok(())));
+            return Ok((Caller::default(), Ok(())));
         }
+        let check = |caller: Caller| async move {
+            let read_access = check_read_access(&self.node.with_caller(caller.clone()), true).await;
+            (caller, read_access)
+        };
         let Some((name, password)) = parse_basic_auth(headers) else {
             let CommonName(name) = common_name.ok_or(ClientError::UserEmpty)?;
-            let session = self.node.with_caller(Caller::default().with_common_name(name));
-            let read_access = check_read_access(&session, true).await.map_err(Error::from);
-            return Ok((session, read_access));
+            let (caller, read_access) = check(Caller::default().with_common_name(name)).await;
+            return Ok((caller, read_access.map_err(Error::from)));
         };
         let text = format!("{}:{name}{password}", name.len());
         let key = digest::digest(&digest::SHA256, text.as_bytes()).as_ref().to_vec();
         if let Some(token) = self.tokens.get(&key) {
-            let session = self.node.with_caller(Caller::with_token(&token));
-            match check_read_access(&session, true).await {
+            match check(Caller::with_token(&token)).await {
                 // The cached token has expired, or the auth store has changed: authenticate again.
-                Err(ClientError::InvalidAuthToken | ClientError::AuthOldRevision) => {}
-                read_access => return Ok((session, read_access.map_err(Error::from))),
+                (_, Err(ClientError::InvalidAuthToken | ClientError::AuthOldRevision)) => {}
+                (caller, read_access) => return Ok((caller, read_access.map_err(Error::from))),
             }
         }
-        let token = self.node.authenticate(AuthenticateRequest { name, password }).await?.token;
+        // As over gRPC, checking a password is a call of a client that has no user yet.
+        let guard = self.node.begin_call(connection, &Caller::default(), Method::new("Authenticate"))?;
+        let session = self.node.with_caller(Caller::default().with_call(guard.call().clone()));
+        let token = tokio::select! {
+            response = session.authenticate(AuthenticateRequest { name, password }) => response?.token,
+            error = poll_fn(|context| guard.poll_terminated(context)) => return Err(error),
+        };
         self.tokens.put(key, token.as_str().into());
-        let session = self.node.with_caller(Caller::with_token(&token));
-        let read_access = check_read_access(&session, true).await.map_err(Error::from);
-        Ok((session, read_access))
+        let (caller, read_access) = check(Caller::with_token(&token)).await;
+        Ok((caller, read_access.map_err(Error::from)))
     }
 
     /// Returns a session that acts as root, as the member does when it revokes expired leases.

@@ -179,6 +179,7 @@ pub fn client_error_response(error: ClientError, id: &str) -> HttpResponse {
         }
         ClientError::PeerURLExist => error_response(StatusCode::CONFLICT, "membership: peerURL exists"),
         ClientError::MemberExist => error_response(StatusCode::CONFLICT, "membership: ID exists"),
+        ClientError::Throttled => error_response(StatusCode::TOO_MANY_REQUESTS, "Too Many Requests"),
         ClientError::MemberNotFound => {
             error_response(StatusCode::NOT_FOUND, &format!("No such member: {id}"))
         }

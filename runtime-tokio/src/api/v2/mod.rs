@@ -1,5 +1,6 @@
 //! `--enable-v2`: the etcd v2 API, stored in v3 keys under one prefix. Every change is one transaction, so it is atomic
 //! on any member; v2 indexes are revisions. `docs/reference/formats/v2.md` describes the keys.
+mod accounting;
 mod deletion;
 mod error;
 mod event;
@@ -30,9 +31,13 @@ use crate::{
     transport::percent,
 };
 use detcd_core::ClientError;
-use detcd_driver::Node;
+use detcd_driver::{
+    Caller, Node,
+    load::{Call, Connection},
+};
 use detcd_proto::etcdserverpb::RangeRequest;
 use error::Error;
+use futures_util::TryFutureExt as _;
 use http::{HeaderName, HeaderValue, Method, Request, Response, request::Parts};
 use login::TokenCache;
 use path::Path;
@@ -84,6 +89,10 @@ fn check_method(method: &Method, allowed: &'static str) -> Option<HttpResponse> 
     (!is_allowed).then(|| response::method_not_allowed(allowed))
 }
 
+fn error_response(error: Error) -> Response<Body> {
+    error.to_response().map(Body::new)
+}
+
 impl Api {
     /// Creates the v2 API, and spawns the sweeper that deletes the descendants of expired directories.
     pub fn start(node: Node<Tokio>, net: Net, reactor: &Handle) -> Arc<Api> {
@@ -98,6 +107,7 @@ impl Api {
     /// audit log and the client's address.
     pub async fn respond(
         &self,
+        connection: &Connection,
         request: Request<DrainOnDrop>,
         common_name: Option<&CommonName>,
         audit: Option<(&AuditLog, Option<SocketAddr>)>,
@@ -124,18 +134,23 @@ impl Api {
             };
             log.begin(client, format!("{} {path}", parts.method), key)
         });
-        let session = self.log_in(&parts.headers, common_name).await;
-        if let (Some(audit_entry), Ok((session, _))) = (&mut audit_entry, &session) {
-            audit_entry.user = session.user_name();
+        let login = self.log_in(connection, &parts.headers, common_name).await;
+        if let (Some(audit_entry), Ok((caller, _))) = (&mut audit_entry, &login) {
+            audit_entry.user = self.node.with_caller(caller.clone()).user_name();
         }
-        let mut response = match (page, session) {
-            ("keys", session) => {
-                let response = self.serve_keys(session, &parts, body).await;
-                response.unwrap_or_else(|error| error.to_response().map(Body::new))
-            }
-            (_, Err(error)) => members::client_error_response(error, "").map(Body::new),
-            ("machines", Ok((session, _))) => members::list_client_urls(&session).await.map(Body::new),
-            (_, Ok((session, _))) => members::respond(&session, name, &parts, body).await.map(Body::new),
+        let mut response = if page == "keys" {
+            self.serve_keys(connection, login, &parts, body).await.unwrap_or_else(error_response)
+        } else {
+            let parts = &parts;
+            let method = if parts.method.is_safe() { "MemberList" } else { "V2Members" };
+            let handler = |session, _| async move {
+                match page {
+                    "machines" => members::list_client_urls(&session).await.map(Body::new),
+                    _ => members::respond(&session, name, parts, body).await.map(Body::new),
+                }
+            };
+            let response = async { self.run_call(connection, login?.0, method, handler).await }.await;
+            response.unwrap_or_else(|error| members::client_error_response(error, "").map(Body::new))
         };
         if let Some(audit_entry) = &mut audit_entry {
             audit_entry.status = Some(response.status());
@@ -150,7 +165,8 @@ impl Api {
 
     async fn serve_keys(
         &self,
-        session: Result<(Session, Result<(), Error>), ClientError>,
+        connection: &Connection,
+        login: Result<(Caller, Result<(), Error>), ClientError>,
         parts: &Parts,
         body: DrainOnDrop,
     ) -> Result<Response<Body>, Error> {
@@ -158,18 +174,31 @@ impl Api {
         let raw = parts.uri.path().strip_prefix("/v2/keys").unwrap_or_default();
         let path = Path::clean(&form::unescape(raw.as_bytes(), b'+')?);
         let params = form::read_parameters(parts, body).await?;
-        let (session, read_access) = session?;
-        read_access?;
-        if parts.method != Method::GET && parts.method != Method::HEAD {
-            return self.write(&session, &parts.method, &path, &params).await;
-        }
+        let (caller, read_access) = login.unwrap_or_else(|error| (Caller::default(), Err(error.into())));
+        let is_write = parts.method != Method::GET && parts.method != Method::HEAD;
         // As in etcd, `quorum` turns `wait` off.
-        if params.wait && !params.quorum {
-            return self.wait(&session, path, &params).await;
-        }
-        if params.quorum {
-            check_read_access(&session, false).await?;
-        }
-        self.read(&session, path, &params).await
+        let is_wait = params.wait && !params.quorum;
+        let method = match (is_write, is_wait) {
+            (true, _) => "V2Write",
+            (false, true) => "Watch",
+            (false, false) => "V2Get",
+        };
+        let serve = |session: Session, call: Call| async move {
+            call.count_received((raw.len() + params.value.len()) as u64);
+            read_access?;
+            call.note_key(&path.key());
+            if is_write {
+                return self.write(&session, &parts.method, &path, &params).await;
+            }
+            if is_wait {
+                return self.wait(&session, path, &params).await;
+            }
+            if params.quorum {
+                check_read_access(&session, false).await?;
+            }
+            self.read(&session, call, path, &params).await
+        };
+        let handler = |session, call| serve(session, call).unwrap_or_else(error_response);
+        Ok(self.run_call(connection, caller, method, handler).await?)
     }
 }

@@ -3,14 +3,17 @@
 use super::{
     Api, Session, error::Error, event::IndexHeaders, form::Parameters, node::Node, path::Path, tree,
 };
-use crate::{api::gateway::json::escape_markup, process::workers};
+use crate::{
+    api::{account::charged, gateway::json::escape_markup, grpc::status},
+    process::workers,
+};
 use bytes::Bytes;
 use detcd_core::{KeyRange, store::Keyspace};
-use futures_util::{StreamExt as _, stream};
+use detcd_driver::load::Call;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::Response;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use std::convert::Infallible;
 use tonic::body::Body;
 
 /// A listing chunk ends after `CHUNK_BYTES` bytes or `CHUNK_RECORDS` visited records.
@@ -22,6 +25,7 @@ impl Api {
     pub async fn read(
         &self,
         session: &Session,
+        call: Call,
         path: Path,
         params: &Parameters,
     ) -> Result<Response<Body>, Error> {
@@ -31,7 +35,7 @@ impl Api {
         let listing_start = async move {
             let node = tree::find(&keyspace, &path)?;
             let mut listing = Listing::new(keyspace, node, is_recursive);
-            Ok::<_, Error>((listing.next_chunk().unwrap_or_default(), listing))
+            Ok::<_, Error>((charged(Some(&call), || listing.next_chunk()).unwrap_or_default(), listing))
         };
         let listing_start = if is_cached { listing_start.await } else { workers::run(listing_start).await };
         self.operation_counts.count_read(listing_start.is_ok());
@@ -39,10 +43,12 @@ impl Api {
         if listing.dir_stack.is_empty() {
             return Ok(indexes.json_response(first));
         }
-        let rest = stream::unfold(listing, |mut listing| {
-            workers::run(async move { listing.next_chunk().map(|chunk| (chunk, listing)) })
+        let rest = stream::try_unfold((session.clone(), listing), |(session, mut listing)| async move {
+            let next =
+                session.offload(async move { listing.next_chunk().map(|chunk| (chunk, listing)) }).await;
+            next.map(|next| next.map(|(chunk, listing)| (chunk, (session, listing)))).map_err(status)
         });
-        let frames = stream::iter([first]).chain(rest).map(|chunk| Ok::<_, Infallible>(Frame::data(chunk)));
+        let frames = stream::iter([Ok(first)]).chain(rest).map_ok(Frame::data);
         Ok(indexes.streaming_response(Body::new(StreamBody::new(frames))))
     }
 }
