@@ -1,6 +1,7 @@
 //! All integration tests of this package except `three_members`, in one program to save link time.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod accounting;
 mod archive;
 mod archive_encryption;
 mod archive_stores;
@@ -53,6 +54,7 @@ mod stalls;
 mod startup;
 mod strangers;
 mod support;
+mod terminating;
 mod tls;
 mod tools;
 mod undo;

@@ -1,5 +1,5 @@
 //! A member that requires client certificates.
-use crate::support::{Member, TempDir, alone, etcdctl_command};
+use crate::support::{Member, TempDir, alone, etcdctl_command, free_port};
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
 };
@@ -88,6 +88,19 @@ fn a_certificate_names_its_user() {
     let (is_done, error) = run("ann", "put a 2");
     assert!(!is_done && error.contains("permission denied"), "{error}");
     assert!(run("root", "put a 2").0);
+}
+
+#[test]
+fn load_is_accounted_to_the_name_in_a_certificate() {
+    let directory = TempDir::new("tls-load");
+    let mut member = secured(&directory, &["ann"]);
+    let metrics = format!("127.0.0.1:{}", free_port());
+    member.kill();
+    member.flag(&format!("--listen-metrics-urls=http://{metrics}"));
+    member.start();
+    assert!(etcdctl(&directory, &member, "ann", &["put", "a", "1"]).status.success());
+    member.client = metrics;
+    crate::accounting::wait_for_top_client(&member, "ann");
 }
 
 /// The first bytes of a TLS record that never becomes complete.
