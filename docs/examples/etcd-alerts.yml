@@ -67,6 +67,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the data at {{ $labels.instance }} and its next checkpoint need {{ $value | humanizePercentage }} of the disk"
+      - alert: EtcdShedsRequests
+        expr: rate(etcd_server_load_shed_requests_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is overloaded and refuses requests: `etcdctl top` names the heaviest client"
       - alert: EtcdAlarm
         expr: etcd_debugging_server_alarms > 0
         labels: { severity: critical }

@@ -75,6 +75,17 @@ tests:
           - { labels: '{alertname="EtcdDiskFull"}', value: 1 }
           - { labels: '{alertname="EtcdAlarm"}', value: 1 }
 
+  - name: overload lasts
+    interval: 1m
+    input_series:
+      - { series: 'etcd_server_load_shed_requests_total', values: 0+9x15 }
+    promql_expr_test:
+      - { expr: *firing, eval_time: 5m, exp_samples: [] }
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="EtcdShedsRequests"}', value: 1 }
+
   - name: a limit of zero is no limit
     interval: 1m
     input_series:
