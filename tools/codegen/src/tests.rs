@@ -64,7 +64,9 @@ fn every_proto_file_and_package_is_listed() {
         }
     }
     found.sort();
-    assert_eq!(found, SOURCES);
+    let mut listed = SOURCES.to_vec();
+    listed.sort_unstable();
+    assert_eq!(found, listed);
     for file in descriptors().file {
         assert!(PACKAGES.contains(&file.package()), "{}", file.name());
     }
