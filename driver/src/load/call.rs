@@ -37,7 +37,7 @@ impl Method {
         let is_health = matches!(name, "Check" | "List" | "Status" | "Alarm" | "MemberList");
         let frees_space = matches!(name, "Compact" | "LeaseRevoke" | "Defragment");
         // An admin must get in. etcd's client gives up a refused watch stream for good; watchers have their own limit.
-        let is_vital = matches!(name, "LeaseKeepAlive" | "Watch" | "Top" | "Terminate");
+        let is_vital = matches!(name, "LeaseKeepAlive" | "Watch" | "Authenticate" | "Top" | "Terminate");
         let is_exempt = is_health || frees_space || is_vital;
         Method { name, is_exempt, is_protected: !is_exempt }
     }

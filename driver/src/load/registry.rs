@@ -157,7 +157,8 @@ impl Load {
     pub fn set_limits(&self, limits: ClientLimits) {
         let mut clients = lock(&self.clients);
         clients.by_name.values().for_each(|(client, _)| client.set_limits(&limits));
-        clients.limits = limits;
+        let _freed_outside_lock = std::mem::replace(&mut clients.limits, limits);
+        drop(clients);
     }
 
     pub(super) fn note_excess(&self, client: &Client, limit: &'static str, report_only: bool) {

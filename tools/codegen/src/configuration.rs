@@ -228,7 +228,10 @@ pub struct Flag {
 pub fn sources(root: &Path) -> Result<String, Failure> {
     let mut sources = String::new();
     for entry in fs::read_dir(root.join(TABLES))? {
-        sources += &fs::read_to_string(entry?.path())?;
+        let path = entry?.path();
+        if path.is_file() {
+            sources += &fs::read_to_string(path)?;
+        }
     }
     Ok(sources)
 }
