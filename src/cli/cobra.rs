@@ -108,6 +108,10 @@ pub fn error_text(program: &str, error: &clap::Error) -> String {
             let why = error.source().map(ToString::to_string).unwrap_or_default();
             format!("invalid argument \"{}\" for \"{flag}\" flag: {why}", part(ContextKind::InvalidValue))
         }
+        ErrorKind::InvalidValue if !part(ContextKind::InvalidValue).is_empty() => {
+            let (value, valid) = (part(ContextKind::InvalidValue), part(ContextKind::ValidValue));
+            format!("invalid argument \"{value}\" for \"{flag}\" flag: must be one of {valid}")
+        }
         ErrorKind::InvalidValue => format!("flag needs an argument: {flag}"),
         _ => error.render().to_string(),
     }
