@@ -1,6 +1,7 @@
 //! The calls that send one request and return its response. [`super::retry`] has the rules for reads and writes.
 
 use detcd_proto::authpb::Permission;
+use detcd_proto::detcdpb as load;
 use detcd_proto::etcdserverpb as pb;
 use detcd_proto::v3electionpb as election;
 use detcd_proto::v3lockpb as lock;
@@ -41,6 +42,9 @@ calls! {
     Write maintenance.defragment() -> pb::DefragmentResponse = pb::DefragmentRequest {};
     Read maintenance.move_leader(target_id: u64) -> pb::MoveLeaderResponse = pb::MoveLeaderRequest { target_id };
     Write maintenance.downgrade(request: pb::DowngradeRequest) -> pb::DowngradeResponse = request;
+
+    Read load.top(request: load::TopRequest) -> load::TopResponse = request;
+    Write load.terminate(request: load::TerminateRequest) -> load::TerminateResponse = request;
 
     // A repeated lock or campaign has the same lease, and finds the key that the first attempt created.
     Read lock.lock(request: lock::LockRequest) -> lock::LockResponse = request;

@@ -42,6 +42,17 @@ struct Target {
     error: Option<String>,
 }
 
+impl Target {
+    fn failure(&self) -> String {
+        let mut error = self.error.clone().unwrap_or_else(|| "no answer yet".to_owned());
+        // A server with TLS closes a plain connection without an explanation.
+        if error.contains("preface") && !self.connector.is_secure() {
+            error += &format!(" (does {} need https://?)", self.address);
+        }
+        error
+    }
+}
+
 impl Dialer {
     /// Starts to dial all endpoints. Needs a tokio runtime.
     pub fn start(addresses: &[Address], settings: &Settings) -> Result<Dialer, Exit> {
@@ -109,6 +120,14 @@ impl Dialer {
         }
     }
 
+    /// The connection to the only endpoint, or the error of one attempt. Cancel safe.
+    pub async fn try_only(&mut self) -> Result<Channel, String> {
+        if let Some(done) = self.dialling.join_next().await {
+            self.keep(done);
+        }
+        self.targets[0].connected.clone().ok_or_else(|| self.targets[0].failure())
+    }
+
     /// Drops a broken connection and dials again.
     pub fn lost(&mut self, index: usize) {
         if self.targets[index].connected.take().is_some() {
@@ -118,12 +137,8 @@ impl Dialer {
 
     /// Prints why there is no connection, as a log line for each endpoint.
     pub fn report(&self) {
-        for Target { address, error, connector, .. } in &self.targets {
-            let mut error = error.clone().unwrap_or_else(|| "no answer yet".to_owned());
-            // A server with TLS closes a plain connection without an explanation.
-            if error.contains("preface") && !connector.is_secure() {
-                error += &format!(" (does {address} need https://?)");
-            }
+        for target in &self.targets {
+            let (address, error) = (&target.address, target.failure());
             // A member has a logger; etcdctl has none and prints the line itself.
             if tracing::dispatcher::has_been_set() {
                 tracing::warn!(endpoint = %address, error, "no connection");

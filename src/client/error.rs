@@ -97,10 +97,13 @@ impl CallError {
             if cause.is::<TimeoutExpired>() {
                 return CallError::DeadlineExceeded;
             }
-            let message = format!("error reading from server: {cause}");
-            return CallError::Status { code: Code::Unavailable, message };
+            return CallError::unavailable(format!("error reading from server: {cause}"));
         }
         CallError::Status { code: status.code(), message: status.message().to_owned() }
+    }
+
+    pub fn unavailable(message: String) -> CallError {
+        CallError::Status { code: Code::Unavailable, message }
     }
 
     /// The error for a stream that the server ended without a status of failure.

@@ -5,6 +5,7 @@ use detcd_runtime_tokio::api::grpc::clients::ClusterClient;
 use detcd_runtime_tokio::api::grpc::clients::ElectionClient;
 use detcd_runtime_tokio::api::grpc::clients::KvClient;
 use detcd_runtime_tokio::api::grpc::clients::LeaseClient;
+use detcd_runtime_tokio::api::grpc::clients::LoadClient;
 use detcd_runtime_tokio::api::grpc::clients::LockClient;
 use detcd_runtime_tokio::api::grpc::clients::MaintenanceClient;
 use detcd_runtime_tokio::api::grpc::clients::WatchClient;
@@ -39,6 +40,10 @@ impl Link {
 
     pub fn maintenance(self) -> MaintenanceClient<Channel> {
         MaintenanceClient::new(self.channel).max_decoding_message_size(self.response_limit)
+    }
+
+    pub fn load(self) -> LoadClient<Channel> {
+        LoadClient::new(self.channel).max_decoding_message_size(self.response_limit)
     }
 
     pub fn lock(self) -> LockClient<Channel> {

@@ -56,6 +56,7 @@ pub enum Timeout {
 
 pub struct Client {
     dialer: Dialer,
+    fails_fast: bool,
     deadline: Option<Instant>,
     dial_timeout: Duration,
     identity: Identity,
@@ -76,21 +77,35 @@ impl Client {
         settings: &Settings,
         timeout: Timeout,
     ) -> Result<Client, Exit> {
+        let mut client = Client::dial(addresses, settings, timeout)?;
+        client.renew_token().await.map_err(Exit::bad_connection)?;
+        Ok(client)
+    }
+
+    /// A client of one endpoint whose calls return a connection error immediately, and print nothing.
+    pub async fn open_fail_fast(address: &Address, settings: &Settings) -> Result<Client, CallError> {
+        let mut client = Client::dial(std::slice::from_ref(address), settings, Timeout::Command)
+            .map_err(|exit| CallError::unavailable(exit.reason()))?;
+        client.fails_fast = true;
+        client.renew_token().await?;
+        Ok(client)
+    }
+
+    fn dial(addresses: &[Address], settings: &Settings, timeout: Timeout) -> Result<Client, Exit> {
         let deadline = match timeout {
             Timeout::Command => Some(Instant::now() + settings.command_timeout),
             Timeout::None => None,
         };
-        let mut client = Client {
+        Ok(Client {
             dialer: Dialer::start(addresses, settings)?,
+            fails_fast: false,
             deadline,
             dial_timeout: settings.dial_timeout,
             identity: settings.identity.clone(),
             token: None,
             request_limit: settings.request_limit,
             response_limit: settings.response_limit,
-        };
-        client.renew_token().await.map_err(Exit::bad_connection)?;
-        Ok(client)
+        })
     }
 
     /// Sets one deadline for all following calls, `timeout` from now.
@@ -145,6 +160,10 @@ impl Client {
         deadline: Option<Instant>,
         avoid: Option<usize>,
     ) -> Result<(usize, Link), CallError> {
+        if self.fails_fast {
+            let channel = within(deadline, self.dialer.try_only()).await?.map_err(CallError::unavailable)?;
+            return Ok((0, Link::new(channel, self.response_limit)));
+        }
         let report_at = deadline.unwrap_or_else(|| Instant::now() + self.dial_timeout);
         let found = within(Some(report_at), self.dialer.next(avoid)).await;
         let (index, channel) = match found {

@@ -12,7 +12,7 @@ use super::context::{Context, Words};
 use super::globals::GlobalArgs;
 use super::{
     alarm, auth, check, compaction, completion, defrag, del, diagnose, downgrade, elect, endpoint, get,
-    lease, lock, make_mirror, member, move_leader, options, put, role, snapshot, space, txn, undo, user,
+    lease, lock, make_mirror, member, move_leader, options, put, role, snapshot, space, top, txn, undo, user,
     version, watch,
 };
 use crate::cli::{Exit, finish, follow_cobra, names_first, refuse, write_out};
@@ -48,6 +48,8 @@ enum Command {
     Get(get::GetArgs),
     Put(put::PutArgs),
     Del(del::DelArgs),
+    // The alias keeps the shortest prefix, which `top` would make ambiguous.
+    #[command(alias = "t")]
     Txn(txn::TxnArgs),
     Watch(watch::WatchArgs),
     Compaction(compaction::CompactionArgs),
@@ -59,7 +61,7 @@ enum Command {
     Member(member::MemberCommand),
     #[command(subcommand)]
     Alarm(alarm::AlarmCommand),
-    // The alias keeps the shortest prefix, which `space` would make ambiguous.
+    // Likewise for `space`.
     #[command(subcommand, alias = "s")]
     Snapshot(snapshot::SnapshotCommand),
     Defrag(defrag::DefragArgs),
@@ -77,6 +79,7 @@ enum Command {
     Elect(elect::ElectArgs),
     MakeMirror(make_mirror::MakeMirrorArgs),
     Space(space::SpaceArgs),
+    Top(top::TopArgs),
     Undo(Box<undo::UndoArgs>),
     Diagnose(diagnose::DiagnoseArgs),
     #[command(subcommand)]
@@ -143,6 +146,7 @@ async fn run(command: Command, context: &Context) -> Result<(), Exit> {
         Command::Elect(args) => args.run(context).await,
         Command::MakeMirror(args) => args.run(context).await,
         Command::Space(args) => args.run(context).await,
+        Command::Top(args) => args.run(context).await,
         Command::Undo(args) => args.run(context).await,
         Command::Diagnose(args) => args.run(context).await,
         Command::Check(command) => command.run(context).await,

@@ -70,6 +70,10 @@ fn errors_have_etcdctls_texts() {
         "get a --prefix=x",
         "invalid argument \"x\" for \"--prefix\" flag: strconv.ParseBool: parsing \"x\": invalid syntax",
     );
+    refused(
+        "top --by x",
+        "invalid argument \"x\" for \"--by\" flag: must be one of client, connection, prefix, method",
+    );
     refused("get a --limit", "flag needs an argument: --limit");
     refused(
         "get a --command-timeout 5",
@@ -80,6 +84,7 @@ fn errors_have_etcdctls_texts() {
 #[test]
 fn an_added_command_takes_no_prefix_from_etcdctls() {
     assert!(matches!(parse("s save f").unwrap().command, Some(Command::Snapshot(_))));
+    assert!(matches!(parse("t").unwrap().command, Some(Command::Txn(_))));
     assert!(matches!(parse("sp").unwrap().command, Some(Command::Space(_))));
     assert!(matches!(parse("u list").unwrap().command, Some(Command::User(_))));
 }

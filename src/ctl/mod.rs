@@ -34,6 +34,7 @@ mod role;
 mod session;
 mod snapshot;
 mod space;
+mod top;
 mod txn;
 mod undo;
 mod user;

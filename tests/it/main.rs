@@ -57,6 +57,7 @@ mod support;
 mod terminating;
 mod tls;
 mod tools;
+mod top;
 mod undo;
 mod v2;
 mod wal_dir;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{io, slice};
 
+use detcd_proto::detcdpb::TopRequest;
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_tokio::process::clock;
 use detcd_runtime_tokio::transport::tls::go_error_message;
@@ -15,6 +16,7 @@ use super::metrics::Page;
 use crate::cli::Exit;
 use crate::client::{Address, CallError, Client, Identity, Settings, Timeout, error::PERMISSION_DENIED};
 use crate::ctl::endpoint::ask_all;
+use crate::ctl::top::{Heaviest, MemberLoad};
 use crate::ctl::{http, space};
 use crate::go;
 
@@ -30,6 +32,8 @@ const KEYS_BYTES_MAX: u64 = 64 << 20;
 const KEYS_TIME: Duration = Duration::from_secs(10);
 const PREFIXES: usize = 15;
 
+const LOAD_WINDOW_MS: u64 = 10_000;
+
 /// An endpoint's answers.
 struct Answer {
     member: Member,
@@ -39,6 +43,7 @@ struct Answer {
     client: Option<Client>,
     /// The member list; empty if the endpoint does not give it.
     list: Vec<pb::Member>,
+    load: Option<MemberLoad>,
 }
 
 /// Collects the facts. `cluster`: whether to ask the members that `--endpoints` does not name.
@@ -75,6 +80,8 @@ pub async fn collect(settings: &Settings, cluster: bool, with_keys: bool) -> Res
     let prefixes = if with_keys { Some(prefixes(&mut answers).await) } else { None };
     let ours = answers.iter_mut().filter(|answer| answer.member.other_cluster.is_none());
     let alarms = ours.flat_map(|answer| std::mem::take(&mut answer.alarms)).collect();
+    let ours = answers.iter_mut().filter(|answer| answer.member.other_cluster.is_none());
+    let loads = Vec::from_iter(ours.filter_map(|answer| answer.load.take()));
     Ok(Facts {
         time: clock::rfc3339(nanos, 3),
         command,
@@ -84,6 +91,7 @@ pub async fn collect(settings: &Settings, cluster: bool, with_keys: bool) -> Res
         alarms,
         hashes,
         prefixes,
+        heaviest_client: Heaviest::find(&loads, with_keys),
         logs: Vec::new(),
     })
 }
@@ -155,7 +163,7 @@ impl Answer {
     fn failed(endpoint: &str, error: impl ToString) -> Answer {
         let member =
             Member { endpoint: endpoint.to_owned(), error: Some(error.to_string()), ..Member::default() };
-        Answer { member, cluster_id: 0, alarms: Vec::new(), client: None, list: Vec::new() }
+        Answer { member, cluster_id: 0, alarms: Vec::new(), client: None, list: Vec::new(), load: None }
     }
 }
 
@@ -217,6 +225,10 @@ async fn ask(settings: &Settings, endpoint: String) -> Answer {
         Err(error) => member.metrics_error = Some(error),
     }
     member.status = Some(status);
+    // Before the reads, which would count as load.
+    client.set_timeout(settings.command_timeout);
+    let load = client.top(TopRequest { window_ms: LOAD_WINDOW_MS }).await.ok();
+    let load = load.map(|response| MemberLoad::new(&member.id, &member.endpoint, &response));
     member.serializable_read = Some(read(&mut client, settings, true).await);
     if !member.is_learner {
         member.linearizable_read = Some(read(&mut client, settings, false).await);
@@ -224,7 +236,7 @@ async fn ask(settings: &Settings, endpoint: String) -> Answer {
     client.set_timeout(settings.command_timeout);
     let list = client.member_list(pb::MemberListRequest { linearizable: false }).await;
     let list = list.map(|response| response.members).unwrap_or_default();
-    Answer { member, cluster_id: header.cluster_id, alarms, client: Some(client), list }
+    Answer { member, cluster_id: header.cluster_id, alarms, client: Some(client), list, load }
 }
 
 fn of_status(status: pb::StatusResponse) -> (Status, Vec<Alarm>) {

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::platform::Platform;
 use crate::ctl::space::Largest;
+use crate::ctl::top::Heaviest;
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Facts {
@@ -23,6 +24,9 @@ pub struct Facts {
     pub hashes: Hashes,
     /// `None` with `--no-keys`.
     pub prefixes: Option<Prefixes>,
+    /// `None` without load, without the role root, and for etcd.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heaviest_client: Option<Heaviest>,
     pub logs: Vec<Log>,
 }
 

@@ -38,7 +38,8 @@ Queries all members in parallel, even if some are down, and never writes to them
 if the cluster is unhealthy.
 
 Without --output and -w it prints a summary. The HTML and JSON reports add the settings and measurements of each member, the \
-largest key prefixes, and the warnings and errors of the given logs.
+largest key prefixes, and the warnings and errors of the given logs. All forms name the heaviest client of the last ten seconds, \
+if `etcdctl top` would.
 
 Examples:
   etcdctl diagnose
@@ -56,7 +57,7 @@ pub struct DiagnoseArgs {
     /// Include the tail of this member log; can be repeated
     #[arg(long, value_name = "FILE")]
     log: Vec<String>,
-    /// Omit keys: the largest prefixes, and all log fields but the message
+    /// Omit keys: all prefixes, and all log fields but the message
     #[arg(long)]
     no_keys: bool,
     /// Also query members that are not in --endpoints [default: true]
@@ -142,7 +143,12 @@ fn summary(report: &Report) -> String {
     }
     let cells = report.facts.members.iter().map(cells).collect();
     let header = &["member", "state", "version", "term", "db size", "quota", "read", "log sync, 99 %"];
-    text + "\n" + &draw(&Rows { header, cells })
+    let heaviest = report
+        .facts
+        .heaviest_client
+        .as_ref()
+        .map(|client| format!("\nheaviest client: {client}; see: etcdctl top\n"));
+    text + "\n" + &draw(&Rows { header, cells }) + &heaviest.unwrap_or_default()
 }
 
 fn cells(member: &Member) -> Vec<String> {

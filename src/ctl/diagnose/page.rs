@@ -145,6 +145,9 @@ fn cluster(page: &mut Page, facts: &Facts) {
         None => format!("equal on {count} members at revision {revision}"),
     };
     page.row("Data", same, lost.filter(|_| facts.differs()));
+    if let Some(client) = &facts.heaviest_client {
+        page.row("Heaviest client", client, None);
+    }
     if !facts.cluster_id.is_empty() {
         page.row("ID", &facts.cluster_id, None);
     }
