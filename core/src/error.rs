@@ -17,6 +17,7 @@ pub enum Code {
     PermissionDenied = 7,
     ResourceExhausted = 8,
     FailedPrecondition = 9,
+    Aborted = 10,
     OutOfRange = 11,
     Unimplemented = 12,
     Internal = 13,
@@ -155,8 +156,8 @@ errors! {
     Unread: Unavailable, "the client does not read its responses, and the memory limit or the disk of this member needs their room";
     /// Shed under overload, or refused by a client's limit. The code is the one that etcd's clients know for this text.
     Throttled: ResourceExhausted, "etcdserver: too many requests";
-    /// Uses `Canceled`, because clients do not retry after that code.
-    Terminated: Canceled, "an admin ended this call";
+    /// Not `Canceled`: after that code, etcd's Go client repeats any unary call, even a write.
+    Terminated: Aborted, "an admin ended this call";
 }
 
 impl ClientError {
