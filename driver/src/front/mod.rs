@@ -60,7 +60,7 @@ async fn run_in_time_slices<R: Runtime, T: Send + 'static>(
 impl<R: Runtime> Node<R> {
     /// Fails on a learner, which serves only serializable reads and a few calls about its own state.
     pub(crate) fn require_non_learner(&self) -> Result<(), ClientError> {
-        if self.latest().raft_status.is_learner { Err(ClientError::NotSupportedForLearner) } else { Ok(()) }
+        if self.is_learner() { Err(ClientError::NotSupportedForLearner) } else { Ok(()) }
     }
 
     /// Fails on a learner, unless the feature gate `LearnerReads` is enabled.

@@ -51,6 +51,8 @@ pub struct Call(Arc<CallState>);
 pub struct CallGuard {
     call: Call,
     slot: usize,
+    /// Written under the lock of the session.
+    has_ended: AtomicBool,
 }
 
 struct CallState {
@@ -83,7 +85,7 @@ struct Counters {
 
 impl CallGuard {
     pub(crate) fn begin(
-        session: Arc<Session>,
+        session: &Arc<Session>,
         method: Method,
         now: Moment,
     ) -> Result<CallGuard, ClientError> {
@@ -111,7 +113,7 @@ impl CallGuard {
             None => state.running.push(entry),
         }
         drop(state);
-        let guard = CallGuard { call, slot };
+        let guard = CallGuard { call, slot, has_ended: AtomicBool::new(false) };
         if let Some(Err(limit)) = verdict {
             guard.call.exceed(limit)?;
         }
@@ -129,21 +131,26 @@ impl CallGuard {
     }
 
     pub fn is_terminated(&self) -> bool {
-        self.call.0.is_terminated.load(SeqCst)
+        self.call.0.is_terminated.load(SeqCst) && !self.has_ended.load(Relaxed)
     }
-}
 
-impl Drop for CallGuard {
-    fn drop(&mut self) {
+    /// Must precede the end of the response, or the client's next call could find this call still in flight.
+    pub fn end(&self) {
         let CallState { session, method, is_limited, counters, .. } = &*self.call.0;
         let mut state = lock(&session.state);
+        if self.has_ended.load(Relaxed) {
+            return;
+        }
+        self.has_ended.store(true, Relaxed);
         let entry = state.running.get_mut(self.slot).and_then(Option::take);
         state.free_slots.push(self.slot);
         let counted = entry.and_then(|(_, counted)| counted);
         self.call.count_since(&mut state, counted.as_deref(), &self.call.usage());
         drop(state);
-        let leaks =
-            || self.is_terminated() && session.load.config.bugs.has(SeededBug::EndedCallStaysInFlight);
+        let leaks = || {
+            self.call.0.is_terminated.load(Relaxed)
+                && session.load.config.bugs.has(SeededBug::EndedCallStaysInFlight)
+        };
         if *is_limited && !leaks() {
             lock(&session.client.limiter).calls_in_flight -= 1;
         }
@@ -153,6 +160,14 @@ impl Drop for CallGuard {
                     session.load.share(resource);
                 }
             }
+        }
+    }
+}
+
+impl Drop for CallGuard {
+    fn drop(&mut self) {
+        if !*self.has_ended.get_mut() {
+            self.end();
         }
     }
 }
@@ -181,7 +196,8 @@ impl Call {
     }
 
     fn count_bytes(&self, counter: &AtomicU64, bytes: u64) {
-        counter.fetch_add(bytes, Relaxed);
+        // One task at a time serves each direction, so no atomic addition is needed.
+        counter.store(counter.load(Relaxed) + bytes, Relaxed);
         if self.0.is_limited {
             lock(&self.0.session.client.limiter).unsettled_bytes += bytes;
         }
@@ -249,6 +265,7 @@ impl Call {
     }
 
     /// See [`Session::light_demand`].
+    #[inline]
     pub(crate) fn light_demand(&self, resource: Resource) -> Option<u64> {
         self.0.session.light_demand(resource)
     }
@@ -290,6 +307,10 @@ impl Call {
     }
 
     pub(super) fn terminate(&self) {
+        // A response that has begun can only be reset, and etcd's client repeats even a write after a reset.
+        if matches!(self.0.method.name, "Put" | "DeleteRange" | "Txn") && self.usage().bytes_out > 0 {
+            return self.0.session.terminated.open();
+        }
         self.0.is_terminated.store(true, SeqCst);
         self.0.on_terminate.wake();
     }

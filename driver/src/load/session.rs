@@ -10,6 +10,7 @@ use super::{
 use crate::{budget::lock, sync::latch::Latch};
 use detcd_proto::detcdpb::{Usage, source::Kind};
 use std::{
+    borrow::Cow,
     collections::VecDeque,
     net::SocketAddr,
     sync::{Arc, Mutex, OnceLock},
@@ -62,7 +63,11 @@ impl Connection {
     }
 
     /// `user` names the owner of a valid token.
-    pub(crate) fn session(&self, token: Option<&str>, user: impl FnOnce() -> Option<String>) -> Arc<Session> {
+    pub(crate) fn session(
+        &self,
+        token: Option<&str>,
+        user: impl FnOnce() -> Option<String>,
+    ) -> Cow<'_, Arc<Session>> {
         let without_token = || match (&self.certificate_name, self.address) {
             (Some(name), _) => self.open_session(Kind::Certificate, name.clone()),
             (None, Some(address)) => self.open_session(Kind::Address, address.ip().to_string().into()),
@@ -70,7 +75,7 @@ impl Connection {
         };
         token
             .and_then(|token| self.session_of_user(token, user))
-            .unwrap_or_else(|| self.without_token.get_or_init(without_token).clone())
+            .map_or_else(|| Cow::Borrowed(self.without_token.get_or_init(without_token)), Cow::Owned)
     }
 
     fn session_of_user(&self, token: &str, user: impl FnOnce() -> Option<String>) -> Option<Arc<Session>> {

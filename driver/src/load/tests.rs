@@ -33,7 +33,7 @@ fn connect(load: &Arc<Load>, host: u32) -> Connection {
 }
 
 fn begin(connection: &Connection, now: Moment) -> Result<CallGuard, ClientError> {
-    CallGuard::begin(connection.session(None, || None), Method::new("Put"), now)
+    CallGuard::begin(&connection.session(None, || None), Method::new("Put"), now)
 }
 
 fn put(connection: &Connection, key: &str) {

@@ -89,6 +89,10 @@ impl<R: Runtime> Node<R> {
         self.inner.latest_state.latest()
     }
 
+    pub fn is_learner(&self) -> bool {
+        self.inner.latest_state.is_learner()
+    }
+
     /// Prefetches the tree paths of keys that are about to be read.
     pub fn prefetch_keys<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         self.latest().view.keyspace.prefetch_keys(keys);

@@ -48,7 +48,7 @@ impl<R: Runtime> Node<R> {
         method: Method,
     ) -> Result<CallGuard, ClientError> {
         let session = connection.session(caller.token(), || self.with_caller(caller.clone()).user_name());
-        CallGuard::begin(session, method, self.inner.rt.now())
+        CallGuard::begin(&session, method, self.inner.rt.now())
     }
 
     /// Replaces the limits. Running calls and existing watchers go on.

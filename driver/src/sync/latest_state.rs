@@ -4,7 +4,10 @@ use detcd_core::StateUpdate;
 use std::{
     future::{Future, poll_fn},
     pin::pin,
-    sync::{Arc, Mutex, RwLock},
+    sync::{
+        Arc, Mutex, RwLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     task::{Poll, Waker},
 };
 
@@ -16,12 +19,19 @@ struct Inner {
     /// Tasks that wait for a condition, for example during start and stop.
     wakers: Mutex<Vec<Waker>>,
     leadership: CurrentLeadership,
+    /// A copy from `latest`. Every request checks it, and needs no lock for that.
+    is_learner: AtomicBool,
 }
 
 impl LatestState {
     pub fn new(first: Arc<StateUpdate>) -> LatestState {
         let leadership = CurrentLeadership::new(&first);
-        LatestState(Arc::new(Inner { leadership, latest: RwLock::new(first), wakers: Mutex::default() }))
+        LatestState(Arc::new(Inner {
+            leadership,
+            is_learner: first.raft_status.is_learner.into(),
+            latest: RwLock::new(first),
+            wakers: Mutex::default(),
+        }))
     }
 
     /// Replaces the latest update and returns the previous update. `notify` runs under the write lock, so no reader
@@ -33,6 +43,7 @@ impl LatestState {
     ) -> Arc<StateUpdate> {
         let previous = {
             let mut latest = self.0.latest.write().expect("nothing panics while it holds this lock");
+            self.0.is_learner.store(update.raft_status.is_learner, Relaxed);
             notify(&update);
             self.0.leadership.update(&latest, &update);
             std::mem::replace(&mut *latest, update)
@@ -43,6 +54,10 @@ impl LatestState {
             waker.wake();
         }
         previous
+    }
+
+    pub fn is_learner(&self) -> bool {
+        self.0.is_learner.load(Relaxed)
     }
 
     pub fn leadership(&self) -> Leadership {

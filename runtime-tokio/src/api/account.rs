@@ -3,44 +3,13 @@ use crate::protocol::expiring::Terminable;
 use detcd_core::ClientError;
 use detcd_driver::load::{Call, CallGuard};
 use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
     task::{Context, Poll},
     time::Instant,
 };
 
-pub struct Account {
-    call: Call,
-    /// `None` once the call has ended.
-    guard: Mutex<Option<CallGuard>>,
-}
-
-impl Account {
-    pub fn new(guard: CallGuard) -> Account {
-        Account { call: guard.call().clone(), guard: Mutex::new(Some(guard)) }
-    }
-
-    pub fn call(&self) -> &Call {
-        &self.call
-    }
-
-    /// Must precede the end of the response, or the client's next call could find this call still in flight.
-    pub fn end(&self) {
-        let guard = self.guard().take();
-        drop(guard);
-    }
-
-    pub fn is_terminated(&self) -> bool {
-        self.guard().as_ref().is_some_and(CallGuard::is_terminated)
-    }
-
-    fn guard(&self) -> MutexGuard<'_, Option<CallGuard>> {
-        self.guard.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Terminable for Account {
+impl Terminable for CallGuard {
     fn poll_terminated(&self, context: &mut Context<'_>) -> Poll<ClientError> {
-        self.guard().as_ref().map_or(Poll::Pending, |guard| guard.poll_terminated(context))
+        CallGuard::poll_terminated(self, context)
     }
 }
 

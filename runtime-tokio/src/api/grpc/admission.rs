@@ -40,7 +40,7 @@ pub fn check<'a>(
 ) -> Result<Option<&'a str>, ClientError> {
     let is_served =
         || LEARNER_CALLS.contains(&path) || node.config().learner_reads && LEARNER_READ_CALLS.contains(&path);
-    if node.latest().raft_status.is_learner && !is_served() {
+    if node.is_learner() && !is_served() {
         return Err(ClientError::NotSupportedForLearner);
     }
     let Some(version) = headers.get(CLIENT_API_VERSION) else { return Ok(None) };

@@ -4,7 +4,6 @@ use super::{
     slow_log::{self, LoggedCall},
 };
 use crate::{
-    api::account::Account,
     observe::{CallOutcome, ObservedCall},
     process::steps::CallSteps,
     protocol::{
@@ -179,7 +178,7 @@ impl CallMetrics {
         let method = self.methods.get(path)?.clone();
         method.counters(&self.families).calls_started.inc();
         let state = CallState {
-            account: account(method.accounted_as).map(Account::new),
+            account: account(method.accounted_as),
             call_metrics: self.clone(),
             method,
             started_at: Instant::now(),
@@ -294,7 +293,7 @@ impl MethodMetrics {
 pub struct CallTracker(Arc<CallState>);
 
 struct CallState {
-    account: Option<Account>,
+    account: Option<CallGuard>,
     call_metrics: Arc<CallMetrics>,
     method: Arc<MethodMetrics>,
     started_at: Instant,
@@ -313,7 +312,7 @@ impl CallState {
         if self.has_ended.set(()).is_err() {
             return;
         }
-        self.account.iter().for_each(Account::end);
+        self.account.iter().for_each(CallGuard::end);
         let counters = self.counters();
         if let Some(handled) =
             usize::try_from(code as i32).ok().and_then(|code| counters.calls_handled.get(code))
@@ -363,7 +362,7 @@ impl Drop for CallState {
 
 impl CallTracker {
     pub fn account(&self) -> Option<&Call> {
-        self.0.account.as_ref().map(Account::call)
+        self.0.account.as_ref().map(CallGuard::call)
     }
 
     /// Ready when an admin has ended this call.
@@ -529,7 +528,7 @@ impl hyper::body::Body for CountedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = &mut *self;
-        let frame = match this.call.0.account.as_ref().is_some_and(Account::is_terminated) {
+        let frame = match this.call.0.account.as_ref().is_some_and(CallGuard::is_terminated) {
             true => Some(ready!(this.terminate())),
             false => ready!(Pin::new(&mut this.body).poll_frame(context)),
         };

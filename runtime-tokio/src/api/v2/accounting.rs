@@ -1,14 +1,11 @@
 //! Runs a v2 request as a call of its client, so that it is listed, limited and ended like a gRPC call.
 use super::{Api, Session};
-use crate::{
-    api::account::Account,
-    protocol::expiring::{Terminable as _, expire_on_termination},
-};
+use crate::protocol::expiring::expire_on_termination;
 use bytes::Bytes;
 use detcd_core::ClientError;
 use detcd_driver::{
     Caller,
-    load::{Call, Connection, Method},
+    load::{Call, CallGuard, Connection, Method},
 };
 use http::Response;
 use hyper::body::{Frame, SizeHint};
@@ -30,7 +27,7 @@ impl Api {
         handler: impl FnOnce(Session, Call) -> F,
     ) -> Result<Response<Body>, ClientError> {
         let guard = self.node.begin_call(connection, &caller, Method::new(method))?;
-        let account = Arc::new(Account::new(guard));
+        let account = Arc::new(guard);
         let session = self.node.with_caller(caller.with_call(account.call().clone()));
         let response = tokio::select! {
             biased;
@@ -44,7 +41,7 @@ impl Api {
 
 struct AccountedBody {
     body: Body,
-    account: Arc<Account>,
+    account: Arc<CallGuard>,
 }
 
 impl hyper::body::Body for AccountedBody {
