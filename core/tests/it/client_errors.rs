@@ -22,7 +22,11 @@ fn error_codes_and_messages_match_etcd() {
     for error in ClientError::FIXED {
         assert_eq!(error.message(), error.text());
         let is_etcd_error = ["etcdserver: ", "auth: "].iter().any(|prefix| error.text().starts_with(prefix));
-        if is_etcd_error {
+        if *error == ClientError::Throttled {
+            // etcd's server sends this text with `Unknown`, but its clients define the error with this code.
+            assert_eq!(error.text(), ClientError::TooManyRequests.text());
+            assert_eq!(format!("{:?}", error.code()), "ResourceExhausted");
+        } else if is_etcd_error {
             assert_eq!(
                 codes_by_message.remove(error.text()),
                 Some(&*format!("{:?}", error.code())),

@@ -123,6 +123,9 @@ pub struct Plan {
     /// None: the defaults of the transport.
     #[serde(default)]
     pub links: Option<links::TightLinks>,
+    /// Members account and queue requests by client, as they do behind a real transport.
+    #[serde(default)]
+    pub accounts_calls: bool,
 }
 
 impl Plan {

@@ -49,7 +49,7 @@ const fn setting(name: &'static str, relax: fn(&mut Plan)) -> Setting {
     Setting { name, relax }
 }
 
-pub const SETTINGS: [Setting; 33] = [
+pub const SETTINGS: [Setting; 34] = [
     setting("slow or lossy links", |plan| plan.weather = Weather::FINE),
     setting("slow disks", |plan| plan.disk = Knobs::default()),
     setting("clocks that differ", |plan| plan.clocks.fill(Clock::TRUE)),
@@ -80,6 +80,7 @@ pub const SETTINGS: [Setting; 33] = [
     setting("a comparison with Raft's specification", |plan| plan.checks_raft_spec = false),
     setting("a client that tries requests without the right", |plan| plan.has_intruder = false),
     setting("a check for leaks", |plan| plan.checks_leaks = false),
+    setting("accounting and fair queues", |plan| plan.accounts_calls = false),
     setting("a crowd of writers", |plan| plan.crowd = None),
     setting("an archive", |plan| plan.archive = None),
     setting("a store that is slow or fails", |plan| {

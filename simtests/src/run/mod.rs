@@ -200,6 +200,7 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
     let initial_data = InitialData::of(plan.origin, &cluster.settings().founders(), &cluster.config(0));
     // A member that has not caught up yet would show less than there was at the beginning.
     cluster.serves_when_ready = initial_data.is_some();
+    cluster.connections = plan.accounts_calls.then(Default::default);
     let harness = Harness::new(plan, cluster, initial_data.as_ref(), options.record);
     let recorder = options.record.then(|| RunRecorder::begin(&harness));
     handle.enter(|world| {

@@ -1,5 +1,6 @@
 //! The members of one run, with the driver and core that ship, and what the harness does to their machines.
 use super::{
+    connections::Connections,
     membership_log::{ListedMember, MembershipLog},
     shared::Shared,
     wal::{self, FOLDER},
@@ -37,7 +38,9 @@ pub struct Cluster {
     machines: Shared<Vec<Machine>>,
     membership_log: MembershipLog,
     /// Clients use root's certificate, unless they log in.
-    root: Caller,
+    pub(super) root: Caller,
+    /// None if requests bypass the accounting.
+    pub(crate) connections: Option<Connections>,
     /// Members serve no calls before they have published themselves through the log, as in etcd.
     pub serves_when_ready: bool,
 }
@@ -71,6 +74,7 @@ impl Cluster {
             membership_log,
             root: Caller::default().with_common_name(ROOT),
             serves_when_ready: false,
+            connections: None,
         };
         let booting = cluster.clone();
         handle.enter(|world| {
@@ -301,6 +305,7 @@ impl Cluster {
     /// Ends the run; see [`WorldHandle::end`].
     pub async fn end(&self) {
         self.nodes.clear();
+        self.connections.iter().for_each(|connections| connections.lock().clear());
         self.handle.end().await;
     }
 }

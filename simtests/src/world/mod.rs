@@ -2,6 +2,7 @@
 pub(crate) mod archive;
 pub mod client;
 pub mod cluster;
+mod connections;
 pub(crate) mod flag;
 pub(crate) mod membership;
 pub mod membership_log;

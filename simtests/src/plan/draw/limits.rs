@@ -93,6 +93,13 @@ pub const OF_VERSION_13: &[Drawn] = &[
     ("watch_unit_bytes", 16, 64),
 ];
 
+pub const OF_VERSION_14: &[Drawn] = &[
+    ("load_tick_ms", 100, 200),
+    ("load_flows", 16, 32),
+    ("overload_us", 200, 400),
+    ("write_window_us", 50, 100),
+];
+
 pub fn draw_basic(plan: &mut Plan) {
     draw_in_order(plan, PACING, &[0, 1, 3]);
 }

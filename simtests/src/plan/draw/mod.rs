@@ -126,6 +126,8 @@ const STEPS: &[Step] = &[
     step(13, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_13)),
     step(13, Every, |plan, _| burst::drop_some(plan)),
     step(13, Every, |plan, _| size::thin_checkpoints(plan)),
+    step(14, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_14)),
+    step(14, Every, |plan, _| plan.accounts_calls = true),
 ];
 
 /// The plan of a seed in this version of a profile.

@@ -63,6 +63,7 @@ pub fn draw(seed: u64, profile: Profile) -> Plan {
         heavy: None,
         epilogue: None,
         links: None,
+        accounts_calls: false,
     }
 }
 

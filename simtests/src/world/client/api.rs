@@ -1,4 +1,5 @@
 //! Calls a member's API with etcd's messages, and turns the responses into outcomes of the history.
+use super::events::Call;
 use detcd_core::ClientError;
 use detcd_driver::Node;
 use detcd_jepsen_like::history::{
@@ -6,6 +7,19 @@ use detcd_jepsen_like::history::{
 };
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_sim::Sim;
+
+pub fn method(call: &Call) -> &'static str {
+    let Call::Request(request) = call else { return "LeaseKeepAlive" };
+    match **request {
+        Request::Range(_) => "Range",
+        Request::Put(_) => "Put",
+        Request::Delete(_) => "DeleteRange",
+        Request::Txn(_) => "Txn",
+        Request::Compact { .. } => "Compact",
+        Request::LeaseGrant { .. } => "LeaseGrant",
+        Request::LeaseRevoke { .. } => "LeaseRevoke",
+    }
+}
 
 pub async fn serve(node: &Node<Sim>, request: &Request) -> Outcome {
     let response: Result<Response, ClientError> = match request {

@@ -62,8 +62,11 @@ impl Client {
     pub(super) async fn ask_auth(&mut self, call: AuthCall) -> Option<AuthResult> {
         let (cluster, observers) = (self.cluster.clone(), self.observers.clone());
         let (member, user) = (self.member, self.user.clone());
+        let caller = match call {
+            AuthCall::Login { .. } => Some(Caller::default()),
+            AuthCall::Change(_) | AuthCall::Probe(_) => user.as_ref().map(User::caller),
+        };
         let serve = async move |node: Node<Sim>| {
-            let node = user.as_ref().map_or_else(|| node.clone(), |user| node.with_caller(user.caller()));
             let (arrived_ns, from) = (cluster.handle().now(), node.latest().raft_status.applied);
             let result = match call.clone() {
                 AuthCall::Change(command) => {
@@ -73,10 +76,7 @@ impl Client {
                 }
                 AuthCall::Login { name, password } => {
                     let request = pb::AuthenticateRequest { name, password };
-                    node.with_caller(Caller::default())
-                        .authenticate(request)
-                        .await
-                        .map(|login| Some(login.token))
+                    node.authenticate(request).await.map(|login| Some(login.token))
                 }
                 // Without authentication, a probe could change the members.
                 AuthCall::Probe(_) if !node.latest().view.auth.is_enabled() => {
@@ -90,7 +90,7 @@ impl Client {
             observers.report(ClientEvent::AuthAnswering(&answer), &cluster);
             result
         };
-        self.ask(serve).await
+        self.ask_as(caller, serve).await
     }
 }
 

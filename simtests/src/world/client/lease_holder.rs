@@ -73,7 +73,11 @@ impl LeaseHolder {
     /// Uses one stream until it ends or its member dies.
     async fn stream(&mut self) {
         let (handle, member) = (self.client.cluster.handle().clone(), self.client.member);
-        let Some((node, life)) = self.client.cluster.node(member) else { return };
+        let Some((node, life, guard)) =
+            self.client.cluster.begin_call(self.client.number, member, None, "LeaseKeepAlive")
+        else {
+            return;
+        };
         let (requests, replies) = node.keep_alive_stream();
         drop(node);
         self.client.note(format_args!("> m{} keep-alive stream", member + 1));
@@ -85,6 +89,7 @@ impl LeaseHolder {
             "keep-alive",
             closer.closed().run(async move {
                 received.await;
+                drop(guard);
                 ended.send(());
             }),
         );

@@ -155,10 +155,12 @@ impl LockClient {
         let lost = self.client.rng.permille(self.client.client_settings.loss_permille);
         handle.sleep(there).await;
         let member = self.client.member;
-        let (node, life) = self.client.cluster.node(member).filter(|_| !lost)?;
+        let (node, life, guard) =
+            self.client.cluster.begin_call(self.client.number, member, None, "Lock").filter(|_| !lost)?;
         let (done, mut answer) = oneshot();
         let cluster = self.client.cluster.clone();
         handle.spawn_on(member, "request", async move {
+            let _guard = guard;
             if let Some(outcome) = unless(call(node), cluster.handle().sleep_until(deadline)).await {
                 respond(&cluster, (member, life), back, done, outcome);
             }

@@ -12,6 +12,7 @@ pub mod lease_keeper;
 pub mod lock_client;
 pub mod probe;
 pub mod restricted_user;
+mod serving;
 pub mod status_poller;
 mod texts;
 pub mod watcher;
@@ -22,17 +23,18 @@ pub(crate) use texts::{Short, ShortOutcome};
 use self::{
     auth_call::User,
     closing::Closer,
-    events::{Answer, Call, ClientEvent, ClientObservers},
+    events::{Call, ClientEvent, ClientObservers},
+    serving::{respond, serve},
 };
 use super::{
     cluster::Cluster,
     workload::{Step, Workload},
 };
 use crate::plan::clients::ClientSettings;
-use detcd_driver::Node;
+use detcd_driver::{Caller, Node};
 use detcd_jepsen_like::history::{ClientError, Outcome, PutRequest, Request};
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_sim::{Concern, Event, Rng, Sender, Sim, Slot, World, WorldEvent, oneshot};
+use detcd_runtime_sim::{Concern, Event, Rng, Sim, Slot, World, oneshot};
 use std::sync::Arc;
 
 /// The least time that [`Client::ask`] waits: a login takes longer than the timeout of most clients.
@@ -245,7 +247,10 @@ impl Client {
             return gave_up();
         }
         handle.sleep(there).await;
-        let Some((node, life)) = self.cluster.node(self.member) else {
+        let caller = self.user.as_ref().map(User::caller);
+        let Some((node, life, guard)) =
+            self.cluster.begin_call(self.number, self.member, caller, api::method(&call))
+        else {
             return Outcome::Unknown("the connection broke".into());
         };
         let (done, mut answer) = oneshot();
@@ -253,6 +258,7 @@ impl Client {
         let (cluster, observers) = (self.cluster.clone(), self.observers.clone());
         let served = async move {
             let outcome = serve(&cluster, &observers, (member, life), node, user, &call).await;
+            drop(guard);
             if !answer_lost {
                 respond(&cluster, (member, life), back, done, outcome);
             }
@@ -287,15 +293,28 @@ impl Client {
     where
         F: Future<Output = T> + Send + 'static,
     {
+        self.ask_as(None, call).await
+    }
+
+    /// Without a caller, the call is root's.
+    async fn ask_as<T: Send + 'static, F>(
+        &mut self,
+        caller: Option<Caller>,
+        call: impl FnOnce(Node<Sim>) -> F,
+    ) -> Option<T>
+    where
+        F: Future<Output = T> + Send + 'static,
+    {
         let handle = self.cluster.handle().clone();
         let deadline = handle.now() + self.client_settings.timeout_ns.max(ASK_TIMEOUT_NS_MIN);
         let (there, back) = self.link_delays();
         handle.sleep(there).await;
-        let (node, life) = self.cluster.node(self.member)?;
+        let (node, life, guard) = self.cluster.begin_call(self.number, self.member, caller, "Other")?;
         let (done, mut answer) = oneshot();
         let (member, cluster, called) = (self.member, self.cluster.clone(), call(node));
         let started = handle.spawn_on(member, "request", async move {
             let result = called.await;
+            drop(guard);
             respond(&cluster, (member, life), back, done, result);
         });
         if !started {
@@ -334,66 +353,4 @@ impl Client {
             .handle()
             .enter(|world| world.record(&Event::Client { client: self.number as usize, line: &text }));
     }
-}
-
-/// Carries out a call in a task of the member, and reports its answer.
-async fn serve(
-    cluster: &Cluster,
-    observers: &ClientObservers,
-    (member, life): (Slot, u64),
-    node: Node<Sim>,
-    user: Option<User>,
-    call: &Call,
-) -> Outcome {
-    let (arrived_ns, led) = (cluster.handle().now(), leading(&node));
-    let before = user.is_some().then(|| node.latest());
-    let node = match &user {
-        Some(user) => node.with_caller(user.caller()),
-        None => node,
-    };
-    let (outcome, write) = match call {
-        Call::Request(request) => (api::serve(&node, request).await, request.can_write()),
-        Call::KeepAlive(lease) => (api::renew(&node, *lease).await, false),
-    };
-    let (state, is_ok) = (node.latest(), matches!(outcome, Outcome::Ok(_)));
-    let led_write = write && is_ok && led.is_some() && led == leading(&node);
-    drop(node);
-    let user = user.as_ref().zip(before.as_deref());
-    let answer = Answer { member, life, call, arrived_ns, outcome: &outcome, state: &state, led_write, user };
-    observers.report(ClientEvent::Answering(&answer), cluster);
-    if is_ok {
-        // Invariants and triggered faults observe the world.
-        cluster.handle().enter(|world| {
-            match *call {
-                Call::Request(ref request) if matches!(**request, Request::Compact { .. }) => {
-                    world.observe(&WorldEvent::Compacted { member });
-                }
-                Call::KeepAlive(lease) => world.observe(&WorldEvent::Renewed { member, lease }),
-                Call::Request(_) => {}
-            }
-            world.observe(&WorldEvent::Answering { member, write, applied: state.raft_status.applied });
-        });
-    }
-    outcome
-}
-
-/// Delivers a response after `delay_ns`, unless this life of the member has ended.
-fn respond<T: Send + 'static>(
-    cluster: &Cluster,
-    (member, life): (Slot, u64),
-    delay_ns: u64,
-    to: Sender<T>,
-    response: T,
-) {
-    cluster.handle().enter(|world| {
-        if world.is_up(member) && world.life_of(member) == life {
-            world.after(delay_ns, move |_| Sender::send(to, response));
-        }
-    });
-}
-
-/// The term in which the member leads, if it does.
-fn leading(node: &Node<Sim>) -> Option<u64> {
-    let raft_status = node.latest().raft_status;
-    (raft_status.leader == Some(node.config().me.id)).then_some(raft_status.term)
 }

@@ -57,7 +57,10 @@ impl Watcher {
     /// Reads one stream until it breaks or the client leaves it.
     async fn stream(&mut self, member: Slot, stopped: &impl Fn() -> bool, crowded: &Flag) {
         let handle = self.cluster.handle().clone();
-        let Some((node, life)) = self.cluster.node(member) else { return };
+        let Some((node, life, guard)) = self.cluster.begin_call(self.number as u32, member, None, "Watch")
+        else {
+            return;
+        };
         let Ok((requests, mut replies)) = node.watch(false) else { return };
         if node.latest().raft_status.is_learner {
             handle.enter(|world| world.count("seen: a learner serves a watch"));
@@ -119,7 +122,7 @@ impl Watcher {
             member,
             "watch",
             reads_until.run(async move {
-                let _kept_requests = kept_requests;
+                let _kept = (kept_requests, guard);
                 let (mut last_arrival, mut taken) = (0, 0);
                 while let Ok(reply) = replies.next().await {
                     taken += 1;

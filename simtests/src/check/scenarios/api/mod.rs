@@ -10,6 +10,7 @@ mod forwarding;
 mod health;
 mod jobs;
 mod leases;
+mod load;
 mod metrics;
 mod mirror;
 mod placement;
@@ -34,6 +35,10 @@ pub const SCENARIOS: &[Scenario] = &[
     health::SCENARIO,
     jobs::SCENARIO,
     leases::SCENARIO,
+    load::limits::SCENARIO,
+    load::overload::SCENARIO,
+    load::reads::SCENARIO,
+    load::writes::SCENARIO,
     metrics::SCENARIO,
     placement::SCENARIO,
     refusals::SCENARIO,
