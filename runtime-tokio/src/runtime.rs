@@ -78,7 +78,7 @@ impl Runtime for Tokio {
     }
 
     fn spare_cpus(&self) -> usize {
-        Reactors::count_for_this_machine()
+        std::thread::available_parallelism().map_or(0, |cpus| cpus.get() / 4)
     }
 
     fn wall_nanos(&self) -> u64 {

@@ -223,6 +223,6 @@ fn the_window_keeps_latency_low_on_a_fast_link_and_throughput_high_on_a_slow_lin
             }
             writes += batch;
         }
-        assert!(writes * Span::secs(1).0 / now.0 > 15_000, "{writes} writes until {now:?}");
+        assert!(writes * Span::secs(1).0 / now.0 > 12_000, "{writes} writes until {now:?}");
     }
 }

@@ -8,6 +8,8 @@ use detcd_core::{Moment, Span};
 /// A probe lasts this many round trips, and other rounds two.
 const PROBE_ROUND_TRIPS: u64 = 6;
 const ROUNDS_BETWEEN_PROBES: u32 = 64;
+/// The part of a round trip that is taken to be CPU time, which other writes cannot overlap.
+const PROCESSING_TIME: Span = Span::millis(1);
 
 pub struct WriteWindow {
     /// The window during a probe.
@@ -66,16 +68,19 @@ impl WriteWindow {
         let (mean, was_full) = (Span(round.latency_sum / round.writes), round.was_full);
         self.round = Round { started_at: now, ..Round::default() };
         if is_probe {
+            // The first probe runs while the old backlog still drains, and measures too much.
+            let is_first = self.base_latency == Span::ZERO;
+            self.rounds_until_probe = if is_first { 2 } else { ROUNDS_BETWEEN_PROBES };
             // One stall during the probe must not open the window for all the following rounds.
-            (self.base_latency, self.rounds_until_probe) =
-                (mean.min(latency_min.times(2)), ROUNDS_BETWEEN_PROBES);
+            self.base_latency = mean.min(latency_min.times(2));
         } else {
             self.rounds_until_probe -= 1;
-            let has_headroom = mean.times(4) < self.base_latency.times(5);
+            self.base_latency = self.base_latency.min(mean);
+            let has_headroom = mean.times(8) < self.base_latency.times(9);
             self.size = if has_headroom && was_full { size + size / 4 } else { size - size / 4 };
         }
         // Behind a slow disk, any overlap of writes doubles their latency. Work for half a round trip is always admitted.
-        let half_round_trip = self.base_latency.0 / Span::micros(2).0;
+        let half_round_trip = self.base_latency.0.saturating_sub(PROCESSING_TIME.0) / Span::micros(2).0;
         self.size = self.size.max(half_round_trip).max(self.size_min);
         true
     }

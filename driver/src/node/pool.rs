@@ -15,7 +15,10 @@ use detcd_core::{ClientError, Limits, SeededBug, Span};
 use std::{
     future::{Future, poll_fn},
     pin::{Pin, pin},
-    sync::{Arc, Mutex, atomic::AtomicUsize},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
     task::{Context, Poll, ready},
 };
 
@@ -26,6 +29,8 @@ pub struct WorkerPool {
     /// While reads are shared, each slice of a heavy client's job takes a turn. Slices cost about the same, so this shares
     /// the cost, and leaves the other CPUs to light clients.
     slice_turns: FairQueue,
+    /// Without a spare CPU: the microseconds of shared slices since their last pause.
+    work_since_pause: Option<AtomicU64>,
     password_slots: FairQueue,
     /// How many more reads must check that values are in the page cache. Reset after each cache miss.
     pub page_cache_checks_left: AtomicUsize,
@@ -35,11 +40,12 @@ impl WorkerPool {
     pub fn new(limits: &Limits, spare_cpus: usize) -> WorkerPool {
         let [long_job_slots, brief_job_slots, password_slots] =
             [limits.pool_jobs as u64; 3].map(FairQueue::new);
-        let slice_turns = FairQueue::new(spare_cpus as u64);
+        let slice_turns = FairQueue::new(spare_cpus.max(1) as u64);
         WorkerPool {
             long_job_slots,
             brief_job_slots,
             slice_turns,
+            work_since_pause: (spare_cpus == 0).then(AtomicU64::default),
             password_slots,
             page_cache_checks_left: AtomicUsize::new(0),
         }
@@ -141,10 +147,27 @@ impl<R: Runtime> Node<R> {
         if let Some(turn) = turn {
             ready!(turn.poll(cx));
         }
-        let (_turn, started_at) = (turn.take(), self.inner.rt.now());
+        let (turn, started_at) = (turn.take(), self.inner.rt.now());
         let output = job.poll(cx);
-        self.charge(((self.inner.rt.now() - started_at).0 / Span::micros(1).0).max(cost::SLICE_MIN));
+        let micros = ((self.inner.rt.now() - started_at).0 / Span::micros(1).0).max(cost::SLICE_MIN);
+        self.charge(micros);
+        turn.into_iter().for_each(|turn| self.end_turn(turn, micros));
         output
+    }
+
+    /// Without a spare CPU, shared reads pause. The kernel lets even a low-priority thread, and the client that receives its
+    /// output, keep a CPU for milliseconds.
+    fn end_turn(&self, turn: Claim, micros: u64) {
+        let Some(work) = &self.inner.pool.work_since_pause else { return };
+        let slice = self.config().limits.job_slice_us as u64;
+        if work.fetch_add(micros, Relaxed) + micros >= slice {
+            work.store(0, Relaxed);
+            let rt = self.inner.rt.clone();
+            self.inner.rt.spawn_worker("read-pause", async move {
+                rt.sleep_until(rt.now() + Span::micros(2 * slice)).await;
+                drop(turn);
+            });
+        }
     }
 
     /// Waits for a turn to run bcrypt, so that one client's logins do not delay all others.

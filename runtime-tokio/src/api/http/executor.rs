@@ -10,9 +10,16 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use std::{
     future::poll_fn,
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, atomic::Ordering},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll, Waker},
 };
+
+/// A connection with this many calls is served in time slices. Small reads enter no fair queue, but thousands of them
+/// would stall the reactor.
+const SLICED_CALLS_MIN: usize = 64;
 
 /// The hyper executor for one connection's streams.
 #[derive(Clone, Default)]
@@ -61,6 +68,7 @@ impl ShortCalls {
         let (connection_waker, mut slices, client) =
             (FlagWaker::woken(), TimeSlices::default(), self.client.clone());
         let (waker, mut connection) = (Waker::from(connection_waker.clone()), pin!(connection));
+        let is_crowded = AtomicBool::new(false);
         let mut poll = |context: &mut Context<'_>| {
             self.poll_calls(context);
             if connection_waker.is_woken.swap(false, Ordering::AcqRel) {
@@ -69,6 +77,8 @@ impl ShortCalls {
                 }
                 (self.before_batch)();
                 self.calls.extend(self.executor.lock().calls.drain(..));
+                is_crowded
+                    .store(self.calls.len() >= SLICED_CALLS_MIN || time_slice::is_over(), Ordering::Relaxed);
                 self.poll_calls(context);
             }
             // Yield to other tasks before writing the responses, so that a busy client cannot monopolize the reactor.
@@ -78,7 +88,9 @@ impl ShortCalls {
             }
             Poll::Pending
         };
-        let should_yield = || client.as_ref().is_some_and(|client| client.should_yield());
+        let should_yield = || {
+            is_crowded.load(Ordering::Relaxed) || client.as_ref().is_some_and(|client| client.should_yield())
+        };
         poll_fn(|context| slices.poll(should_yield(), context, &mut poll)).await
     }
 
