@@ -1,10 +1,10 @@
 //! Flows: usage by client, connection, method and prefix, in a table that keeps only the heavy hitters apart.
 use super::prefix::Prefix;
+use core::net::SocketAddr;
 use detcd_proto::detcdpb::{self as pb, Usage, source::Kind};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
     sync::Arc,
 };
 

@@ -8,11 +8,11 @@ use super::{
     registry::{Client, Load},
 };
 use crate::{budget::lock, sync::latch::Latch};
+use core::net::SocketAddr;
 use detcd_proto::detcdpb::{Usage, source::Kind};
 use std::{
     borrow::Cow,
     collections::VecDeque,
-    net::SocketAddr,
     sync::{Arc, Mutex, OnceLock},
 };
 

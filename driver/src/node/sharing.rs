@@ -8,8 +8,9 @@ use crate::{
     },
     node::admission::CALL_OVERHEAD_BYTES,
 };
+use core::net::SocketAddr;
 use detcd_core::{ClientError, Moment, SeededBug, Span};
-use std::{future::poll_fn, net::SocketAddr, sync::Arc};
+use std::{future::poll_fn, sync::Arc};
 
 /// Clients of other members count as light while this member proposes this many times as much.
 const REMOTE_LIGHT_RATIO: u64 = 8;
