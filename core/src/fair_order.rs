@@ -9,28 +9,23 @@ pub struct ShareKey {
     pub connection: u64,
 }
 
-/// An item's place among the items of its connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
-    /// False for an item that goes first.
-    pub is_ordinary: bool,
-    pub id: u64,
-}
+/// The items of one connection are served by ascending ID.
+pub type ItemId = u64;
 
 #[derive(Debug, Default)]
-pub struct FairOrder(Lanes<Lanes<BTreeMap<Place, u64>>>);
+pub struct FairOrder(Lanes<Lanes<BTreeMap<ItemId, u64>>>);
 
 impl FairOrder {
-    pub fn push(&mut self, key: ShareKey, place: Place, cost: u64) {
-        self.0.edit(key.client, |client| client.edit(key.connection, |items| items.insert(place, cost)));
+    pub fn push(&mut self, key: ShareKey, id: ItemId, cost: u64) {
+        self.0.edit(key.client, |client| client.edit(key.connection, |items| items.insert(id, cost)));
     }
 
-    pub fn remove(&mut self, key: ShareKey, place: Place) {
-        self.0.edit(key.client, |client| client.edit(key.connection, |items| items.remove(&place)));
+    pub fn remove(&mut self, key: ShareKey, id: ItemId) {
+        self.0.edit(key.client, |client| client.edit(key.connection, |items| items.remove(&id)));
     }
 
-    pub fn pop(&mut self) -> Option<Place> {
-        self.0.serve(|client| client.serve(BTreeMap::pop_first)).map(|(place, _)| place)
+    pub fn pop(&mut self) -> Option<ItemId> {
+        self.0.serve(|client| client.serve(BTreeMap::pop_first)).map(|(id, _)| id)
     }
 
     /// The key of the item that [`FairOrder::pop`] would return.
@@ -49,7 +44,7 @@ trait Backlog: Default {
     fn next_cost(&self) -> Option<u64>;
 }
 
-impl Backlog for BTreeMap<Place, u64> {
+impl Backlog for BTreeMap<ItemId, u64> {
     fn next_cost(&self) -> Option<u64> {
         self.values().next().copied()
     }

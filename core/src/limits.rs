@@ -202,7 +202,7 @@ limits! {
     /// Writes or heavy reads in flight are an overload from this cost on: about 450 small puts, or 7 large lists.
     overload_us: 10_000, at least 200;
     /// The smallest write window. A light client with no more demand than this never waits for the window.
-    write_window_us: 350, at least 50;
+    write_window_us: 550, at least 50;
 }
 
 /// Describes one field of [`Limits`], for code that iterates over all limits.

@@ -77,8 +77,8 @@ impl Runtime for Tokio {
         self.0.clock.now()
     }
 
-    fn spare_cpus(&self) -> usize {
-        std::thread::available_parallelism().map_or(0, |cpus| cpus.get() / 4)
+    fn cpus(&self) -> usize {
+        std::thread::available_parallelism().map_or(1, |cpus| cpus.get())
     }
 
     fn wall_nanos(&self) -> u64 {

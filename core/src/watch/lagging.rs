@@ -1,11 +1,11 @@
 //! Chooses the stream that gets the next catch-up batch. Clients get equal shares of the work, and so do the connections
 //! of a client. The streams of a connection are served round robin.
 use super::{interface::StreamId, stream::next_round_robin};
-use crate::fair_order::{FairOrder, Place, ShareKey};
+use crate::fair_order::{FairOrder, ItemId, ShareKey};
 use alloc::collections::{BTreeMap, BTreeSet};
 
 /// A connection has a single item in the order, which stays there while any of its streams lags.
-const NEXT_BATCH: Place = Place { is_ordinary: true, id: 0 };
+const NEXT_BATCH: ItemId = 0;
 
 /// Streams that have lagging watchers and can accept a reply.
 #[derive(Debug, Default)]

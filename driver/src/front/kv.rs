@@ -3,9 +3,9 @@
 //! Writes are validated, checked against the quota, and proposed. Serializable reads use this member's latest state.
 //! Linearizable reads first wait for a ReadIndex round, unless this member is the only voter.
 use super::{expect_reply, reads::ReadPlacement};
-use crate::{Node, RequestStep, Runtime};
+use crate::{Node, RequestStep, Runtime, node::sharing::end_turn};
 use detcd_core::{
-    ClientError, KeyRange, SeededBug, StateUpdate,
+    ClientError, KeyRange, Moment, SeededBug, StateUpdate,
     auth::Principal,
     command::check,
     query::{self, EncodedRange, RangePieces, RangeSink, cost},
@@ -85,19 +85,16 @@ impl<R: Runtime> Node<R> {
         let received_at = self.inner.rt.now();
         self.inner.rt.note_steps(&[(RequestStep::Receive, received_at)]);
         let outcome = self.read_range(&request, read_sliced).await;
-        self.inner
-            .meters
-            .range_requests
-            .for_outcome(outcome.is_ok())
-            .observe(self.inner.rt.now() - received_at);
-        outcome
+        let ended_at = outcome.as_ref().map_or_else(|_| self.inner.rt.now(), |(_, read_at)| *read_at);
+        self.inner.meters.range_requests.for_outcome(outcome.is_ok()).observe(ended_at - received_at);
+        outcome.map(|(response, _)| response)
     }
 
     async fn read_range<'a, A: RangeSink, F: Future<Output = Result<A, ClientError>>>(
         &'a self,
         request: &RangeRequest,
         read_sliced: impl FnOnce(&'a Node<R>, Keyspace, RangeRequest) -> F,
-    ) -> Result<A, ClientError> {
+    ) -> Result<(A, Moment), ClientError> {
         // Wait for admission before taking a view, so that a queued read does not pin an old view.
         let _admitted = self.admit_response(|| self.first_slice_bytes(request)).await?;
         let (principal, update) = self.state_for_read(request.serializable).await?;
@@ -126,7 +123,7 @@ impl<R: Runtime> Node<R> {
         self.inner.meters.range_duration.for_outcome(response.is_ok()).observe(read - started_at);
         let mut response = response?;
         response.set_header(header);
-        Ok(response)
+        Ok((response, read))
     }
 
     /// Estimates the bytes that a range buffers until its client reads. For a single-key get, skips the lookup while no
@@ -170,11 +167,11 @@ impl<R: Runtime> Node<R> {
         let cost = quota::put_cost(&request);
         self.check_quota(cost).await?;
         check::put(&request)?;
-        let _turn = self.wait_for_write_turn(cost, || 0).await?;
+        let turn = self.wait_for_write_turn(cost, || 0).await?;
         let _admitted = self.admit_write(&request, cost).await?;
         // Build the request in a separate statement, or the future would reserve space for the unused default fields.
         let request = InternalRaftRequest { put: Some(request), ..Default::default() };
-        expect_reply!(self.propose(request).await, Put)
+        expect_reply!(end_turn(turn, self.propose(request).await), Put)
     }
 
     pub async fn delete_range(
@@ -184,11 +181,11 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         check::delete_range(&request)?;
         self.note_key(&request.key);
-        let _turn = self.wait_for_write_turn(0, || self.keys_deleted_by(&request)).await?;
+        let turn = self.wait_for_write_turn(0, || self.keys_deleted_by(&request)).await?;
         let _reserved =
             self.reserve_memory(|keyspace, samples| cost::delete_memory(keyspace, &request, samples))?;
         let request = InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        expect_reply!(self.propose(request).await, DeleteRange)
+        expect_reply!(end_turn(turn, self.propose(request).await), DeleteRange)
     }
 
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
@@ -198,7 +195,7 @@ impl<R: Runtime> Node<R> {
         self.check_quota(cost).await?;
         check::txn(&request, self.config().max_txn_ops)?;
         let keys_deleted = if self.caller.call().is_some() { self.note_txn(&request) } else { 0 };
-        let _turn = if is_read_only { None } else { self.wait_for_write_turn(cost, || keys_deleted).await? };
+        let turn = if is_read_only { None } else { self.wait_for_write_turn(cost, || keys_deleted).await? };
         let _admitted = self.admit_write(&request, cost).await?;
         let _reserved =
             self.reserve_memory(|keyspace, samples| cost::txn_memory(keyspace, &request, samples))?;
@@ -213,7 +210,7 @@ impl<R: Runtime> Node<R> {
             return Box::pin(self.read_txn(request)).await;
         }
         let request = InternalRaftRequest { txn: Some(request), ..Default::default() };
-        expect_reply!(self.propose(request).await, Txn)
+        expect_reply!(end_turn(turn, self.propose(request).await), Txn)
     }
 
     /// Notes the keys of a transaction for the accounting, and returns how many keys it may delete.
@@ -278,8 +275,10 @@ impl<R: Runtime> Node<R> {
     /// Returns the caller's principal and this member's latest state. A linearizable read first waits for a ReadIndex
     /// round, unless this member is the only voter.
     async fn state_for_read(&self, serializable: bool) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
-        let is_current =
-            || !self.inner.stopping.is_open() && self.latest().can_skip_read_index(self.config().me.id);
+        let is_current = || {
+            !self.inner.stopping.is_open()
+                && self.inner.latest_state.inspect(|update| update.can_skip_read_index(self.config().me.id))
+        };
         let skips_read_index =
             self.config().bugs.has(SeededBug::LearnerReadsLocally) && self.latest().raft_status.is_learner;
         if !serializable && !is_current() && !skips_read_index {

@@ -1,7 +1,10 @@
 //! The Lease service. Grants and revocations go through the log. Only the leader tracks the remaining TTLs, so renewals
 //! and TimeToLive are forwarded to it.
 use super::expect_reply;
-use crate::{CallFailed, Net, Node, PeerCall, PeerResponse, Runtime, sync::leadership::Leadership};
+use crate::{
+    CallFailed, Net, Node, PeerCall, PeerResponse, Runtime, node::sharing::end_turn,
+    sync::leadership::Leadership,
+};
 use bytes::Bytes;
 use detcd_core::{ClientError, Input, Reply, Span, quota};
 use detcd_proto::{
@@ -19,10 +22,11 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         self.check_quota(quota::LEASE_GRANT_COST).await?;
         self.require_authenticated().await?;
-        let _turn = self.wait_for_write_turn(quota::LEASE_GRANT_COST, || 0).await?;
+        let turn = self.wait_for_write_turn(quota::LEASE_GRANT_COST, || 0).await?;
         let _admitted = self.admit_write(&request, quota::LEASE_GRANT_COST).await?;
         let request = InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
-        let response: LeaseGrantResponse = expect_reply!(self.propose(request).await, LeaseGrant)?;
+        let response: LeaseGrantResponse =
+            expect_reply!(end_turn(turn, self.propose(request).await), LeaseGrant)?;
         self.caller.call().iter().for_each(|call| call.own_lease(response.id));
         Ok(response)
     }
@@ -39,9 +43,9 @@ impl<R: Runtime> Node<R> {
             lease.keys().take(1).for_each(|key| self.note_key(key));
             lease.keys().len()
         };
-        let _turn = self.wait_for_write_turn(0, keys_deleted).await?;
+        let turn = self.wait_for_write_turn(0, keys_deleted).await?;
         let request = InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
-        expect_reply!(self.propose(request).await, LeaseRevoke)
+        expect_reply!(end_turn(turn, self.propose(request).await), LeaseRevoke)
     }
 
     /// Authorizes a renewal, and returns its response with the TTL unset. The header is taken before the renewal, so

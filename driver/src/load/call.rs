@@ -29,17 +29,24 @@ pub struct Method {
     is_exempt: bool,
     /// Heavy clients are held back for a light client that calls it.
     is_protected: bool,
+    /// False if it waits for other calls: waiters for a lock must not keep its holder from working.
+    counts_in_flight: bool,
 }
 
 impl Method {
     /// `name` is that of a gRPC method, without its service.
     pub fn new(name: &'static str) -> Method {
         let is_health = matches!(name, "Check" | "List" | "Status" | "Alarm" | "MemberList");
-        let frees_space = matches!(name, "Compact" | "LeaseRevoke" | "Defragment");
+        let frees_space = matches!(name, "Compact" | "LeaseRevoke" | "Unlock" | "Resign" | "Defragment");
         // An admin must get in. etcd's client gives up a refused watch stream for good; watchers have their own limit.
         let is_vital = matches!(name, "LeaseKeepAlive" | "Watch" | "Authenticate" | "Top" | "Terminate");
         let is_exempt = is_health || frees_space || is_vital;
-        Method { name, is_exempt, is_protected: !is_exempt }
+        Method {
+            name,
+            is_exempt,
+            is_protected: !is_exempt,
+            counts_in_flight: !matches!(name, "Lock" | "Campaign" | "Observe"),
+        }
     }
 }
 
@@ -73,6 +80,8 @@ struct CallState {
 
 #[derive(Default)]
 struct Counters {
+    /// The cost of a large write that is not applied yet.
+    applying: AtomicU64,
     cost: AtomicU64,
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
@@ -90,7 +99,7 @@ impl CallGuard {
         now: Moment,
     ) -> Result<CallGuard, ClientError> {
         let verdict = (!method.is_exempt && session.client.limits_calls.load(Relaxed))
-            .then(|| lock(&session.client.limiter).admit_call(now));
+            .then(|| lock(&session.client.limiter).admit_call(now, method.counts_in_flight));
         let mut state = lock(&session.state);
         state.last_call_id += 1;
         let call = Call(Arc::new(CallState {
@@ -151,7 +160,7 @@ impl CallGuard {
             self.call.0.is_terminated.load(Relaxed)
                 && session.load.config.bugs.has(SeededBug::EndedCallStaysInFlight)
         };
-        if *is_limited && !leaks() {
+        if *is_limited && method.counts_in_flight && !leaks() {
             lock(&session.client.limiter).calls_in_flight -= 1;
         }
         if method.is_protected && counters.refused.load(Relaxed) == 0 {
@@ -193,6 +202,9 @@ impl Call {
 
     pub fn count_sent(&self, bytes: u64) {
         self.count_bytes(&self.0.counters.bytes_out, bytes);
+        if self.is_heavy_read() {
+            self.0.session.load.unpaced_bytes.fetch_add(bytes, Relaxed);
+        }
     }
 
     fn count_bytes(&self, counter: &AtomicU64, bytes: u64) {
@@ -216,6 +228,17 @@ impl Call {
     /// Adds estimated microseconds of work.
     pub fn charge(&self, cost: u64) {
         self.0.counters.cost.fetch_add(cost, Relaxed);
+    }
+
+    /// A large write pays in advance. It pays again at each tick, or it would leave the report while it still runs.
+    pub(crate) fn set_applying(&self, cost: u64) {
+        self.0.counters.applying.store(cost, Relaxed);
+    }
+
+    pub(super) fn charge_tick(&self, usage: &Usage) {
+        self.charge(
+            cost::holding(usage.watchers, usage.unread_bytes) + self.0.counters.applying.load(Relaxed),
+        );
     }
 
     /// A call with several keys counts under their common prefix.

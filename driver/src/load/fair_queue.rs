@@ -1,11 +1,14 @@
 //! A semaphore whose waiters are served fairly by client and cost. With a single key it is FIFO.
 use crate::budget::lock;
-use detcd_core::fair_order::{FairOrder, Place, ShareKey};
+use detcd_core::fair_order::{FairOrder, ShareKey};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard},
     task::{Context, Poll, Waker},
 };
+
+/// The longest run of urgent claims that pass the queue.
+const OVERTAKES_MAX: u64 = 16;
 
 #[derive(Clone)]
 pub struct FairQueue(Arc<Mutex<QueueState>>);
@@ -23,6 +26,8 @@ struct QueueState {
     /// Claims that left the queue and were not polled since.
     decided: BTreeMap<u64, ClaimState>,
     last_id: u64,
+    /// Urgent claims that passed the queue, less the ordinary grants since.
+    overtakes: u64,
     ticks: u64,
     has_granted_in_tick: bool,
 }
@@ -37,7 +42,7 @@ struct Waiter {
 pub struct Bid {
     pub key: ShareKey,
     pub cost: u64,
-    /// Goes before the other claims of its connection, and is never shed.
+    /// Goes before all other claims, unless urgent claims already get every second grant.
     pub is_urgent: bool,
     /// From a light client: may use as much capacity again, and as many places in the queue again.
     pub is_light: bool,
@@ -46,10 +51,6 @@ pub struct Bid {
 impl Bid {
     pub fn one_slot(key: ShareKey) -> Bid {
         Bid { key, cost: 1, is_urgent: false, is_light: false }
-    }
-
-    fn place(&self, id: u64) -> Place {
-        Place { is_ordinary: !self.is_urgent, id }
     }
 }
 
@@ -73,7 +74,7 @@ impl FairQueue {
     }
 
     /// Takes capacity or joins the queue. Returns `None` if `waiting_max` claims are already queued.
-    pub fn claim(&self, bid: Bid, waiting_max: usize) -> Option<Claim> {
+    pub fn claim(&self, mut bid: Bid, waiting_max: usize) -> Option<Claim> {
         let mut queue = lock(&self.0);
         let allowance = 1 + u8::from(bid.is_light);
         let state = if queue.used < queue.capacity.saturating_mul(allowance.into()) {
@@ -81,7 +82,11 @@ impl FairQueue {
         } else if queue.waiters.len() < waiting_max.saturating_mul(allowance.into()) {
             queue.last_id += 1;
             let (id, since_tick) = (queue.last_id, queue.ticks);
-            queue.order.push(bid.key, bid.place(id), bid.cost);
+            bid.is_urgent &= queue.overtakes < OVERTAKES_MAX;
+            if bid.is_urgent {
+                (bid.key, queue.overtakes) = (ShareKey::default(), queue.overtakes + 1);
+            }
+            queue.order.push(bid.key, id, if bid.is_urgent { 0 } else { bid.cost });
             queue.waiters.insert(id, Waiter { bid, since_tick, waker: Waker::noop().clone() });
             ClaimState::Waiting { id }
         } else {
@@ -107,7 +112,7 @@ impl FairQueue {
         let queue = &mut *guard;
         queue.ticks += 1;
         let is_late = |(_, waiter): &(&u64, &Waiter)| queue.ticks - waiter.since_tick > ticks_max;
-        let late = queue.waiters.iter().take_while(is_late).filter(|(_, waiter)| !waiter.bid.is_urgent);
+        let late = queue.waiters.iter().take_while(is_late);
         let mut wakers = Vec::new();
         for id in late.map(|(id, _)| *id).collect::<Vec<_>>() {
             wakers.extend(queue.dequeue(id));
@@ -128,7 +133,7 @@ impl QueueState {
 
     fn dequeue(&mut self, id: u64) -> Option<Waker> {
         let Waiter { bid, waker, .. } = self.waiters.remove(&id)?;
-        self.order.remove(bid.key, bid.place(id));
+        self.order.remove(bid.key, id);
         Some(waker)
     }
 }
@@ -137,9 +142,10 @@ impl QueueState {
 /// drop takes the lock.
 fn grant_and_wake(mut queue: MutexGuard<'_, QueueState>, mut wakers: Vec<Waker>) {
     while queue.used < queue.capacity
-        && let Some(Place { id, .. }) = queue.order.pop()
+        && let Some(id) = queue.order.pop()
     {
         let Waiter { bid, waker, .. } = queue.waiters.remove(&id).expect("the order holds only waiters");
+        queue.overtakes = queue.overtakes.saturating_sub((!bid.is_urgent).into());
         let granted = queue.grant(bid.cost);
         queue.decided.insert(id, granted);
         wakers.push(waker);

@@ -77,7 +77,7 @@ impl Limiter {
     }
 
     /// Counts a call, or returns the name of the limit that it exceeds.
-    pub fn admit_call(&mut self, now: Moment) -> Result<(), &'static str> {
+    pub fn admit_call(&mut self, now: Moment, counts_in_flight: bool) -> Result<(), &'static str> {
         self.settle(now);
         if self.limit.calls_in_flight.is_some_and(|max| self.calls_in_flight >= max) {
             return Err("calls-in-flight");
@@ -92,7 +92,7 @@ impl Limiter {
             }
             self.calls_paid_at = paid_at;
         }
-        self.calls_in_flight += 1;
+        self.calls_in_flight += u64::from(counts_in_flight);
         Ok(())
     }
 }

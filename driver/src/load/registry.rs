@@ -27,7 +27,7 @@ const NAME_CHARS_MAX: usize = 128;
 const LOG_TICKS: u64 = 20;
 const LOGGED_CLIENTS_MAX: usize = 16;
 
-/// Lock order: a session's state, `clients`, a limiter; `window`, `writes`. No other lock is held with another.
+/// Lock order: a connection's tokens, a session's state, `ledger` or `clients`, a limiter or `sessions`.
 pub struct Load {
     pub config: Arc<Config>,
     last_id: AtomicU64,
@@ -41,6 +41,8 @@ pub struct Load {
     pub writes: FairQueue,
     /// `None` unless writes are shared.
     window: Mutex<Option<WriteWindow>>,
+    /// Output of heavy reads that the worker pool has not paused for yet.
+    pub unpaced_bytes: AtomicU64,
     pub(super) shed: AtomicU64,
     pub(super) excesses: Mutex<Excesses>,
 }
@@ -99,6 +101,7 @@ impl Load {
             sharing_ticks: Default::default(),
             writes: FairQueue::new(writes_cost_max(&config)),
             window: Mutex::default(),
+            unpaced_bytes: AtomicU64::default(),
             shed: AtomicU64::default(),
             excesses: Mutex::default(),
             config,

@@ -91,8 +91,7 @@ impl Load {
                 .zip(&session.client.demand)
                 .for_each(|(demand, client)| demand.tick(Some(client)));
         };
-        self.harvest(rt, tick, |call, usage| call.charge(cost::holding(usage.watchers, usage.unread_bytes)))
-            .await;
+        self.harvest(rt, tick, Call::charge_tick).await;
     }
 
     /// Charges the end of each lease to its owner, because leases that expire together load the cluster without a call.

@@ -131,6 +131,17 @@ fn reconnecting_does_not_reset_a_rate() {
 }
 
 #[test]
+fn waiters_for_a_lock_leave_room_for_its_holder() {
+    let load = new_load();
+    let default = ClientLimit { calls_in_flight: Some(1), ..ClientLimit::default() };
+    load.set_limits(ClientLimits { default, ..ClientLimits::default() });
+    let connection = connect(&load, 1);
+    let call = |name| CallGuard::begin(&connection.session(None, || None), Method::new(name), Moment(0));
+    let calls = ["Lock", "Campaign", "Put", "Put", "Unlock"].map(call);
+    assert_eq!(calls.each_ref().map(Result::is_ok), [true, true, true, false, true]);
+}
+
+#[test]
 fn sharing_needs_both_overload_and_a_light_client() {
     for (heavy_demand, other_demand, is_sharing) in
         [(5000, 20, false), (60_000, 40_000, false), (60_000, 20, true)]
@@ -170,6 +181,8 @@ fn grant_order(bids: &[Bid]) -> Vec<usize> {
 fn one_connection_is_served_in_order_except_for_urgent_claims() {
     let urgent = Bid { is_urgent: true, ..bid(1, 1, 5) };
     assert_eq!(grant_order(&[bid(1, 1, 9), bid(1, 1, 1), urgent, bid(1, 1, 3)]), [2, 0, 1, 3]);
+    let flood = Vec::from_iter([bid(2, 2, 5)].into_iter().chain([urgent; 100]));
+    assert!(grant_order(&flood).iter().position(|at| *at == 0).is_some_and(|at| (16..=17).contains(&at)));
 }
 
 #[test]
@@ -199,14 +212,15 @@ fn a_full_queue_still_takes_light_clients_and_a_leaving_waiter_frees_no_slot() {
 #[test]
 fn ticks_shed_late_waiters_and_write_off_stuck_holders() {
     let queue = FairQueue::new(1);
-    let bids = [bid(1, 1, 1), bid(1, 1, 1), Bid { is_urgent: true, ..bid(1, 1, 1) }];
-    let [stuck, mut late, mut urgent] = bids.map(|bid| queue.claim(bid, 9).unwrap());
-    queue.tick(0);
-    assert_eq!((poll(&mut late), poll(&mut urgent)), (Poll::Ready(false), Poll::Pending));
-    queue.tick(0);
-    assert_eq!(poll(&mut urgent), Poll::Ready(true));
+    let claim = || queue.claim(bid(1, 1, 1), 9).unwrap();
+    let (stuck, mut late) = (claim(), claim());
+    queue.tick(1);
+    let mut recent = claim();
+    assert!(poll(&mut late).is_pending());
+    queue.tick(1);
+    assert_eq!((poll(&mut late), poll(&mut recent)), (Poll::Ready(false), Poll::Ready(true)));
     drop((stuck, late));
-    assert!(queue.claim(bid(1, 1, 1), 9).unwrap().is_waiting(), "only the urgent claim counts");
+    assert!(claim().is_waiting(), "the recent claim counts");
 }
 
 /// The pipeline takes a round trip plus 10 µs for each write in it.

@@ -199,7 +199,7 @@ async fn assemble<R: Runtime>(
         size_probe: SizeProbe::default(),
         budgets: budgets.clone(),
         archiver,
-        pool: WorkerPool::new(&limits, rt.spare_cpus()),
+        pool: WorkerPool::new(&limits, rt.cpus()),
         renewals: Renewals::default(),
         load: Default::default(),
     });

@@ -4,7 +4,7 @@ pub mod archiver;
 pub mod credentials;
 pub mod pool;
 pub mod renewals;
-mod sharing;
+pub mod sharing;
 
 use crate::{
     Level, RequestStep, Runtime,

@@ -17,10 +17,13 @@ use std::{
     pin::{Pin, pin},
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+        atomic::{AtomicUsize, Ordering::Relaxed},
     },
     task::{Context, Poll, ready},
 };
+
+/// Output beyond this many pauses is forgiven, such as the output from before reads were shared.
+const PAUSES_OWED_MAX: u64 = 256;
 
 pub struct WorkerPool {
     long_job_slots: FairQueue,
@@ -29,23 +32,21 @@ pub struct WorkerPool {
     /// While reads are shared, each slice of a heavy client's job takes a turn. Slices cost about the same, so this shares
     /// the cost, and leaves the other CPUs to light clients.
     slice_turns: FairQueue,
-    /// Without a spare CPU: the microseconds of shared slices since their last pause.
-    work_since_pause: Option<AtomicU64>,
+    has_few_cpus: bool,
     password_slots: FairQueue,
     /// How many more reads must check that values are in the page cache. Reset after each cache miss.
     pub page_cache_checks_left: AtomicUsize,
 }
 
 impl WorkerPool {
-    pub fn new(limits: &Limits, spare_cpus: usize) -> WorkerPool {
-        let [long_job_slots, brief_job_slots, password_slots] =
-            [limits.pool_jobs as u64; 3].map(FairQueue::new);
-        let slice_turns = FairQueue::new(spare_cpus.max(1) as u64);
+    pub fn new(limits: &Limits, cpus: usize) -> WorkerPool {
+        let [long_job_slots, brief_job_slots] = [limits.pool_jobs as u64; 2].map(FairQueue::new);
+        let [slice_turns, password_slots] = [(cpus as u64 / 2).max(1); 2].map(FairQueue::new);
         WorkerPool {
             long_job_slots,
             brief_job_slots,
             slice_turns,
-            work_since_pause: (spare_cpus == 0).then(AtomicU64::default),
+            has_few_cpus: cpus < 4,
             password_slots,
             page_cache_checks_left: AtomicUsize::new(0),
         }
@@ -140,7 +141,9 @@ impl<R: Runtime> Node<R> {
         cx: &mut Context<'_>,
     ) -> Poll<F::Output> {
         let is_heavy_read = self.caller.call().is_some_and(|call| call.is_heavy_read());
-        if turn.is_none() && is_heavy_read && self.load().is_sharing(Resource::HeavyReads) {
+        // Reads that wait for the disk need all workers, and little CPU.
+        let is_cached = || self.inner.pool.page_cache_checks_left.load(Relaxed) == 0;
+        if turn.is_none() && is_heavy_read && is_cached() && self.load().is_sharing(Resource::HeavyReads) {
             let bid = Some(self.job_bid()).filter(|bid| !bid.is_light);
             *turn = bid.and_then(|bid| self.inner.pool.slice_turns.claim(bid, usize::MAX));
         }
@@ -151,17 +154,18 @@ impl<R: Runtime> Node<R> {
         let output = job.poll(cx);
         let micros = ((self.inner.rt.now() - started_at).0 / Span::micros(1).0).max(cost::SLICE_MIN);
         self.charge(micros);
-        turn.into_iter().for_each(|turn| self.end_turn(turn, micros));
+        turn.into_iter().for_each(|turn| self.end_turn(turn));
         output
     }
 
-    /// Without a spare CPU, shared reads pause. The kernel lets even a low-priority thread, and the client that receives its
-    /// output, keep a CPU for milliseconds.
-    fn end_turn(&self, turn: Claim, micros: u64) {
-        let Some(work) = &self.inner.pool.work_since_pause else { return };
-        let slice = self.config().limits.job_slice_us as u64;
-        if work.fetch_add(micros, Relaxed) + micros >= slice {
-            work.store(0, Relaxed);
+    /// On a small machine, shared reads pause for their output: sending it at full speed would take the remaining CPU.
+    fn end_turn(&self, turn: Claim) {
+        let limits = &self.config().limits;
+        let (bytes, slice) = (limits.range_slice_bytes as u64 / 2, limits.job_slice_us as u64);
+        let pay = |unpaced: u64| unpaced.min(PAUSES_OWED_MAX * bytes).checked_sub(bytes.max(1));
+        if self.inner.pool.has_few_cpus
+            && self.load().unpaced_bytes.fetch_update(Relaxed, Relaxed, pay).is_ok()
+        {
             let rt = self.inner.rt.clone();
             self.inner.rt.spawn_worker("read-pause", async move {
                 rt.sleep_until(rt.now() + Span::micros(2 * slice)).await;

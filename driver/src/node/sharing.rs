@@ -9,7 +9,7 @@ use crate::{
     node::admission::CALL_OVERHEAD_BYTES,
 };
 use core::net::SocketAddr;
-use detcd_core::{ClientError, Moment, SeededBug, Span};
+use detcd_core::{ClientError, Moment, Outcome, SeededBug, Span};
 use std::{future::poll_fn, sync::Arc};
 
 /// Clients of other members count as light while this member proposes this many times as much.
@@ -26,12 +26,21 @@ pub(crate) struct WriteTurn<'a, R: Runtime> {
     admitted_at: Option<Moment>,
 }
 
+/// Passes the outcome of a write on. Only applied writes train the window: a timeout or an instant refusal says nothing
+/// about the pipeline.
+pub(crate) fn end_turn<R: Runtime>(turn: Option<WriteTurn<'_, R>>, outcome: Outcome) -> Outcome {
+    if let Some(WriteTurn { node, cost, has_waited, admitted_at: Some(admitted_at), .. }) = turn
+        && outcome.is_ok()
+    {
+        node.load().record_write(cost, has_waited, admitted_at, node.inner.rt.now());
+    }
+    outcome
+}
+
 impl<R: Runtime> Drop for WriteTurn<'_, R> {
     fn drop(&mut self) {
         self.call.remove_demand(Resource::Writes, self.cost);
-        if let Some(admitted_at) = self.admitted_at {
-            self.node.load().record_write(self.cost, self.has_waited, admitted_at, self.node.inner.rt.now());
-        }
+        self.call.set_applying(0);
     }
 }
 
@@ -122,6 +131,9 @@ impl<R: Runtime> Node<R> {
         let (bytes, limits) = (quota_cost.unsigned_abs(), &self.config().limits);
         let work = cost::proposal(bytes) + records_changed() as u64 * cost::RECORD_CHANGED;
         call.charge(work);
+        if work >= limits.overload_us as u64 {
+            call.set_applying(work.min(self.load().tick_interval().0 / Span::micros(1).0));
+        }
         // A single write is no overload, and does not wait for thousands of cheaper writes.
         let cost = (cost::CALL + work).min(limits.overload_us as u64 / 2);
         call.add_demand(Resource::Writes, cost);

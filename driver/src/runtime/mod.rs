@@ -88,9 +88,9 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn spawn_background(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_pinned(name, task);
     }
-    /// The number of CPUs that heavy reads can occupy without delaying other requests.
-    fn spare_cpus(&self) -> usize {
-        0
+    /// The number of CPUs that the member may use.
+    fn cpus(&self) -> usize {
+        1
     }
     fn disk(&self) -> &Self::Disk;
     fn net(&self) -> &Self::Net;

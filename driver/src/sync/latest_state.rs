@@ -56,6 +56,11 @@ impl LatestState {
         previous
     }
 
+    /// Reads the latest state without taking a reference. `read` must be brief.
+    pub fn inspect<T>(&self, read: impl FnOnce(&StateUpdate) -> T) -> T {
+        read(&self.0.latest.read().expect("nothing panics while it holds this lock"))
+    }
+
     pub fn is_learner(&self) -> bool {
         self.0.is_learner.load(Relaxed)
     }

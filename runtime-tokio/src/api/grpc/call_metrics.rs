@@ -28,7 +28,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll, ready},
     time::{Duration, Instant},
@@ -182,7 +182,7 @@ impl CallMetrics {
             call_metrics: self.clone(),
             method,
             started_at: Instant::now(),
-            has_ended: OnceLock::new(),
+            has_ended: AtomicBool::new(false),
             request_prefix: OnceLock::new(),
             whole_request: OnceLock::new(),
             sent_bytes: AtomicU64::new(0),
@@ -297,7 +297,7 @@ struct CallState {
     call_metrics: Arc<CallMetrics>,
     method: Arc<MethodMetrics>,
     started_at: Instant,
-    has_ended: OnceLock<()>,
+    has_ended: AtomicBool,
     /// The first bytes of the request, for the slow-request log.
     request_prefix: OnceLock<Bytes>,
     whole_request: OnceLock<Bytes>,
@@ -307,9 +307,13 @@ struct CallState {
 }
 
 impl CallState {
+    fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Relaxed)
+    }
+
     /// Reports the end of the call to metrics, log and observers. Idempotent. `message` is the error message.
     fn end(&self, code: Code, message: &str) {
-        if self.has_ended.set(()).is_err() {
+        if self.has_ended() || self.has_ended.swap(true, Ordering::Relaxed) {
             return;
         }
         self.account.iter().for_each(CallGuard::end);
@@ -484,7 +488,7 @@ impl hyper::body::Body for UnaryBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let frame = if !self.unsent.is_empty() {
             Frame::data(next_chunk(&mut self.unsent))
-        } else if self.call.0.has_ended.get().is_none() {
+        } else if !self.call.0.has_ended() {
             self.call.0.end(Code::Ok, "");
             Frame::trailers(encoded::ok_trailers())
         } else {
@@ -494,7 +498,7 @@ impl hyper::body::Body for UnaryBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.unsent.is_empty() && self.call.0.has_ended.get().is_some()
+        self.unsent.is_empty() && self.call.0.has_ended()
     }
 }
 
