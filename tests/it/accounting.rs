@@ -3,9 +3,8 @@ use crate::support::{Member, TIMEOUT, TempDir, free_port, get, proxy, put, retry
 use detcd_proto::{
     detcdpb::{TerminateRequest, TopRequest, Usage, source::Kind},
     etcdserverpb as pb,
-    v3electionpb::LeaderRequest,
 };
-use detcd_runtime_tokio::api::grpc::clients::{AuthClient, ElectionClient, LoadClient};
+use detcd_runtime_tokio::api::grpc::clients::{AuthClient, LoadClient};
 use std::{
     io::{Read as _, Write as _},
     net::TcpStream,
@@ -124,7 +123,9 @@ async fn a_limit_of_one_call_refuses_only_a_second_call_on_each_transport() {
         while chunks.message().await.unwrap().is_some() {}
         assert_eq!((range().0, member.http_get("/v2/keys").unwrap().0), (200, 200));
     }
-    let _running = ElectionClient::new(member.channel()).observe(LeaderRequest::default()).await.unwrap();
+    crate::terminating::put_mebibytes(&member, 12).await;
+    let _unread =
+        writer.range_stream(pb::RangeRequest { range_end: "\0".into(), ..get("\0") }).await.unwrap();
     assert_eq!(reader.range(get("k")).await.unwrap_err().code(), Code::ResourceExhausted);
     assert_eq!(range().0, 429);
     let (status, body) = member.http_post("/v2/keys/k", "");

@@ -113,7 +113,7 @@ fn read_until_closed(mut socket: TcpStream) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-async fn put_mebibytes(member: &Member, count: usize) {
+pub async fn put_mebibytes(member: &Member, count: usize) {
     for number in 0..count {
         member.kv().put(put(&format!("/_v2/keys/{number}"), &"x".repeat(1 << 20))).await.unwrap();
     }

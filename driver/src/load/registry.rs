@@ -39,6 +39,8 @@ pub struct Load {
     /// The ticks for which heavy clients are still held back.
     sharing_ticks: [AtomicU64; 2],
     pub writes: FairQueue,
+    /// Bounds the writes that bypass `writes`: many light clients together could fill the core's queues too.
+    pub light_writes: FairQueue,
     /// `None` unless writes are shared.
     window: Mutex<Option<WriteWindow>>,
     /// Output of heavy reads that the worker pool has not paused for yet.
@@ -100,6 +102,7 @@ impl Load {
             demand: Default::default(),
             sharing_ticks: Default::default(),
             writes: FairQueue::new(writes_cost_max(&config)),
+            light_writes: FairQueue::new(writes_cost_max(&config) / 2),
             window: Mutex::default(),
             unpaced_bytes: AtomicU64::default(),
             shed: AtomicU64::default(),

@@ -141,11 +141,14 @@ impl<R: Runtime> Node<R> {
             WriteTurn { node: self, call, cost, claim: None, has_waited: false, admitted_at: None };
         let is_fifo = self.config().bugs.has(SeededBug::WritesInArrivalOrder);
         let light_demand = call.light_demand(Resource::Writes).filter(|_| !is_fifo);
-        if light_demand.is_some_and(|demand| demand <= limits.write_window_us as u64) {
-            return Ok(Some(turn));
-        }
         let key = if is_fifo { Default::default() } else { call.share_key() };
         let bid = Bid { key, cost, is_urgent: bytes == 0, is_light: false };
+        if light_demand.is_some_and(|demand| demand <= limits.write_window_us as u64)
+            && let Some(claim) = self.load().light_writes.claim(bid, 0)
+        {
+            turn.claim = Some(claim);
+            return Ok(Some(turn));
+        }
         let waiting_max = limits.requests_waiting << u8::from(bid.is_urgent || light_demand.is_some());
         let claim = turn.claim.insert(self.load().writes.claim(bid, waiting_max).ok_or_else(|| call.shed())?);
         if claim.is_waiting() {

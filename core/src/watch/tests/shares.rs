@@ -79,5 +79,6 @@ fn a_client_that_returns_for_every_batch_starves_no_other_client() {
 #[cfg(feature = "seeded-bugs")]
 #[test]
 fn seeded_bug_serves_by_stream() {
-    assert_eq!(polite_share(SeededBugs::only(crate::SeededBug::CatchUpByStream), |_| (2, 2), "small"), 5);
+    let share = polite_share(SeededBugs::only(crate::SeededBug::CatchUpByStream), |_| (2, 2), "small");
+    assert!((4..=5).contains(&share), "one of 21 streams got {share} %");
 }
