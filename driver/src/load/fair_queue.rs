@@ -7,8 +7,8 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// The longest run of urgent claims that pass the queue.
-const OVERTAKES_MAX: u64 = 16;
+/// The claims that go first share a lane at this low price. They are not free, or they could starve all other claims.
+const URGENT_COST_MAX: u64 = 4;
 
 #[derive(Clone)]
 pub struct FairQueue(Arc<Mutex<QueueState>>);
@@ -26,14 +26,16 @@ struct QueueState {
     /// Claims that left the queue and were not polled since.
     decided: BTreeMap<u64, ClaimState>,
     last_id: u64,
-    /// Urgent claims that passed the queue, less the ordinary grants since.
-    overtakes: u64,
+    /// The number of urgent waiters of each client that has some.
+    urgent_waiters: BTreeMap<u64, usize>,
     ticks: u64,
     has_granted_in_tick: bool,
 }
 
 struct Waiter {
     bid: Bid,
+    /// The key in `order`.
+    lane: ShareKey,
     since_tick: u64,
     waker: Waker,
 }
@@ -42,7 +44,7 @@ struct Waiter {
 pub struct Bid {
     pub key: ShareKey,
     pub cost: u64,
-    /// Goes before all other claims, unless urgent claims already get every second grant.
+    /// Goes before all other claims, unless an urgent claim of its client is waiting: a flood of deletes gets only its share.
     pub is_urgent: bool,
     /// From a light client: may use as much capacity again, and as many places in the queue again.
     pub is_light: bool,
@@ -74,7 +76,7 @@ impl FairQueue {
     }
 
     /// Takes capacity or joins the queue. Returns `None` if `waiting_max` claims are already queued.
-    pub fn claim(&self, mut bid: Bid, waiting_max: usize) -> Option<Claim> {
+    pub fn claim(&self, bid: Bid, waiting_max: usize) -> Option<Claim> {
         let mut queue = lock(&self.0);
         let allowance = 1 + u8::from(bid.is_light);
         let state = if queue.used < queue.capacity.saturating_mul(allowance.into()) {
@@ -82,12 +84,17 @@ impl FairQueue {
         } else if queue.waiters.len() < waiting_max.saturating_mul(allowance.into()) {
             queue.last_id += 1;
             let (id, since_tick) = (queue.last_id, queue.ticks);
-            bid.is_urgent &= queue.overtakes < OVERTAKES_MAX;
+            let goes_first = bid.is_urgent && !queue.urgent_waiters.contains_key(&bid.key.client);
             if bid.is_urgent {
-                (bid.key, queue.overtakes) = (ShareKey::default(), queue.overtakes + 1);
+                *queue.urgent_waiters.entry(bid.key.client).or_default() += 1;
             }
-            queue.order.push(bid.key, id, if bid.is_urgent { 0 } else { bid.cost });
-            queue.waiters.insert(id, Waiter { bid, since_tick, waker: Waker::noop().clone() });
+            let (lane, cost) = if goes_first {
+                (ShareKey::default(), bid.cost.min(URGENT_COST_MAX))
+            } else {
+                (bid.key, bid.cost)
+            };
+            queue.order.push(lane, id, cost);
+            queue.waiters.insert(id, Waiter { bid, lane, since_tick, waker: Waker::noop().clone() });
             ClaimState::Waiting { id }
         } else {
             return None;
@@ -131,9 +138,20 @@ impl QueueState {
         ClaimState::Granted { epoch: self.epoch }
     }
 
+    fn remove_waiter(&mut self, id: u64) -> Option<Waiter> {
+        let waiter = self.waiters.remove(&id)?;
+        let client = waiter.bid.key.client;
+        if waiter.bid.is_urgent
+            && let Some(count @ 2..) = self.urgent_waiters.remove(&client)
+        {
+            self.urgent_waiters.insert(client, count - 1);
+        }
+        Some(waiter)
+    }
+
     fn dequeue(&mut self, id: u64) -> Option<Waker> {
-        let Waiter { bid, waker, .. } = self.waiters.remove(&id)?;
-        self.order.remove(bid.key, id);
+        let Waiter { lane, waker, .. } = self.remove_waiter(id)?;
+        self.order.remove(lane, id);
         Some(waker)
     }
 }
@@ -144,8 +162,7 @@ fn grant_and_wake(mut queue: MutexGuard<'_, QueueState>, mut wakers: Vec<Waker>)
     while queue.used < queue.capacity
         && let Some(id) = queue.order.pop()
     {
-        let Waiter { bid, waker, .. } = queue.waiters.remove(&id).expect("the order holds only waiters");
-        queue.overtakes = queue.overtakes.saturating_sub((!bid.is_urgent).into());
+        let Waiter { bid, waker, .. } = queue.remove_waiter(id).expect("the order holds only waiters");
         let granted = queue.grant(bid.cost);
         queue.decided.insert(id, granted);
         wakers.push(waker);

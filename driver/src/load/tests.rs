@@ -182,7 +182,7 @@ fn one_connection_is_served_in_order_except_for_urgent_claims() {
     let urgent = Bid { is_urgent: true, ..bid(1, 1, 5) };
     assert_eq!(grant_order(&[bid(1, 1, 9), bid(1, 1, 1), urgent, bid(1, 1, 3)]), [2, 0, 1, 3]);
     let flood = Vec::from_iter([bid(2, 2, 5)].into_iter().chain([urgent; 100]));
-    assert!(grant_order(&flood).iter().position(|at| *at == 0).is_some_and(|at| (16..=17).contains(&at)));
+    assert!(grant_order(&flood).iter().position(|at| *at == 0).is_some_and(|at| (1..=2).contains(&at)));
 }
 
 #[test]
