@@ -15,7 +15,7 @@ mod pair;
 mod relative_revision;
 mod report;
 mod round;
-mod schema;
+pub mod schema;
 mod shrink;
 mod step;
 

@@ -5,6 +5,7 @@ mod address;
 mod certificates;
 pub mod fetch;
 pub mod path;
+pub mod routes;
 mod rpc;
 mod server;
 #[cfg(test)]
