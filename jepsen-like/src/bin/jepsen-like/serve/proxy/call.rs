@@ -5,49 +5,65 @@ use std::sync::Arc;
 use bytes::Bytes;
 use detcd_client_lints::messages::KnownRequest;
 use detcd_client_lints::record::{Delivered, Request};
-use http::{HeaderMap, Response, request, response};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, request, response};
 use http_body_util::BodyExt as _;
 use hyper::body::{Frame, Incoming};
+use tonic::Code;
 
 use super::body::{Body, BoxError};
-use super::frames::Splitter;
-use super::{Client, caller, failed, status};
+use super::frames::{Direction, Format};
+use super::{Client, caller, gateway, json, status};
 use crate::serve::decode::decode;
 use crate::serve::faults::{Action, Fault};
 
-const UNAVAILABLE: u32 = 14;
-const RESOURCE_EXHAUSTED: u32 = 8;
+/// An error that a fault causes.
+#[derive(Clone, Copy)]
+pub struct Failure {
+    pub code: i32,
+    pub http_status: StatusCode,
+    pub message: &'static str,
+}
+
 /// etcd's errors for a write whose fate is unknown, and for too many pending ones.
-const TIMED_OUT: &str = "etcdserver: request timed out";
-const TOO_MANY: &str = "etcdserver: too many requests";
+const TIMED_OUT: Failure = Failure {
+    code: Code::Unavailable as i32,
+    http_status: StatusCode::SERVICE_UNAVAILABLE,
+    message: "etcdserver: request timed out",
+};
+const TOO_MANY: Failure = Failure {
+    code: Code::ResourceExhausted as i32,
+    http_status: StatusCode::TOO_MANY_REQUESTS,
+    message: "etcdserver: too many requests",
+};
 
 pub async fn serve(
     client: Arc<Client>,
+    method: &str,
+    format: Format,
     head: request::Parts,
     body: Incoming,
 ) -> Result<Response<Body>, BoxError> {
-    let method = head.uri.path().to_owned();
     // An unknown method may be a stream, so it passes unread. Every known method accepts an empty message.
-    if decode(&method, Bytes::new()).is_none() {
-        let is_gateway = ["/v3/", "/v3beta/"].iter().any(|start| method.starts_with(start));
-        client.session.passed_unread(client.owner, usize::from(is_gateway));
+    if decode(method, Bytes::new()).is_none() {
         return Ok(client.forward(head, Body::Unread(body)).await?.map(Body::Unread));
     }
     let whole = body.collect().await?.to_bytes();
-    let payload = Splitter::first(&whole).and_then(|message| message.payload());
-    let Some(asked) = payload.and_then(|payload| decode(&method, payload)) else {
-        client.session.passed_unread(client.owner, 1);
+    let Some(asked) = format.payload(Direction::Request, &whole).and_then(|payload| decode(method, payload))
+    else {
         let body = Body::of(vec![Frame::data(whole)]);
+        if format.is_json() {
+            return gateway::pass_unread(&client, head, body).await;
+        }
+        client.session.passed_unread(client.owner, 1);
         return Ok(client.forward(head, body).await?.map(Body::Unread));
     };
     let (session, request) = (client.session.clone(), asked.request());
     let call = session.called(client.owner, client.member, &asked, caller(&head));
-    let action = session.faults().for_call(client.owner, &method, &request);
+    let action = session.faults().for_call(client.owner, method, &request);
     match &action {
         Some(Action::Refuse) => {
-            session.inject(Fault::Busy, Some(call), format!("refused with \"{TOO_MANY}\""));
-            session.told(call, Delivered::Error(TOO_MANY.to_owned()));
-            return Ok(failed(RESOURCE_EXHAUSTED, TOO_MANY));
+            session.inject(Fault::Busy, Some(call), format!("refused with \"{}\"", TOO_MANY.message));
+            return Ok(fail(&client, &format, call, TOO_MANY).await);
         }
         Some(Action::Reset) => {
             client.reset(Fault::Reset, Some(call), "the connection was reset before this request".to_owned());
@@ -64,15 +80,14 @@ pub async fn serve(
         }
         Some(Action::LoseAnswer { .. } | Action::Outlive(_) | Action::Delay(_)) | None => {}
     }
-    let exchange = exchange(client.clone(), head, whole, call, asked);
+    let exchange = exchange(client.clone(), format.clone(), head, whole, call, asked);
     let answered = if matches!(request, Request::Write(_)) {
         // The fate of a write is known even if the application gives up.
         tokio::spawn(exchange).await??
     } else {
         exchange.await?
     };
-    let (code, message) = answered.status();
-    if code != 0 {
+    if let Some(message) = answered.error(&format) {
         session.told(call, Delivered::Error(message));
         return Ok(answered.into_response());
     }
@@ -84,10 +99,9 @@ pub async fn serve(
                 client.reset(Fault::LostAnswer, Some(call), text);
                 return std::future::pending().await;
             }
-            let text = format!("the write was applied, and answered with \"{TIMED_OUT}\"");
+            let text = format!("the write was applied, and answered with \"{}\"", TIMED_OUT.message);
             session.inject(Fault::LostAnswer, Some(call), text);
-            session.told(call, Delivered::Error(TIMED_OUT.to_owned()));
-            return Ok(failed(UNAVAILABLE, TIMED_OUT));
+            return Ok(fail(&client, &format, call, TIMED_OUT).await);
         }
         Some(Action::Outlive(lease)) => {
             let text = format!("this answer was held back until lease {lease:x} had ended");
@@ -106,6 +120,23 @@ pub async fn serve(
     Ok(answered.into_response())
 }
 
+/// Answers a call with an error.
+async fn fail(client: &Client, format: &Format, call: usize, failure: Failure) -> Response<Body> {
+    let response =
+        if format.is_json() { gateway::failed(client, failure).await } else { grpc_error(failure) };
+    client.session.told(call, Delivered::Error(failure.message.to_owned()));
+    response
+}
+
+fn grpc_error(failure: Failure) -> Response<Body> {
+    let mut response = Response::new(Body::Empty);
+    let headers = response.headers_mut();
+    headers.insert("content-type", HeaderValue::from_static("application/grpc"));
+    headers.insert("grpc-status", HeaderValue::from(failure.code));
+    headers.insert("grpc-message", HeaderValue::from_static(failure.message));
+    response
+}
+
 /// A member's complete answer.
 struct Answered {
     head: response::Parts,
@@ -115,6 +146,7 @@ struct Answered {
 
 async fn exchange(
     client: Arc<Client>,
+    format: Format,
     head: request::Parts,
     whole: Bytes,
     call: usize,
@@ -125,18 +157,24 @@ async fn exchange(
     let collected = body.collect().await?;
     let trailers = collected.trailers().cloned();
     let answered = Answered { head, data: collected.to_bytes(), trailers };
-    if answered.status().0 == 0
-        && let Some(payload) = Splitter::first(&answered.data).and_then(|message| message.payload())
-        && let Some(answer) = asked.answer(payload)
-    {
-        client.session.answered(call, answer);
+    if answered.error(&format).is_none() {
+        let payload = format.payload(Direction::Response, &answered.data);
+        client.session.passed_unread(client.owner, usize::from(payload.is_none()));
+        if let Some(answer) = payload.and_then(|payload| asked.answer(payload)) {
+            client.session.answered(call, answer);
+        }
     }
     Ok(answered)
 }
 
 impl Answered {
-    fn status(&self) -> (u32, String) {
-        status(self.trailers.as_ref().unwrap_or(&self.head.headers))
+    fn error(&self, format: &Format) -> Option<String> {
+        if format.is_json() {
+            let message = || json::error(&self.data).unwrap_or_else(|| format!("HTTP {}", self.head.status));
+            return (self.head.status != StatusCode::OK).then(message);
+        }
+        let (code, message) = status(self.trailers.as_ref().unwrap_or(&self.head.headers));
+        (code != 0).then_some(message)
     }
 
     fn into_response(self) -> Response<Body> {

@@ -1,29 +1,58 @@
-//! Connections with HTTP/1.1. They pass unread and without faults; only their calls of the API are counted.
+//! Connections with HTTP/1.1.
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use std::sync::Arc;
+
+use futures_util::FutureExt as _;
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
+use tokio::sync::Mutex;
 
-/// The beginnings of the paths of the JSON gateway and of the API of etcd 2, behind the method.
-const API: [&[u8]; 2] = [b" /v3", b" /v2/keys"];
+use super::body::{Body, BoxError};
+use super::{Client, HEADER_BYTES_MAX, MemberGone, Requests, answer};
 
-/// Passes bytes until both sides have ended. `count` gets numbers of calls.
-pub async fn pass(client: &mut TcpStream, member: &mut TcpStream, count: impl Fn(usize)) {
-    let ((mut from_client, mut to_client), (mut from_member, mut to_member)) =
-        (client.split(), member.split());
-    let requests = async {
-        let mut chunk = vec![0; 16 << 10];
-        while let Ok(read @ 1..) = from_client.read(&mut chunk).await {
-            let chunk = &chunk[..read];
-            count(API.iter().map(|path| chunk.windows(path.len()).filter(|part| part == path).count()).sum());
-            if to_member.write_all(chunk).await.is_err() {
-                break;
+const HEADERS_MAX: usize = 1_000;
+
+pub async fn connect(member: TcpStream) -> hyper::Result<(Requests, MemberGone)> {
+    let (requests, connection) = hyper::client::conn::http1::Builder::new()
+        .preserve_header_case(true)
+        .handshake(TokioIo::new(member))
+        .await?;
+    // A member may close the connection while a fault still delays its response, so only a failed request is a break.
+    tokio::spawn(connection.with_upgrades());
+    Ok((Requests::Http1(Mutex::new(requests)), std::future::pending().boxed()))
+}
+
+/// Serves a client's connection. Returns whether a failure of the member broke it.
+pub async fn serve(client: Arc<Client>, stream: TcpStream) -> bool {
+    let service = service_fn(move |request| Box::pin(answer_or_tunnel(client.clone(), request)));
+    let connection = hyper::server::conn::http1::Builder::new()
+        .preserve_header_case(true)
+        .title_case_headers(true)
+        .max_headers(HEADERS_MAX)
+        .max_buf_size(HEADER_BYTES_MAX as usize)
+        .serve_connection(TokioIo::new(stream), service);
+    connection.with_upgrades().await.is_err_and(|error| error.is_user())
+}
+
+/// After an upgrade to WebSocket, bytes pass unread.
+async fn answer_or_tunnel(
+    client: Arc<Client>,
+    mut request: Request<Incoming>,
+) -> Result<Response<Body>, BoxError> {
+    let application = hyper::upgrade::on(&mut request);
+    let mut response = answer(client, request).await?;
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        let member = hyper::upgrade::on(&mut response);
+        tokio::spawn(async move {
+            if let Ok((application, member)) = tokio::try_join!(application, member) {
+                tokio::io::copy_bidirectional(&mut TokioIo::new(application), &mut TokioIo::new(member))
+                    .await
+                    .ok();
             }
-        }
-        to_member.shutdown().await.ok();
-    };
-    let answers = async {
-        tokio::io::copy(&mut from_member, &mut to_client).await.ok();
-        to_client.shutdown().await.ok();
-    };
-    tokio::join!(requests, answers);
+        });
+    }
+    Ok(response)
 }

@@ -7,8 +7,8 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Frame, Incoming};
 
 use super::body::{Body, BoxError, Sender};
-use super::frames::{Message, Splitter};
-use super::{Client, status};
+use super::frames::{Direction, Format, Message, Splitter};
+use super::{Client, json, status};
 
 /// Records the messages of a streaming call, and passes them on or holds them back.
 pub trait Conversation: Send + Sync + 'static {
@@ -28,14 +28,15 @@ pub async fn send(message: Message, to: &Sender) {
 }
 
 pub async fn serve<C: Conversation>(
-    client: &Client,
+    client: &Arc<Client>,
     conversation: C,
+    format: Format,
     head: request::Parts,
     body: Incoming,
 ) -> Result<Response<Body>, BoxError> {
     let conversation = Arc::new(conversation);
     let (to_member, upstream) = Body::channel();
-    tokio::spawn(pass_requests(conversation.clone(), body, to_member));
+    tokio::spawn(pass_requests(client.clone(), conversation.clone(), format.clone(), body, to_member));
     // A member may hold back even the headers until it has a message.
     let (head, answers) = client.forward(head, upstream).await?.into_parts();
     if answers.is_end_stream() {
@@ -43,12 +44,19 @@ pub async fn serve<C: Conversation>(
         return Ok(Response::from_parts(head, Body::Empty));
     }
     let (to_client, downstream) = Body::channel();
-    tokio::spawn(pass_answers(conversation, answers, to_client));
+    tokio::spawn(pass_answers(conversation, format, answers, to_client));
     Ok(Response::from_parts(head, downstream))
 }
 
-async fn pass_requests<C: Conversation>(conversation: Arc<C>, mut body: Incoming, to_member: Sender) {
-    let mut splitter = Splitter::default();
+async fn pass_requests<C: Conversation>(
+    client: Arc<Client>,
+    conversation: Arc<C>,
+    format: Format,
+    mut body: Incoming,
+    to_member: Sender,
+) {
+    let is_json = format.is_json();
+    let mut splitter = Splitter::new(format, Direction::Request);
     loop {
         let frame = tokio::select! {
             frame = body.frame() => frame,
@@ -58,6 +66,7 @@ async fn pass_requests<C: Conversation>(conversation: Arc<C>, mut body: Incoming
             Some(Ok(Ok(data))) => {
                 splitter.push(&data);
                 while let Some(message) = splitter.take_message() {
+                    client.session.passed_unread(client.owner, usize::from(message.payload().is_none()));
                     conversation.asked(message, &to_member).await;
                 }
             }
@@ -69,13 +78,35 @@ async fn pass_requests<C: Conversation>(conversation: Arc<C>, mut body: Incoming
                 to_member.send(Err(error.into())).await.ok();
                 return;
             }
+            // A gateway client sends its whole request first, and then listens.
+            None if is_json => {
+                if let Some(rest) = splitter.rest() {
+                    send(rest, &to_member).await;
+                }
+                return;
+            }
             None => return conversation.ended(None),
         }
     }
 }
 
-async fn pass_answers<C: Conversation>(conversation: Arc<C>, mut body: Incoming, to_client: Sender) {
-    let mut splitter = Splitter::default();
+async fn pass_answers<C: Conversation>(
+    conversation: Arc<C>,
+    format: Format,
+    mut body: Incoming,
+    to_client: Sender,
+) {
+    let is_json = format.is_json();
+    let mut splitter = Splitter::new(format, Direction::Response);
+    let pass = async |message: Message| {
+        if is_json
+            && message.payload().is_none()
+            && let Some(error) = json::error(&message.whole)
+        {
+            conversation.ended(Some(error));
+        }
+        conversation.answered(message, &to_client).await;
+    };
     loop {
         let frame = tokio::select! {
             frame = body.frame() => frame,
@@ -85,8 +116,16 @@ async fn pass_answers<C: Conversation>(conversation: Arc<C>, mut body: Incoming,
             Some(Ok(Ok(data))) => {
                 splitter.push(&data);
                 while let Some(message) = splitter.take_message() {
-                    conversation.answered(message, &to_client).await;
+                    pass(message).await;
                 }
+            }
+            Some(Ok(Err(_))) | None if is_json => {
+                if let Some(rest) = splitter.rest() {
+                    pass(rest).await;
+                }
+                // The gateway sends no status for success. In gRPC's terms, the application and then the member end the call.
+                conversation.ended(None);
+                return conversation.ended(Some(String::new()));
             }
             Some(Ok(Err(trailers))) => {
                 let error = trailers.trailers_ref().map(|trailers| status(trailers).1);

@@ -14,7 +14,7 @@ use tokio::sync::mpsc::WeakSender;
 
 use super::Client;
 use super::body::{Item, Sender};
-use super::frames::Message;
+use super::frames::{Format, Message};
 use super::stream::{Conversation, send};
 use crate::serve::faults::Fault;
 use crate::util::Locked as _;
@@ -25,6 +25,7 @@ const LATER_TRIES: u32 = 20;
 
 pub struct Watches {
     client: Arc<Client>,
+    format: Format,
     /// The place in the application that has opened the stream.
     caller: Option<String>,
     state: Mutex<State>,
@@ -123,8 +124,8 @@ impl Conversation for Watches {
 }
 
 impl Watches {
-    pub fn new(client: &Arc<Client>, caller: Option<String>) -> Watches {
-        Watches { client: client.clone(), caller, state: Mutex::default() }
+    pub fn new(client: &Arc<Client>, format: Format, caller: Option<String>) -> Watches {
+        Watches { client: client.clone(), format, caller, state: Mutex::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -227,7 +228,8 @@ impl Watches {
             open.held = None;
             (open.watch, to_member)
         };
-        if let Some(to_member) = to_member {
+        // The body of a gateway request may have a fixed length. Its watch stays open, and the proxy drops the events.
+        if let Some(to_member) = to_member.filter(|_| !self.format.is_json()) {
             let cancel = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: id });
             send(Message::new(&pb::WatchRequest { request_union: Some(cancel) }), &to_member).await;
         }
@@ -242,7 +244,7 @@ impl Watches {
             compact_revision: latest,
             ..pb::WatchResponse::default()
         };
-        self.deliver(&answer, Message::new(&answer), &to_client).await;
+        self.deliver(&answer, self.format.response(&answer), &to_client).await;
     }
 
     /// Delivers what was held back, in order.
