@@ -17,7 +17,7 @@ mod posix;
 pub use linux::*;
 #[cfg(not(target_os = "linux"))]
 pub use portable::*;
-pub use posix::{host_name, ignores_sighup, interface_index};
+pub use posix::{host_name, ignores_sighup, interface_index, with_sigttou_blocked};
 pub use rustix::process::Signal;
 
 /// A file's device and inode.

@@ -26,6 +26,21 @@ pub fn ignores_sighup() -> bool {
     }
 }
 
+/// Runs `action` with SIGTTOU blocked in this thread, so that a background process can take its terminal back.
+pub fn with_sigttou_blocked<T>(action: impl FnOnce() -> T) -> T {
+    let [mut blocked, mut before] = [MaybeUninit::<libc::sigset_t>::zeroed(); 2];
+    // SAFETY: the calls only access the two sets, for which zeros are valid too.
+    unsafe {
+        libc::sigemptyset(blocked.as_mut_ptr());
+        libc::sigaddset(blocked.as_mut_ptr(), libc::SIGTTOU);
+        libc::pthread_sigmask(libc::SIG_BLOCK, blocked.as_ptr(), before.as_mut_ptr());
+    }
+    let result = action();
+    // SAFETY: the call only reads the set that was filled above.
+    unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, before.as_ptr(), ptr::null_mut()) };
+    result
+}
+
 pub fn resource_usage(who: c_int) -> libc::rusage {
     let mut usage = MaybeUninit::<libc::rusage>::zeroed();
     // SAFETY: the call only writes to `usage`, for which zeros are valid too.
