@@ -1,63 +1,111 @@
-//! The application's command.
+//! The application's command. It runs in a process group of its own, which ends with the session.
 
+use std::cell::Cell;
+use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
-use std::io::IsTerminal as _;
-use std::process::ExitStatus;
+use std::io;
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{sleep, timeout};
+
+use super::terminal::Terminal;
 
 /// An interrupted command may take this long to end.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
+/// The processes that the command leaves behind may take this long to end.
+const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(25);
 
-/// Runs the command until it ends by itself, or is interrupted.
+/// Runs the command until it ends by itself, or is interrupted. Sets `is_interactive` when it uses the terminal.
 pub async fn run(
     program: &OsStr,
     arguments: &[OsString],
     endpoints: &str,
     seed: u64,
+    is_interactive: &Cell<bool>,
     interrupted: impl Future<Output = ()>,
-) -> Result<ExitStatus, String> {
-    let io_error = |error: std::io::Error| format!("{}: {error}", program.display());
-    // Ctrl-C at a terminal reaches the command and its children. Elsewhere they get a group, which `end` signals.
-    let has_group = !std::io::stdin().is_terminal();
+) -> io::Result<ExitStatus> {
     let mut command = Command::new(program);
     command
         .args(arguments)
         .envs([("ETCD_ENDPOINTS", endpoints), ("ETCDCTL_ENDPOINTS", endpoints)])
         .env("JEPSEN_LIKE_SEED", seed.to_string())
+        .process_group(0)
         .kill_on_drop(true);
     detcd_platform::signal_on_parent_death(command.as_std_mut(), Signal::TERM);
-    if has_group {
-        command.process_group(0);
+    let mut ctrl_c = signal(SignalKind::interrupt())?;
+    let mut child = command.spawn()?;
+    let group = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).ok_or(io::ErrorKind::NotFound)?;
+    // An image may have no shell.
+    let watchdog = watchdog(group).ok();
+    let mut terminal = Terminal::open(group);
+    let has_terminal = terminal.is_some();
+    let ended = async {
+        let sent = tokio::select! {
+            biased;
+            status = child.wait() => return (status, None),
+            // Test runners clean up and print their results after SIGINT.
+            _ = ctrl_c.recv(), if has_terminal => Signal::INT,
+            () = interrupted => Signal::TERM,
+        };
+        send(group, sent);
+        if timeout(END_TIMEOUT, child.wait()).await.is_err() {
+            send(group, Signal::KILL);
+            // The command may have left its group.
+            child.start_kill().ok();
+        }
+        (child.wait().await, Some(sent))
+    };
+    let (status, sent) = tokio::select! {
+        ended = ended => ended,
+        never = share(terminal.as_mut(), is_interactive) => match never {},
+    };
+    // Many programs skip their cleanup after a second SIGTERM.
+    if sent != Some(Signal::TERM) {
+        send(group, Signal::TERM);
     }
-    let mut child = command.spawn().map_err(io_error)?;
-    let ended = tokio::select! {
-        ended = child.wait() => Some(ended),
-        () = interrupted => None,
-    };
-    let ended = match ended {
-        Some(ended) => ended,
-        None => end(&mut child, has_group).await,
-    };
-    ended.map_err(io_error)
+    if timeout(GROUP_TIMEOUT, emptied(group)).await.is_err() {
+        send(group, Signal::KILL);
+    }
+    if let Some(mut watchdog) = watchdog {
+        watchdog.kill().await.ok();
+    }
+    status
 }
 
-/// Waits until the interrupted command has ended, and kills it after a while.
-async fn end(child: &mut Child, has_group: bool) -> std::io::Result<ExitStatus> {
-    let group = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).filter(|_| has_group);
-    let send = |signal| {
-        if let Some(group) = group {
-            // The command may have ended by now.
-            kill_process_group(group, signal).ok();
-        }
-    };
-    send(Signal::TERM);
-    if let Ok(ended) = tokio::time::timeout(END_TIMEOUT, child.wait()).await {
-        return ended;
+fn send(group: Pid, signal: Signal) {
+    // A stopped process handles no signal until it continues.
+    for signal in [signal, Signal::CONT] {
+        // The group may be empty by now.
+        kill_process_group(group, signal).ok();
     }
-    send(Signal::KILL);
-    child.kill().await?;
-    child.wait().await
+}
+
+async fn emptied(group: Pid) {
+    while test_kill_process_group(group).is_ok() {
+        sleep(POLL).await;
+    }
+}
+
+async fn share(terminal: Option<&mut Terminal>, is_interactive: &Cell<bool>) -> Infallible {
+    let Some(terminal) = terminal else { return std::future::pending().await };
+    loop {
+        terminal.resume_command();
+        is_interactive.set(is_interactive.get() || terminal.is_lent());
+        sleep(POLL).await;
+    }
+}
+
+/// Starts a process that ends the group if this program is killed, which closes the pipe.
+fn watchdog(group: Pid) -> io::Result<Child> {
+    let (group, seconds) = (group.as_raw_nonzero(), GROUP_TIMEOUT.as_secs());
+    let script =
+        format!("read line; kill -s TERM -- -{group} && sleep {seconds} && kill -s KILL -- -{group}");
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", &script]).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    command.process_group(0).spawn()
 }

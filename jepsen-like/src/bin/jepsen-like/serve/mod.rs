@@ -1,6 +1,7 @@
 //! `jepsen-like serve`: real members for an application's tests. Faults follow the application's requests, and the rules of
 //! `detcd-client-lints` say what the application did wrong.
 
+mod basis;
 mod clock;
 mod command;
 mod decode;
@@ -8,11 +9,13 @@ mod faults;
 mod members;
 mod once;
 mod page;
+mod progress;
 mod proxy;
 mod reduce;
 mod results;
 mod seeds;
 mod session;
+mod terminal;
 #[cfg(test)]
 mod tests;
 mod trial;
@@ -70,7 +73,7 @@ pub struct ServeArgs {
     /// Only these of the seed's faults, as a reduced failure names them; or none
     #[arg(long, value_name = "IDS", value_parser = ids, requires = "seed")]
     only_faults: Option<Ids>,
-    /// Stop the command after this many seconds
+    /// Stop the command after this many seconds; 0 for no limit [default: 600, unless the command reads the terminal]
     #[arg(long, value_name = "SECONDS")]
     timeout: Option<u64>,
     /// The address of the first member; other members use the next ports [default: free ports of 127.0.0.1]
@@ -89,7 +92,7 @@ pub struct ServeArgs {
 
 const HELP: &str = "\
 The command finds the members in ETCD_ENDPOINTS and ETCDCTL_ENDPOINTS, as http://127.0.0.1:PORT,..., and the seed in
-JEPSEN_LIKE_SEED.
+JEPSEN_LIKE_SEED. Its process group ends with the session.
 
 The application's requests trigger the faults, depending on the seed, the method and key, and how many such
 requests came before. The same seed and the same requests trigger the same faults.
@@ -107,8 +110,8 @@ Output files:
   record.txt, m1.log ... all requests and faults, and the members' logs
   summary.json           with --seeds, each seed's outcome
 
-Exit codes: 0 no mistake, 1 a mistake was found, 2 nothing could run or be judged, 3 no mistake was found but the command
-failed. A question alone does not fail.";
+Exit codes: 0 no mistake, 1 a mistake was found, 2 no verdict (nothing could run, or too little was judged), 3 no mistake
+was found but the command failed. A question alone does not fail.";
 
 #[derive(Clone)]
 struct Kinds(Vec<Fault>);

@@ -1,9 +1,9 @@
 //! One session: members, their proxies, the command, and the verdict.
 
+use std::cell::Cell;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +13,13 @@ use rustix::process::getppid;
 use super::faults::{Fault, Faults};
 use super::results::{self, Report};
 use super::session::Session;
-use super::{ServeArgs, command, members, proxy, remove_earlier};
+use super::{ServeArgs, command, members, progress, proxy, remove_earlier};
 use crate::run::links::ANY_PORT;
 use crate::util::at_path;
 use crate::{exit_code, run};
 
+/// The default of `--timeout` for a command, as in `go test`.
+const TIMEOUT_SECONDS: u64 = 600;
 const PARENT_POLL: Duration = Duration::from_millis(100);
 
 /// Returns the exit code.
@@ -51,10 +53,16 @@ pub async fn run(args: &ServeArgs, etcd: &Path, interrupted: impl Future<Output 
     // `println!` ends this program without its members if the reader of standard output has gone.
     writeln!(std::io::stdout(), "ETCD_ENDPOINTS={urls}\nETCDCTL_ENDPOINTS={urls}").ok();
 
+    let (is_interactive, timed_out) = (Cell::new(args.command.is_empty()), Cell::new(None));
+    let traffic = || (!is_interactive.get()).then(|| progress::traffic(&session));
     let over = async {
-        let Some(seconds) = args.timeout else { return interrupted.await };
-        if tokio::time::timeout(Duration::from_secs(seconds), interrupted).await.is_err() {
-            eprintln!("jepsen-like: the timeout of {seconds} s is over");
+        tokio::select! {
+            () = interrupted => {}
+            seconds = expired(args.timeout, TIMEOUT_SECONDS, &is_interactive) => {
+                timed_out.set(Some(seconds));
+                writeln!(std::io::stderr(), "jepsen-like: the timeout of {seconds} s is over").ok();
+            }
+            never = progress::report(seed, traffic) => match never {},
         }
     };
     let status = match args.command.split_first() {
@@ -63,7 +71,10 @@ pub async fn run(args: &ServeArgs, etcd: &Path, interrupted: impl Future<Output 
             over.await;
             None
         }
-        Some((program, arguments)) => Some(command::run(program, arguments, &urls, seed, over).await),
+        Some((program, arguments)) => {
+            let status = command::run(program, arguments, &urls, seed, &is_interactive, over).await;
+            Some(status.map_err(at_path(Path::new(program))))
+        }
     };
     let end = session.now();
     let crashed = members::ended(&mut cluster);
@@ -77,12 +88,25 @@ pub async fn run(args: &ServeArgs, etcd: &Path, interrupted: impl Future<Output 
     let ending = status.map(|status| format!(" ended with {status}")).unwrap_or_default();
     let facts = format!("seed {seed}, {} members, {command}{ending}", args.members);
     let answers = Answers { allowed: args.allow.clone(), denied: args.deny.clone() };
-    let report = Report::new(facts, &session, end, &answers);
+    let mut report = Report::new(facts, &session, end, &answers);
+    (report.timed_out, report.has_crashed) = (timed_out.get(), crashed.is_some());
     results::write(&folder, &report)?;
-    match crashed {
-        Some(crashed) => Err(crashed),
-        None => Ok(code(report.mistakes().count(), report.why_not_judged().is_some(), status)),
+    // `--timeout` may be the planned end of a service. The default timeout never is.
+    let has_hung = report.timed_out.is_some() && args.timeout.is_none();
+    let has_failed = has_hung || status.is_some_and(|status| !status.success());
+    // A command that fails at its first fault has a failure worth reducing.
+    let is_unjudged = report.why_not_judged().is_some() && (!has_failed || report.basis().faults == 0);
+    crashed.map_or(Ok(code(report.mistakes().count(), is_unjudged, has_failed)), Err)
+}
+
+/// Returns the timeout in seconds once it is over. The default does not apply to a person at a terminal.
+pub async fn expired(timeout: Option<u64>, default: u64, is_interactive: &Cell<bool>) -> u64 {
+    let seconds = timeout.unwrap_or(default);
+    tokio::time::sleep(Duration::from_secs(seconds)).await;
+    if timeout.map_or(is_interactive.get(), |seconds| seconds == 0) {
+        return std::future::pending().await;
     }
+    seconds
 }
 
 /// Returns the addresses at which this machine reaches the proxies.
@@ -114,11 +138,11 @@ pub fn orphaned() -> impl Future<Output = ()> {
     }
 }
 
-pub fn code(mistakes: usize, is_unjudged: bool, status: Option<ExitStatus>) -> u8 {
-    match (mistakes, status) {
+pub fn code(mistakes: usize, is_unjudged: bool, has_failed: bool) -> u8 {
+    match (mistakes, has_failed) {
         (1.., _) => exit_code::VIOLATION,
         _ if is_unjudged => exit_code::NO_RESULT,
-        (0, Some(status)) if !status.success() => exit_code::COMMAND_FAILED,
-        (0, _) => 0,
+        (0, true) => exit_code::COMMAND_FAILED,
+        (0, false) => 0,
     }
 }

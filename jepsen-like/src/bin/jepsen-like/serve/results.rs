@@ -9,6 +9,7 @@ use detcd_client_lints::record::{Record, Time};
 use detcd_client_lints::{Answers, Evidence, Finding, Level, RULES, check};
 use serde_json::{Value, json};
 
+use super::basis::{Basis, why_too_little};
 use super::clock::Clock;
 use super::faults::Drawn;
 use super::page::{escaped, page};
@@ -35,6 +36,10 @@ pub struct Report {
     /// The number of requests about keys that the record lacks.
     pub unread: usize,
     pub drawn: Vec<Drawn>,
+    /// The timeout in seconds, if it ended the session.
+    pub timed_out: Option<u64>,
+    /// Whether a member ended by itself.
+    pub has_crashed: bool,
 }
 
 impl Report {
@@ -43,7 +48,17 @@ impl Report {
         let record = Record { end, ..session.record().clone() };
         let (findings, allowed) = answers.apply(check(&record));
         let drawn = session.faults().drawn.clone();
-        Report { facts, record, clock: session.clock(), findings, allowed, unread: session.unread(), drawn }
+        Report {
+            facts,
+            record,
+            clock: session.clock(),
+            findings,
+            allowed,
+            unread: session.unread(),
+            drawn,
+            timed_out: None,
+            has_crashed: false,
+        }
     }
 
     fn of_level(&self, level: Level) -> impl Iterator<Item = &Finding> {
@@ -58,32 +73,39 @@ impl Report {
         self.of_level(Level::Question)
     }
 
-    /// The reason why there is nothing to judge.
-    pub fn why_not_judged(&self) -> Option<&'static str> {
-        let Record { calls, watches, renewals, clients, .. } = &self.record;
-        (calls.is_empty() && watches.is_empty() && renewals.is_empty()).then_some(if self.unread > 0 {
-            "all requests went to the JSON gateway, which passes them without faults or rules. Use a gRPC client."
-        } else if clients.is_empty() {
-            "no request arrived. The application must connect to the addresses in ETCD_ENDPOINTS."
-        } else {
-            "no request arrived that is about keys, leases or locks."
-        })
+    pub fn basis(&self) -> Basis {
+        Basis::of(&self.record, self.unread)
     }
 
-    /// Sentences about what the verdict leaves out.
+    /// The reason why there is no verdict. A mistake is a verdict, however little else was seen.
+    pub fn why_not_judged(&self) -> Option<&'static str> {
+        let why = self.has_crashed.then_some("a member crashed.");
+        why.or_else(|| why_too_little(&self.record, self.unread)).filter(|_| self.mistakes().next().is_none())
+    }
+
+    /// The verdict if there are questions and no mistakes.
+    pub fn open_questions(&self) -> Option<String> {
+        match (self.mistakes().count(), self.questions().count()) {
+            (1.., _) | (_, 0) => None,
+            (0, 1) => Some("1 open question: this is a mistake unless the application intends it".to_owned()),
+            (0, many) => {
+                Some(format!("{many} open questions: each is a mistake unless the application intends it"))
+            }
+        }
+    }
+
+    /// Lines about what the verdict rests on, and what it leaves out.
     pub fn remarks(&self) -> Vec<String> {
-        let unread = (self.unread > 0 && self.why_not_judged().is_none()).then(|| {
-            format!("Requests that were not judged, such as those to the JSON gateway: {}.", self.unread)
-        });
+        let timeout = self.timed_out.map(|seconds| format!("Stopped by the --timeout of {seconds} s."));
         let allowed = (self.allowed > 0).then(|| format!("Findings that --allow accepts: {}.", self.allowed));
-        unread.into_iter().chain(allowed).collect()
+        [self.basis().to_string()].into_iter().chain(timeout).chain(allowed).collect()
     }
 
     fn describe(&self, finding: &Finding) -> String {
         let text = finding.describe(&self.record, |at| self.clock.of_day(at));
         let selector = shell_word(&finding.selector());
         match finding.level {
-            Level::Mistake => text,
+            Level::Mistake => format!("{text}  If the application intends this: --allow {selector}\n"),
             Level::Question => {
                 format!("{text}  Answer yes with --allow {selector}, or no with --deny {selector}\n")
             }
@@ -102,6 +124,11 @@ pub fn write(folder: &Path, report: &Report) -> Result<(), String> {
     // The reader may have gone with the parent of this process.
     writeln!(std::io::stdout(), "{}report: {}", texts[3], folder.join(FILES[0]).display()).ok();
     Ok(())
+}
+
+/// The flag that accepts a finding, quoted for a shell.
+pub fn allow_flag(selector: &str) -> String {
+    format!("--allow {}", shell_word(selector))
 }
 
 /// Quotes a word for a shell, if it needs that.
@@ -128,6 +155,7 @@ fn json(report: &Report) -> Value {
             "key": finding.key,
             "text": finding.text,
             "advice": finding.advice,
+            "allow": allow_flag(&finding.selector()),
             "seconds": seconds(finding.at),
             "time": report.clock.whole(finding.at),
             "evidence": finding.evidence.iter().map(evidence).collect::<Vec<_>>(),
@@ -139,6 +167,8 @@ fn json(report: &Report) -> Value {
         "findings": report.mistakes().map(finding).collect::<Vec<_>>(),
         "questions": report.questions().map(finding).collect::<Vec<_>>(),
         "not_judged": report.why_not_judged(),
+        "basis": report.basis(),
+        "timed_out": report.timed_out.is_some(),
         "faults": faults.collect::<Vec<_>>(),
     })
 }
@@ -169,6 +199,7 @@ fn junit(report: &Report) -> String {
         }
         xml += "</testcase>\n";
     }
+    xml += &format!("<system-out>{}</system-out>\n", escaped(&report.remarks().join("\n")));
     xml + "</testsuite>\n</testsuites>\n"
 }
 
@@ -213,7 +244,9 @@ fn summary(report: &Report) -> String {
         format!("{}\n{} requests, {} watches; faults: {faults}\n", report.facts, calls.len(), watches.len());
     text.extend(report.remarks().into_iter().map(|remark| remark + "\n"));
     if let Some(why) = report.why_not_judged() {
-        text += &format!("not judged: {why}\n");
+        text += &format!("not judged: {why}\nno verdict\n");
+    } else if let Some(questions) = report.open_questions() {
+        text += &format!("{questions}\n");
     } else if report.mistakes().next().is_none() {
         text += "no mistake found\n";
     }
@@ -224,6 +257,9 @@ fn summary(report: &Report) -> String {
         text.extend(found.iter().take(SHOWN_MAX).map(|finding| format!("\n{}", report.describe(finding))));
         if found.len() > SHOWN_MAX {
             text += &format!("\n{} more of {rule} are in the report\n", found.len() - SHOWN_MAX);
+            text.extend(
+                found[SHOWN_MAX..].iter().map(|finding| format!("  {}\n", allow_flag(&finding.selector()))),
+            );
         }
     }
     text
@@ -234,12 +270,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_of_the_application_stays_text() {
+    fn each_format_has_the_basis_and_the_allow_flag_and_escapes_text() {
         let mut record = Record::default();
         let (client, caller) = (record.client("<script>".to_owned()), Some("<script>".to_owned()));
         let watch =
             detcd_client_lints::record::Watch::new(record.connected(client), 0, None, &Default::default());
         record.watches.push(watch);
+        record.watches[0].created = Some(1);
         let finding = Finding {
             rule: RULES[0],
             level: Level::Question,
@@ -251,11 +288,30 @@ mod tests {
             repeats: 0,
         };
         let (facts, clock, findings) = ("<script>".to_owned(), Clock::now(), vec![finding]);
-        let report = Report { facts, record, clock, findings, allowed: 0, unread: 0, drawn: Vec::new() };
+        let mut report = Report {
+            facts,
+            record,
+            clock,
+            findings,
+            allowed: 0,
+            unread: 0,
+            drawn: Vec::new(),
+            timed_out: None,
+            has_crashed: false,
+        };
         let (xml, html) = (junit(&report), page(&report));
         assert!(xml.contains("message=\"put &lt;script&gt; = &quot;a&amp;b&quot;\u{fffd}\""), "{xml}");
         assert!(!html.contains("<script>") && !xml.contains("<script>"), "{html}");
         assert!(summary(&report).contains(r"--allow 'write-after-lost-lock:<script>'\''$(x)'"));
         assert_eq!(json(&report)["questions"][0]["rule"], RULES[0]);
+        for level in [Level::Question, Level::Mistake] {
+            report.findings[0].level = level;
+            for text in [summary(&report), junit(&report), page(&report)] {
+                assert!(text.contains("--allow ") && text.contains("1 ok, 0 failed, 0 unknown"), "{text}");
+                assert!(!text.to_lowercase().contains("no mistake"), "{text}");
+            }
+        }
+        report.unread = 9;
+        assert_eq!(report.why_not_judged(), None, "unjudged traffic must not hide a mistake");
     }
 }

@@ -10,9 +10,10 @@ use futures_util::{StreamExt as _, stream};
 use serde_json::json;
 use tokio::sync::watch;
 
+use super::basis::Basis;
 use super::faults::Drawn;
 use super::reduce::reduce;
-use super::results::{FILES, SUMMARY_TEXT, shell_word};
+use super::results::{FILES, SUMMARY_TEXT, allow_flag, shell_word};
 use super::trial::{OUTPUT, Outcome, Trial};
 use super::{ServeArgs, remove_earlier};
 use crate::etcd::log_tail;
@@ -82,6 +83,8 @@ impl Search<'_> {
         let worst = [VIOLATION, NO_RESULT, COMMAND_FAILED];
         let failure = worst.iter().find_map(|code| outcomes.iter().find(|outcome| outcome.code == *code));
         let can_reduce = failure.filter(|failure| failure.code != NO_RESULT && !self.args.no_reduce);
+        // Each run of the reduction could hang for the whole default timeout again.
+        let can_reduce = can_reduce.filter(|failure| !failure.has_timed_out || self.args.timeout.is_some());
         let reduced = match can_reduce {
             Some(failure) => self.reduce(failure).await?,
             None => None,
@@ -124,6 +127,8 @@ impl Search<'_> {
             let Some(outcome) = ended? else { continue };
             let (done, took) = (outcomes.len() + 1, outcome.took.as_secs_f64());
             eprintln!("[{done}/{planned}] seed {} after {took:.0} s: {}", outcome.seed, words(&outcome));
+            let timeout = if outcome.has_timed_out { "; stopped by the timeout" } else { "" };
+            eprintln!("  {}{timeout}", outcome.basis);
             if outcome.code != 0 && !self.args.keep_going {
                 stop.send_replace(true);
             } else if outcome.code == 0 && outcome.questions.is_empty() && done > 1 {
@@ -136,7 +141,8 @@ impl Search<'_> {
     /// Returns the run with the fewest faults that fails alike, if one has fewer.
     async fn reduce(&self, failure: &Outcome) -> Result<Option<Outcome>, String> {
         // With other faults, the command may hang.
-        let timeout = self.args.timeout.or(Some(3 * failure.took.as_secs() + 30));
+        let timeout =
+            self.args.timeout.filter(|seconds| *seconds > 0).or(Some(3 * failure.took.as_secs() + 30));
         let (mut best, mut runs, mut left) = (None::<Outcome>, 0, failure.faults.len());
         let fails = async |sets: &[Vec<Drawn>]| {
             if *self.interrupted.borrow() {
@@ -209,6 +215,8 @@ impl Search<'_> {
             .map(|(code, text)| format!(", {} {text}", count(*code)))
             .collect();
         println!("\n{} of {planned} seeds ran{counts}", outcomes.len());
+        let basis = outcomes.iter().map(|outcome| outcome.basis).fold(Basis::default(), Basis::plus);
+        println!("  {basis}");
         let mut found: BTreeMap<(&str, &String), Vec<u64>> = BTreeMap::new();
         for outcome in outcomes {
             for (level, selectors) in [("mistake", &outcome.mistakes), ("question", &outcome.questions)] {
@@ -224,13 +232,23 @@ impl Search<'_> {
                 seeds.len(),
                 seeds[0]
             );
+            println!("    if intended: {}", allow_flag(selector));
         }
         let one = |outcome: &Outcome| {
-            let Outcome { seed, code, took, mistakes, questions, .. } = outcome;
-            json!({ "seed": seed, "code": code, "seconds": took.as_secs_f64(), "mistakes": mistakes, "questions": questions })
+            let Outcome { seed, code, took, mistakes, questions, basis, .. } = outcome;
+            json!({
+                "seed": seed,
+                "code": code,
+                "seconds": took.as_secs_f64(),
+                "mistakes": mistakes,
+                "questions": questions,
+                "basis": basis,
+                "timed_out": outcome.has_timed_out,
+            })
         };
         let needs = reduced.map(|reduced| reduced.faults.iter().map(|fault| &fault.text).collect::<Vec<_>>());
-        let summary = json!({ "seeds": outcomes.iter().map(one).collect::<Vec<_>>(), "needs": needs });
+        let summary =
+            json!({ "seeds": outcomes.iter().map(one).collect::<Vec<_>>(), "needs": needs, "basis": basis });
         std::fs::write(self.folder.join(SUMMARY), format!("{summary:#}\n")).map_err(at_path(&self.folder))?;
         let report = self.folder.join("report.html");
         if report.exists() {

@@ -1,5 +1,3 @@
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::ExitStatus;
 use std::sync::Arc;
 
 use clap::Parser;
@@ -10,7 +8,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::faults::{Fault, Faults};
 use super::members::Members;
-use super::once::code;
+use super::once::{code, expired};
 use super::results::Report;
 use super::session::Session;
 use super::{ServeArgs, proxy, remove_earlier};
@@ -49,10 +47,20 @@ fn seeds_need_a_command_and_ids_a_seed() {
 
 #[test]
 fn a_mistake_and_a_failed_command_have_different_codes() {
-    let (good, bad) = (ExitStatus::from_raw(0), ExitStatus::from_raw(1 << 8));
-    let codes = [(0, None), (0, Some(good)), (0, Some(bad)), (2, Some(bad)), (2, Some(good))];
-    assert_eq!(codes.map(|(mistakes, status)| code(mistakes, false, status)), [0, 0, 3, 1, 1]);
-    assert_eq!([None, Some(good), Some(bad)].map(|status| code(0, true, status)), [2; 3]);
+    let codes = [(0, false), (0, true), (2, true), (2, false)];
+    assert_eq!(codes.map(|(mistakes, has_failed)| code(mistakes, false, has_failed)), [0, 3, 1, 1]);
+    assert_eq!([false, true].map(|has_failed| code(0, true, has_failed)), [2; 2]);
+}
+
+#[tokio::test]
+async fn the_default_timeout_spares_an_interactive_command_and_zero_disables_it() {
+    let (batch, interactive) = (false.into(), true.into());
+    assert_eq!(expired(None, 0, &batch).await, 0);
+    tokio::select! {
+        _ = expired(None, 0, &interactive) => panic!("an interactive command timed out"),
+        _ = expired(Some(0), 0, &batch) => panic!("--timeout 0 timed out"),
+        seconds = expired(Some(1), 0, &interactive) => assert_eq!(seconds, 1),
+    }
 }
 
 /// A proxy before a server.
@@ -117,7 +125,7 @@ async fn the_gateway_passes_unread_and_is_not_judged() {
     let why = || Report::new(String::new(), &session, 0, &Answers::default()).why_not_judged().unwrap();
     assert!(why().starts_with("no request arrived."), "{}", why());
     assert!(http_get(&address, "/v3/kv").await.unwrap().ends_with("healthy"));
-    assert!(why().contains("JSON gateway"), "{}", why());
+    assert!(why().contains("without faults or rules"), "{}", why());
 }
 
 #[test]

@@ -10,9 +10,10 @@ use serde_json::Value;
 use tokio::process::Command;
 use tokio::sync::watch;
 
-use super::ServeArgs;
+use super::basis::Basis;
 use super::faults::Drawn;
 use super::results::shell_word;
+use super::{ServeArgs, progress};
 use crate::exit_code;
 use crate::util::at_path;
 
@@ -38,6 +39,8 @@ pub struct Outcome {
     pub mistakes: Vec<String>,
     pub questions: Vec<String>,
     pub faults: Vec<Drawn>,
+    pub basis: Basis,
+    pub has_timed_out: bool,
 }
 
 impl Trial<'_> {
@@ -84,9 +87,11 @@ impl Trial<'_> {
         command.args(["serve", "--end-with-parent", "--out"]).arg(&self.folder).args(self.arguments());
         command.stdin(Stdio::null()).stdout(output.try_clone().map_err(at_path(&log))?).stderr(output);
         let (begin, mut child) = (Instant::now(), command.process_group(0).spawn().map_err(at_path(&this))?);
+        let details = || Some(format!("its output and traffic: {}", log.display()));
         let status = tokio::select! {
             status = child.wait() => Some(status.map_err(at_path(&this))?),
             _ = stop.wait_for(|stop| *stop) => None,
+            never = progress::report(self.seed, details) => match never {},
         };
         let Some(status) = status else {
             if let Some(process) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
@@ -130,6 +135,8 @@ impl Outcome {
             mistakes: selectors("findings"),
             questions: selectors("questions"),
             faults,
+            basis: serde_json::from_value(json["basis"].clone()).unwrap_or_default(),
+            has_timed_out: json["timed_out"] == true,
         }
     }
 
