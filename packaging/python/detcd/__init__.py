@@ -29,6 +29,8 @@ class Verdict:
     code: int
     text: str
     has_questions: bool
+    #: Whether `code` is 2 only because the application made no request.
+    is_unused: bool = False
 
 
 class Session:
@@ -38,8 +40,14 @@ class Session:
         self.seed, self.out = seed, Path(out)
         command = [program("jepsen-like"), "serve", "--end-with-parent", f"--seed={seed}", f"--out={out}", *arguments]
         self._verdict: Verdict | None = None
+        # In a session of their own, the members survive Ctrl-C until the fixtures have cleaned up.
         self._process = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
         )
         assert self._process.stdout is not None
         self._output = self._process.stdout
@@ -65,6 +73,7 @@ class Session:
             with self._output:
                 lines = [line for line in self._output if not line.startswith(("ETCDCTL_ENDPOINTS=", "serving with"))]
             code, findings = self._process.wait(), self.out / "findings.json"
-            has_questions = findings.exists() and bool(json.loads(findings.read_bytes())["questions"])
-            self._verdict = Verdict(code, "".join(lines), has_questions)
+            report = json.loads(findings.read_bytes()) if findings.exists() else {}
+            is_unused = (report.get("not_judged") or "").startswith("no request arrived")
+            self._verdict = Verdict(code, "".join(lines), bool(report.get("questions")), is_unused)
         return self._verdict
