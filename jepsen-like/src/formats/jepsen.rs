@@ -56,6 +56,9 @@ pub fn read(text: &str) -> Result<Recording, ReadError> {
 
 fn event(line: usize, map: &Value) -> Result<Event, ReadError> {
     let wrong = |why: String| ReadError::Line { line, why };
+    if map.get("type").is_none() && map.get("Input").is_some() {
+        return Err(wrong("this is one file of a robustness report; check the report's directory".into()));
+    }
     let kind = map.get("type").ok_or_else(|| wrong("an operation has no :type".into()))?;
     let kind = kind.word().and_then(Kind::from_word);
     let kind = kind.ok_or_else(|| wrong("a :type is invoke, ok, fail or info".into()))?;

@@ -1,6 +1,7 @@
 //! One operation per line, as JSON, in the order of the history; then `{"watch":…}` for each watch. Keys and values are
 //! text: printable ASCII as it is, a backslash doubled, other bytes as `\xNN`. Fields with their default value are left
-//! out. A first line `{"incomplete":"…"}` says why writes may be missing.
+//! out. A first line `{"incomplete":"…"}` says why writes may be missing. [`super::read`] also accepts
+//! unescaped UTF-8, indented objects, and one array of all objects.
 //!
 //! ```
 //! use detcd_jepsen_like::{formats::jsonl, history::{History, Outcome, PutResponse, Request, Response}};
@@ -26,7 +27,7 @@
 use std::io::{self, BufRead, Write};
 
 pub use super::ReadError;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::encoding::MARK;
 use crate::history::{History, Operation, Watch};
@@ -50,7 +51,7 @@ pub fn write_incomplete(why: &str, mut to: impl Write) -> io::Result<()> {
 /// The reason why writes may be missing, if the file that begins with these bytes has one.
 pub fn incomplete(start: &[u8]) -> Option<String> {
     let text = super::decode(start.to_vec());
-    let first = text.split(['\n', '\r']).map(trimmed).find(|line| !line.is_empty())?;
+    let (_, first) = objects(&text).next()?;
     serde_json::from_str::<IncompleteLine<String>>(first).ok().map(|line| line.incomplete)
 }
 
@@ -76,27 +77,65 @@ pub fn read(from: impl BufRead) -> Result<History, ReadError> {
     let mut history = History::new();
     for (n, text) in from.lines().enumerate() {
         let text = text.map_err(ReadError::Io)?;
-        let text = trimmed(&text);
-        if text.is_empty() || begins_with(text, "\"incomplete\"") {
-            continue;
-        }
-        let wrong = |why: String| ReadError::Line { line: n + 1, why };
-        if begins_with(text, "\"watch\"") {
-            let line: WatchLine<Watch> =
-                serde_json::from_str(text).map_err(|error| ReadError::of_json(n + 1, &error))?;
-            history.watch(line.watch);
-            continue;
-        }
-        let op: Operation = serde_json::from_str(text).map_err(|error| ReadError::of_json(n + 1, &error))?;
-        if op.ret.is_some_and(|ret| ret < op.call) {
-            return Err(wrong("it is answered before it is called".into()));
-        }
-        if op.ret.is_none() && op.is_decided() {
-            return Err(wrong("it has an outcome, and no time when that was known".into()));
-        }
-        history.push(op);
+        add(&mut history, n + 1, trimmed(&text))?;
     }
     Ok(history)
+}
+
+/// Reads objects in any layout, or one array of objects. `None` if `text` has another format.
+pub(super) fn read_objects(text: &str) -> Option<Result<History, ReadError>> {
+    let (_, first) = objects(text).next()?;
+    let first: serde_json::Map<_, _> = serde_json::from_str(first).ok()?;
+    if first.contains_key("type")
+        || !["request", "watch", "incomplete"].into_iter().any(|name| first.contains_key(name))
+    {
+        return None;
+    }
+    let mut history = History::new();
+    Some(objects(text).try_for_each(|(line, object)| add(&mut history, line, object)).and_then(|()| {
+        if text.trim_start().starts_with('[') && !text.trim_end().ends_with(']') {
+            let why = "the array of operations has no end".into();
+            return Err(ReadError::Line { line: text.lines().count(), why });
+        }
+        Ok(history)
+    }))
+}
+
+/// The text of each object with its first line. After a syntax error, the rest of the text is the last object.
+fn objects(mut text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut line = 1;
+    std::iter::from_fn(move || {
+        let start = text.find(|c: char| !c.is_whitespace() && !matches!(c, '[' | ',' | ']' | MARK))?;
+        let first = line + text[..start].matches('\n').count();
+        let mut values = serde_json::Deserializer::from_str(&text[start..]).into_iter::<IgnoredAny>();
+        let end = if values.next()?.is_ok() { start + values.byte_offset() } else { text.len() };
+        let object = &text[start..end];
+        (line, text) = (first + object.matches('\n').count(), &text[end..]);
+        Some((first, object))
+    })
+}
+
+/// Adds the object that begins on `line`.
+fn add(history: &mut History, line: usize, text: &str) -> Result<(), ReadError> {
+    if text.is_empty() || begins_with(text, "\"incomplete\"") {
+        return Ok(());
+    }
+    let wrong = |why: &str| Err(ReadError::Line { line, why: why.into() });
+    let invalid =
+        |error: serde_json::Error| ReadError::of_json(line + error.line().saturating_sub(1), &error);
+    if begins_with(text, "\"watch\"") {
+        history.watch(serde_json::from_str::<WatchLine<Watch>>(text).map_err(invalid)?.watch);
+        return Ok(());
+    }
+    let op: Operation = serde_json::from_str(text).map_err(invalid)?;
+    if op.ret.is_some_and(|ret| ret < op.call) {
+        return wrong("it is answered before it is called");
+    }
+    if op.ret.is_none() && op.is_decided() {
+        return wrong("it has an outcome, and no time when that was known");
+    }
+    history.push(op);
+    Ok(())
 }
 
 /// Whether a line belongs to this format.

@@ -7,6 +7,8 @@
 //! | Jepsen since 2016: `jepsen.log` | `2025-02-03 10:00:01,600{GMT} INFO [jepsen worker 0] jepsen.util: 0 :ok :read 5` |
 //! | the same with `--logging-json` | `{"message":"0 :ok :read 5","logger_name":"jepsen.util",…}` |
 //! | `history.txt` | `0 :ok :read 5`, then an error; some files have line numbers |
+//!
+//! Times, line numbers, levels and bracketed fields before an operation are skipped.
 
 use std::borrow::Cow;
 
@@ -57,19 +59,32 @@ impl<'l> LogLine<'l> {
 
     /// The message from the process on, if it looks like an operation.
     fn operation(&self) -> Option<&str> {
-        let text = self.text.trim_start();
-        let mut words = text.split_whitespace();
-        let (first, second, third) = (words.next()?, words.next()?, words.next().unwrap_or_default());
-        if is_process(first) && is_kind(second) {
-            return Some(text);
-        }
-        // `history.txt` with line numbers.
-        if first.parse::<u64>().is_ok() && is_process(second) && is_kind(third) {
-            return Some(text[first.len()..].trim_start());
-        }
-        // An unknown type, which `event` reports as an error.
-        (first.parse::<i64>().is_ok() && second.starts_with(':')).then_some(text)
+        let starts = || std::iter::successors(Some(self.text.trim_start()), |text| without_prefix(text));
+        let begins = |text: &str, fits: fn(&str, &str) -> bool| {
+            let mut words = text.split_whitespace();
+            words.next().zip(words.next()).is_some_and(|(first, second)| fits(first, second))
+        };
+        // The last match counts, because a time and a level, as in `17 INFO`, look like an operation too.
+        starts()
+            .filter(|text| begins(text, |first, second| is_process(first) && is_kind(second)))
+            .last()
+            .or_else(|| {
+                // An unknown type, which `event` reports as an error.
+                starts().find(|text| {
+                    begins(text, |first, second| first.parse::<i64>().is_ok() && second.starts_with(':'))
+                })
+            })
     }
+}
+
+/// The text after its first field, if that is in brackets, or is a time, a number or a level.
+fn without_prefix(text: &str) -> Option<&str> {
+    if let Some(field) = text.strip_prefix(['[', '(']) {
+        return Some(field.split_once([']', ')'])?.1.trim_start());
+    }
+    let (word, rest) = text.split_once(char::is_whitespace)?;
+    let is_time = word.trim_start_matches('+').starts_with(|c: char| c.is_ascii_digit());
+    (is_time || matches!(word, "INFO" | "DEBUG" | "UTC" | "-" | "|" | ":")).then(|| rest.trim_start())
 }
 
 fn is_kind(word: &str) -> bool {
@@ -116,6 +131,12 @@ pub(super) fn read(text: &str) -> Result<Recording, ReadError> {
         has_error = !error.is_empty();
         let Some(event) = event else { continue };
         pairing.add(event, parsed.is_of_2014 && !has_error)?;
+    }
+    if pairing.ops.is_empty()
+        && let Some(n) = text.lines().position(|line| line.contains(":invoke") && !line.contains(":nemesis"))
+    {
+        let why = "this looks like an operation, but not like `0 :invoke :read nil`".into();
+        return Err(ReadError::Line { line: n + 1, why });
     }
     Ok(Recording { ops: pairing.ops, nil_is_known })
 }

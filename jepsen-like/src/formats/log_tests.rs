@@ -40,6 +40,11 @@ fn all_log_formats_give_the_same_history() {
         lines("2026-03-18 10:00:01,100{GMT}\tINFO\t[jepsen worker 0] jepsen.print: ", ""),
         lines("INFO [2015-07-02 12:53:09,100] jepsen worker 0 - jepsen.util ", ""),
         lines("INFO  jepsen.util - ", ""),
+        lines("INFO [jepsen worker 0] jepsen.util: [12.345 s] ", ""),
+        lines("INFO jepsen.core: Running\n[2025-02-03 10:00:01] ", ""),
+        lines("[10:00:01][n1]", ""),
+        lines("2025-02-03T10:00:01.1Z ", ""),
+        lines("1738576801 INFO ", ""),
         numbered,
         json,
     ] {

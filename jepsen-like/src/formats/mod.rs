@@ -93,12 +93,15 @@ pub fn read_from(mut from: impl BufRead) -> Result<Recorded, ReadError> {
         return jsonl::read(text.as_slice().chain(from)).map(Recorded::Etcd);
     }
     from.read_to_end(&mut text).map_err(ReadError::Io)?;
-    jepsen::read(&decode(text)).map(Recorded::Jepsen)
+    read_text(&decode(text))
 }
 
 fn read_text(text: &str) -> Result<Recorded, ReadError> {
     if text.lines().find(|line| !line.trim().is_empty()).is_some_and(jsonl::is_one) {
         return jsonl::read(text.as_bytes()).map(Recorded::Etcd);
+    }
+    if let Some(history) = jsonl::read_objects(text) {
+        return history.map(Recorded::Etcd);
     }
     jepsen::read(text).map(Recorded::Jepsen)
 }
@@ -116,6 +119,21 @@ mod tests {
             Ok(Recorded::Jepsen(recording)) => ("jepsen", recording.ops.len()),
             Err(error) => panic!("{error}: {}", String::from_utf8_lossy(bytes)),
         }
+    }
+
+    #[test]
+    fn an_array_of_etcd_operations_is_read_with_any_keys() {
+        let op = r#"{"client":1,"call":1,"ret":2,"request":{"put":{"key":"ü/鍵🔑\n","value":"1"}},"outcome":{"failed":"compacted"}}"#;
+        let indented = format!("{:#}", op.parse::<serde_json::Value>().unwrap());
+        for text in [format!("[{op},{op}]"), format!("[\r\n{indented},\r\n{op}\r\n]\r\n"), indented.repeat(2)]
+        {
+            let Ok(Recorded::Etcd(history)) = super::read(&text) else { panic!("{text}") };
+            assert_eq!(history.ops()[1].request, crate::history::Request::put("ü/鍵🔑\n", "1"));
+        }
+        let error = |text: String| super::read(&text).unwrap_err().to_string();
+        assert!(error(format!("[\n{op},\n{{}}]")).starts_with("line 3 of the history: missing field"));
+        assert!(error(format!("[{op},")).ends_with("has no end"));
+        assert_eq!(super::jsonl::incomplete(b"[\n{\"incomplete\": \"x\"},").as_deref(), Some("x"));
     }
 
     #[test]

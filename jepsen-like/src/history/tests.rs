@@ -12,8 +12,8 @@ fn escaped_bytes_survive_a_round_trip() {
 }
 
 #[test]
-fn unescape_rejects_other_text() {
-    for wrong in ["\\", "\\x0", "\\xZZ", "\\xAB", "\\n", "ü", "\n"] {
+fn unescape_rejects_invalid_escapes() {
+    for wrong in ["\\", "\\x0", "\\xZZ", "\\n"] {
         assert_eq!(text::unescape(wrong), None, "{wrong:?}");
     }
 }

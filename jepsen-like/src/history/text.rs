@@ -14,16 +14,13 @@ pub(crate) fn escape(bytes: &[u8]) -> String {
     out
 }
 
-/// The inverse of [`escape`]. `None` for text that `escape` never returns.
+/// The inverse of [`escape`]. Any other character stands for its UTF-8 bytes. `None` for an invalid escape.
 pub(crate) fn unescape(text: &str) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let Some((&byte, tail)) = rest.split_first() {
         rest = tail;
         if byte != b'\\' {
-            if !(b' '..=b'~').contains(&byte) {
-                return None;
-            }
             out.push(byte);
             continue;
         }
@@ -46,6 +43,7 @@ fn hex_digit(byte: u8) -> Option<u8> {
     match byte {
         b'0'..=b'9' => Some(byte - b'0'),
         b'a'..=b'f' => Some(byte - b'a' + 10),
+        b'A'..=b'F' => Some(byte - b'A' + 10),
         _ => None,
     }
 }
