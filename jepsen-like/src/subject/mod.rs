@@ -17,8 +17,10 @@
 //! # Ok::<(), detcd_jepsen_like::formats::ReadError>(())
 //! ```
 
+mod basis;
 mod chart;
 mod models;
+mod precheck;
 mod register;
 mod search;
 #[cfg(test)]
@@ -27,7 +29,11 @@ mod transactions;
 mod translate;
 mod watches;
 
-pub use self::chart::{Bar, Chart, Mark};
+pub use self::{
+    basis::Basis,
+    chart::{Bar, Chart, Mark},
+    transactions::check as check_transactions,
+};
 use self::{
     models::{Bank, Counter, Registers},
     search::search,
@@ -142,6 +148,8 @@ pub struct Checked {
 }
 
 /// Checks a history with the checker for `subject`. An operation that does not fit it is an error.
+///
+/// A history without responses is legal; [`Basis::qualify`] withholds such a verdict.
 pub fn check(
     recording: &Recording,
     subject: Subject,
@@ -156,7 +164,7 @@ pub fn check(
         Subject::Set => translate::set(ops, options),
         Subject::Bank => search(&Bank, ops, options, translate::bank),
         Subject::Registers => search(&Registers, ops, options, translate::registers),
-        Subject::Transactions(level) => transactions::check(ops, level),
+        Subject::Transactions(level) => Ok(transactions::check(ops, level.into())?.0),
         Subject::Watches => watches::check(ops),
     }
 }

@@ -14,6 +14,8 @@ use std::{collections::BTreeMap, mem::discriminant};
 
 use super::{
     Checked,
+    basis::{Evidence, is_data},
+    precheck::{Entry, Precheck, Refutation, Sum, Writes},
     search::{search, unknown},
 };
 use crate::{
@@ -134,6 +136,45 @@ impl Model for Cells {
         let value = held.as_ref().map_or("what it began with".into(), Value::to_string);
         if self.is_versioned { format!("{value}, version {version}") } else { value }
     }
+}
+
+impl Precheck for Cells {
+    fn precheck(&self, part: &[Entry<'_, Self>]) -> Result<(), Refutation> {
+        let changes = || part.iter().filter(|(_, op, ret)| !self.is_read(op, *ret));
+        let versions = Sum::new(changes().map(|&(span, ..)| (span, 1)));
+        let writes = Writes::new(changes().filter_map(|&(span, (_, op), _)| match op {
+            CellOp::Write(value) => Some((span, value)),
+            CellOp::CompareAndSet(old, new) => (old != new).then_some((span, new)),
+            CellOp::Read => None,
+        }));
+        for &(span, (_, op), ret) in part {
+            let Some(ret) = ret else { continue };
+            let seen = match op {
+                CellOp::CompareAndSet(old, _) if ret.held => Some(old),
+                _ => ret.value.as_ref(),
+            };
+            if let Some(value) = seen {
+                writes.check(span, &[value], self.holds(self.first.as_ref(), value))?;
+            }
+            if let Some(version) = ret.version {
+                versions.check(span, "the version", version)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The contribution of each operation to a verdict.
+pub(super) fn evidence(recording: &Recording) -> Vec<Evidence> {
+    let shape = Shape::of(&recording.ops);
+    let of = |op: &Op| {
+        let (answer, is_read) = (shape.answer(op), op.f == "read");
+        let observes = answer.map_or(op.f == "cas" && op.end == End::Refused, |(version, value)| {
+            version.is_some() || op.f == "cas" || is_read && (recording.nil_is_known || *value != Value::Nil)
+        });
+        Evidence { writes: !is_read, observes, finds_data: answer.is_some_and(|(_, value)| is_data(value)) }
+    };
+    recording.ops.iter().map(of).collect()
 }
 
 pub(super) fn check(recording: &Recording, options: &wgl::Options<'_>) -> Result<Checked, ReadError> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Bar, Chart, Checked};
 use crate::{
-    check::txn::{self, Access, Fate, Level, Txn},
+    check::txn::{self, Access, Consistency, Fate, Proof, Txn},
     formats::{
         ReadError, Value,
         jepsen::{End, Op},
@@ -44,13 +44,16 @@ pub(super) fn has_lists(ops: &[Op]) -> bool {
     ops.iter().filter_map(|op| accesses(&op.asked)).flatten().any(|(f, ..)| f == "append")
 }
 
-pub(super) fn check(ops: &[Op], level: Level) -> Result<Checked, ReadError> {
+/// Checks transactions against any consistency model. Also returns a remark if the check was incomplete.
+pub fn check(ops: &[Op], model: Consistency) -> Result<(Checked, Option<&'static str>), ReadError> {
     let has_lists = has_lists(ops);
     let txns: Vec<Txn> = ops.iter().map(|op| translate(op, has_lists)).collect::<Result<_, _>>()?;
-    let verdict = txn::check(&txns, level);
+    let processes: Vec<&Value> = ops.iter().map(|op| &op.process).collect();
+    let (verdict, proof) = txn::judge(&txns, &processes, model);
     let evidence = verdict.violation().map_or(&[][..], |violation| &violation.ops);
     let chart = chart(ops, &txns, evidence);
-    Ok(Checked { verdict, chart })
+    let remark = "only dependency cycles were judged, as in Elle: there are too many orders to search";
+    Ok((Checked { verdict, chart }, (proof == Some(Proof::CyclesOnly)).then_some(remark)))
 }
 
 fn translate(op: &Op, has_lists: bool) -> Result<Txn, ReadError> {
@@ -66,7 +69,7 @@ fn translate(op: &Op, has_lists: bool) -> Result<Txn, ReadError> {
     let step = |(f, key, value): (&str, &Value, &Value)| match f {
         "append" => Some(Access::Append(key.clone(), value.clone())),
         "w" | "write" => Some(Access::Write(key.clone(), value.clone())),
-        _ if fate != Fate::Committed => None,
+        _ if op.answer().is_none_or(|answer| *answer == Value::Nil) => None,
         _ if has_lists => Some(Access::List(key.clone(), value.items().unwrap_or_default().to_vec())),
         _ => Some(Access::Read(key.clone(), value.clone())),
     };

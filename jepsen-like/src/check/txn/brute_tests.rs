@@ -1,6 +1,9 @@
 //! Small random histories of registers, compared with a search through all orders.
 
-use super::{Access, Fate, Level, Txn, Writers, check, facts::Facts, graph::Graph, order, registers, strict};
+use super::{
+    Access, Consistency, Fate, Isolation, Level, Txn, Writers, check, facts::Facts, graph::Graph, judge,
+    order, registers, strict,
+};
 use crate::formats::Value::{self, Int, Nil};
 
 struct Rng(u64);
@@ -130,6 +133,67 @@ fn the_checker_agrees_with_a_search_through_all_orders() {
     assert!((HISTORIES / 4..HISTORIES * 7 / 4).contains(&legal), "{legal} of {} are legal", 2 * HISTORIES);
 }
 
+/// Whether some order of snapshots and commits explains all reads. `begun` and `done` are sets of transactions.
+fn has_snapshots(
+    txns: &[Txn],
+    precedes: &dyn Fn(usize, usize) -> bool,
+    begun: u32,
+    done: u32,
+    store: &[Value; KEYS as usize],
+) -> bool {
+    let open = || (0..txns.len()).filter(|&id| done >> id & 1 == 0 && txns[id].fate != Fate::Aborted);
+    let written = |id: usize| {
+        txns[id].accesses.iter().filter(|access| matches!(access, Access::Write(..))).map(Access::key)
+    };
+    let can_step = |id: usize| {
+        let (mut after, mut fits) = (store.clone(), true);
+        for access in &txns[id].accesses {
+            match access {
+                Access::Write(Int(key), value) => after[*key as usize] = value.clone(),
+                Access::Read(Int(key), value) => fits &= after[*key as usize] == *value,
+                _ => unreachable!(),
+            }
+        }
+        if begun >> id & 1 == 1 {
+            return has_snapshots(txns, precedes, begun, done | 1 << id, &after);
+        }
+        let blocks = |other: usize| {
+            txns[other].fate == Fate::Committed && precedes(other, id)
+                || begun >> other & 1 == 1 && written(other).any(|key| written(id).any(|own| own == key))
+        };
+        let done = done | u32::from(written(id).next().is_none()) << id;
+        fits && !open().any(blocks) && has_snapshots(txns, precedes, begun | 1 << id, done, store)
+    };
+    open().all(|id| txns[id].fate != Fate::Committed) || open().any(can_step)
+}
+
+#[test]
+fn snapshot_isolation_agrees_with_a_search_through_all_orders() {
+    let mut rng = Rng(0x2545_f491_4f6c_dd1d);
+    let processes = [&Int(0), &Int(1), &Int(2)].repeat(2);
+    let mut only_snapshots = 0;
+    for _ in 0..4_000 {
+        let txns = history(&mut rng);
+        for prefix in ["", "strong-session-", "strong-"] {
+            let precedes = |first: usize, second: usize| match prefix {
+                "" => false,
+                "strong-" => txns[first].ret.is_some_and(|ret| ret < txns[second].call),
+                _ => first < second && processes[first] == processes[second],
+            };
+            let legal =
+                ["serializable", "snapshot-isolation", "read-committed", "read-uncommitted"].map(|name| {
+                    judge(&txns, &processes, Consistency::named(&format!("{prefix}{name}")).unwrap())
+                        .0
+                        .is_ok()
+                });
+            assert_eq!(legal[1], has_snapshots(&txns, &precedes, 0, 0, &[Nil, Nil]), "{prefix}: {txns:?}");
+            assert!(legal.is_sorted(), "{prefix}: {legal:?} {txns:?}");
+            only_snapshots += usize::from(legal[1] && !legal[0]);
+        }
+    }
+    assert!(only_snapshots > 10, "{only_snapshots}");
+}
+
 /// The history of a correct store with six concurrent transactions.
 fn long_history(rng: &mut Rng, len: u64) -> Vec<Txn> {
     const CLIENTS: u64 = 6;
@@ -183,7 +247,7 @@ fn long_correct_histories_are_legal() {
     let mut undecided = 0;
     for n in 0..40 {
         let txns = long_history(&mut rng, 300);
-        let writers = Writers::of(&txns).expect("each value is written once");
+        let writers = Writers::of(&txns, Isolation::Serializable).expect("each value is written once");
         let mut graph = Graph::new(txns.len());
         registers::infer(&txns, &writers, &mut graph).unwrap();
         graph.add_real_time(&txns);

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 
 use super::{
-    Level, Txn, describe,
+    Txn, describe,
     graph::{Dependency, Graph},
+    snapshot,
 };
 use crate::check::{Violation, ViolationKind};
 
@@ -15,12 +16,8 @@ pub(super) type Cycle<'t> = Vec<(usize, Dependency<'t>)>;
 const STARTS_MAX: usize = 200;
 
 /// A short cycle of the worst kind in the graph.
-pub(super) fn shortest<'t>(graph: &Graph<'t>, level: Level) -> Option<Cycle<'t>> {
-    let worst = match level {
-        Level::ReadCommitted => 1,
-        Level::Serializable => 2,
-        Level::StrictSerializable => 3,
-    };
+pub(super) fn shortest<'t>(graph: &Graph<'t>) -> Option<Cycle<'t>> {
+    let worst = Dependency::Time.rank();
     // Most histories are legal, which one pass over all edges shows.
     if components(graph, worst).1.is_empty() {
         return None;
@@ -148,18 +145,25 @@ fn way_back<'t>(
 
 pub(super) fn violation(txns: &[Txn], cycle: &Cycle<'_>) -> Violation {
     let count = |is_one: fn(&Dependency<'_>) -> bool| cycle.iter().filter(|(_, why)| is_one(why)).count();
-    let missed = count(|why| matches!(why, Dependency::Missed(_) | Dependency::Preceded(_)));
+    let missed = count(|why| why.is_anti());
+    let is_anti = |n: usize| cycle[n % cycle.len()].1.is_anti();
     let name = match missed {
         0 if count(|why| matches!(why, Dependency::Seen(_))) == 0 => "G0",
         0 => "G1c",
         1 => "G-single",
-        _ => "G2-item",
+        _ if (0..cycle.len()).any(|n| is_anti(n) && is_anti(n + 1)) => "G2-item",
+        _ => "G-nonadjacent",
     };
-    let is_timed = count(|why| why.rank() == Dependency::Time.rank()) > 0;
+    let suffix = if count(|why| *why == Dependency::Process) > 0 {
+        "-process"
+    } else if count(|why| why.rank() == Dependency::Time.rank()) > 0 {
+        "-realtime"
+    } else {
+        ""
+    };
     let mut text = format!(
-        "each of these {} transactions came before the next one, and the last before the first ({name}{})",
+        "each of these {} transactions came before the next one, and the last before the first ({name}{suffix})",
         cycle.len(),
-        if is_timed { "-realtime" } else { "" }
     );
     for (n, (id, why)) in cycle.iter().enumerate() {
         let next = cycle[(n + 1) % cycle.len()].0;
@@ -171,9 +175,15 @@ pub(super) fn violation(txns: &[Txn], cycle: &Cycle<'_>) -> Violation {
             Dependency::Missed(key) | Dependency::Preceded(key) => {
                 format!("#{next} wrote to {key} what it did not see")
             }
+            Dependency::Process => format!("its process ran #{next} later"),
             Dependency::Time | Dependency::Same => format!("it had ended when #{next} began"),
         };
         text.push_str(&format!("\n    #{id} {}\n        {reason}", describe(&txns[*id])));
+    }
+    if let [(first, Dependency::Missed(key)), (second, Dependency::Missed(other))] = cycle[..]
+        && key == other
+    {
+        text.push_str(&format!("\n{}", snapshot::lost_update(first, second, key)));
     }
     let ops = cycle.iter().map(|(id, _)| *id).collect();
     Violation { kind: ViolationKind::NotLinearizable, text, ops }

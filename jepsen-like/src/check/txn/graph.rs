@@ -1,6 +1,6 @@
 //! The graph of transactions: which one came before which, and why.
 
-use super::{Fate, Txn};
+use super::{Fate, Isolation, Txn};
 use crate::formats::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,18 +17,33 @@ pub(super) enum Dependency<'t> {
     Preceded(&'t Value),
     /// The first had ended when the second began.
     Time,
+    /// The same process ran the first and then the second.
+    Process,
     /// Continues from a virtual node, for the reason that led there.
     Same,
 }
 
 impl Dependency<'_> {
+    /// Whether this is an anti-dependency: a read before a write.
+    pub fn is_anti(self) -> bool {
+        matches!(self, Dependency::Missed(_) | Dependency::Preceded(_))
+    }
+
+    /// Whether a cycle with this edge can violate `isolation`.
+    pub fn counts_at(self, isolation: Isolation) -> bool {
+        match self {
+            Dependency::Seen(_) => isolation >= Isolation::ReadCommitted,
+            _ => !self.is_anti() || isolation >= Isolation::Snapshot,
+        }
+    }
+
     /// The order in which the search for cycles admits edges. A cycle of lower ranks is a worse anomaly.
     pub fn rank(self) -> u8 {
         match self {
             Dependency::Same | Dependency::Overwritten(_) => 0,
             Dependency::Seen(_) => 1,
             Dependency::Missed(_) => 2,
-            Dependency::Followed(_) | Dependency::Preceded(_) | Dependency::Time => 3,
+            Dependency::Followed(_) | Dependency::Preceded(_) | Dependency::Time | Dependency::Process => 3,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Access, Fate, Txn, Writers,
+    Access, Fate, Isolation, Txn, Writers,
     graph::{Dependency, Graph},
     wrong,
 };
@@ -24,7 +24,7 @@ pub(super) fn infer<'t>(
 ) -> Result<(), Violation> {
     let mut reads: BTreeMap<&Value, Vec<Read<'t>>> = BTreeMap::new();
     for (by, txn) in txns.iter().enumerate().filter(|(_, txn)| txn.fate == Fate::Committed) {
-        check_own_appends(txns, by)?;
+        check_own_appends(txns, by, writers.isolation)?;
         for access in &txn.accesses {
             if let Access::List(key, list) = access {
                 reads.entry(key).or_default().push(Read { by, list });
@@ -61,6 +61,22 @@ pub(super) fn infer<'t>(
         }
     }
     Ok(())
+}
+
+/// Removes from all reads the elements that may have been rolled back, since they show no order of versions.
+pub(super) fn without_dirty(txns: &[Txn], writers: &Writers<'_>) -> Vec<Txn> {
+    let mut cleaned = txns.to_vec();
+    for access in cleaned.iter_mut().flat_map(|txn| &mut txn.accesses) {
+        if let Access::List(key, list) = access {
+            list.retain(|value| {
+                writers
+                    .by_value
+                    .get(&(&*key, value))
+                    .is_none_or(|&(writer, _)| txns[writer].fate == Fate::Committed)
+            });
+        }
+    }
+    cleaned
 }
 
 /// Adds the edges of one key.
@@ -112,10 +128,10 @@ fn order<'t>(
 }
 
 /// Checks that a transaction sees its own appends, and no others between them.
-fn check_own_appends(txns: &[Txn], id: usize) -> Result<(), Violation> {
+fn check_own_appends(txns: &[Txn], id: usize, isolation: Isolation) -> Result<(), Violation> {
     // The known part of each key: the whole list, or only its end.
     let mut known: BTreeMap<&Value, (bool, Vec<&Value>)> = BTreeMap::new();
-    for access in &txns[id].accesses {
+    for (n, access) in txns[id].accesses.iter().enumerate() {
         match access {
             Access::Append(key, value) => known.entry(key).or_default().1.push(value),
             Access::List(key, list) => {
@@ -126,7 +142,15 @@ fn check_own_appends(txns: &[Txn], id: usize) -> Result<(), Violation> {
                     let why = format!("#{id} does not see in {key} what it has read and appended itself");
                     return Err(wrong(txns, ViolationKind::ReadMismatch, why, &[id]));
                 }
-                known.insert(key, (true, list));
+                let is_seen = |later: &Access| matches!(later, Access::Append(other, value) if other == key && list.contains(&value));
+                if txns[id].accesses[n..].iter().any(is_seen) {
+                    let why = format!("#{id} reads from {key} a value that it appends later (future-read)");
+                    return Err(wrong(txns, ViolationKind::ReadMismatch, why, &[id]));
+                }
+                // Weaker levels allow non-repeatable reads.
+                if isolation >= Isolation::Snapshot {
+                    known.insert(key, (true, list));
+                }
             }
             Access::Write(..) | Access::Read(..) => {}
         }

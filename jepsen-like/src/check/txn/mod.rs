@@ -26,19 +26,27 @@
 
 #[cfg(test)]
 mod brute_tests;
+mod consistency;
 mod cycle;
 mod facts;
 mod graph;
 mod lists;
 mod order;
 mod registers;
+mod snapshot;
 mod strict;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use self::{facts::Facts, graph::Graph, order::SearchResult};
+pub use self::consistency::Consistency;
+use self::{
+    consistency::{Isolation, Order},
+    facts::Facts,
+    graph::{Dependency, Graph},
+    order::SearchResult,
+};
 use super::{Stats, Verdict, Violation, ViolationKind};
 use crate::formats::Value;
 
@@ -78,11 +86,10 @@ impl Access {
     }
 }
 
-/// Isolation levels.
+/// Isolation levels. [`Consistency`] has more.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Level {
-    /// No transaction reads an aborted or intermediate value, and none reads both a change and the value that it
-    /// replaced.
+    /// No transaction reads an aborted or intermediate value.
     ReadCommitted,
     /// Some order of all transactions explains all reads.
     Serializable,
@@ -108,26 +115,36 @@ impl Level {
 /// A history of lists is legal if its dependencies have no cycle. For registers an order of all transactions is
 /// searched as well, unless there are too many to try.
 pub fn check(txns: &[Txn], level: Level) -> Verdict {
-    let mut graph = Graph::new(txns.len());
-    let writers = match Writers::of(txns) {
+    judge(txns, &[], level.into()).0
+}
+
+/// The grounds on which a history is legal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Proof {
+    /// Every check of the model ran to its end.
+    Complete,
+    /// There is no forbidden cycle, but the search for an order gave up.
+    CyclesOnly,
+}
+
+/// Checks `txns`, which are in the order of their calls. `processes` has the process of each transaction.
+pub(crate) fn judge(txns: &[Txn], processes: &[&Value], model: Consistency) -> (Verdict, Option<Proof>) {
+    let writers = match Writers::of(txns, model.isolation) {
         Ok(writers) => writers,
-        Err(why) => return Verdict::Unknown(why),
+        Err(why) => return (Verdict::Unknown(why), None),
     };
-    let inferred =
-        lists::infer(txns, &writers, &mut graph).and_then(|()| registers::infer(txns, &writers, &mut graph));
-    if let Err(violation) = inferred {
-        return Verdict::Illegal(violation);
-    }
-    if level == Level::StrictSerializable {
-        graph.add_real_time(txns);
-    }
-    let violation = match cycle::shortest(&graph, level) {
-        Some(cycle) => Some(cycle::violation(txns, &cycle)),
-        None => check_registers(txns, &writers, &mut graph, level),
+    let sessions = match model.order {
+        Order::Session if processes.contains(&&Value::Nil) => {
+            return (Verdict::Unknown("a session model needs the :process of every operation".into()), None);
+        }
+        Order::Session => sessions(txns, processes),
+        Order::Any | Order::RealTime => Vec::new(),
     };
-    match violation {
-        Some(violation) => Verdict::Illegal(violation),
-        None => {
+    let cleaned =
+        (model.isolation == Isolation::ReadUncommitted).then(|| lists::without_dirty(txns, &writers));
+    match prove(cleaned.as_deref().unwrap_or(txns), &writers, &sessions, model) {
+        Err(violation) => (Verdict::Illegal(violation), None),
+        Ok(proof) => {
             let count = |fate| txns.iter().filter(|txn| txn.fate == fate).count() as u64;
             let stats = Stats {
                 ops: txns.len() as u64,
@@ -136,30 +153,64 @@ pub fn check(txns: &[Txn], level: Level) -> Verdict {
                 keys: writers.keys as u64,
                 ..Stats::default()
             };
-            Verdict::Ok { stats }
+            (Verdict::Ok { stats }, Some(proof))
         }
     }
 }
 
-/// The rules for registers that need more than the known order of versions.
-fn check_registers<'t>(
+/// Pairs of a committed transaction and a successor in the same process.
+fn sessions(txns: &[Txn], processes: &[&Value]) -> Vec<(usize, usize)> {
+    let (mut last, mut pairs) = (BTreeMap::new(), Vec::new());
+    for (id, (txn, process)) in txns.iter().zip(processes).enumerate() {
+        pairs.extend(last.get(process).map(|&before| (before, id)));
+        if txn.fate == Fate::Committed {
+            last.insert(process, id);
+        }
+    }
+    pairs
+}
+
+fn prove<'t>(
     txns: &'t [Txn],
     writers: &Writers<'t>,
-    graph: &mut Graph<'t>,
-    level: Level,
-) -> Option<Violation> {
-    if level == Level::ReadCommitted {
-        return None;
+    sessions: &[(usize, usize)],
+    model: Consistency,
+) -> Result<Proof, Violation> {
+    let Consistency { isolation, order } = model;
+    let mut graph = Graph::new(txns.len());
+    lists::infer(txns, writers, &mut graph)?;
+    registers::infer(txns, writers, &mut graph)?;
+    sessions.iter().for_each(|&(before, after)| graph.add(before, after, Dependency::Process));
+    if order == Order::RealTime {
+        graph.add_real_time(txns);
     }
-    let facts = Facts::of(txns, writers, graph)?;
-    if level == Level::StrictSerializable
-        && let Some(cycle) = strict::infer(&facts, graph)
+    graph.edges.iter_mut().for_each(|edges| edges.retain(|(_, why)| why.counts_at(isolation)));
+    if matches!(isolation, Isolation::CursorStability | Isolation::Snapshot) {
+        snapshot::check_updates(txns)?;
+    }
+    let find = if isolation == Isolation::Snapshot { snapshot::forbidden_cycle } else { cycle::shortest };
+    if let Some(cycle) = find(&graph) {
+        return Err(cycle::violation(txns, &cycle));
+    }
+    if isolation < Isolation::Snapshot {
+        return Ok(Proof::Complete);
+    }
+    // Registers need more than the known order of versions.
+    let Some(facts) = Facts::of(txns, writers, &graph) else { return Ok(Proof::Complete) };
+    if isolation == Isolation::Snapshot {
+        return snapshot::search(txns, &facts, sessions, model);
+    }
+    if order == Order::RealTime
+        && let Some(cycle) = strict::infer(&facts, &mut graph)
     {
-        return Some(cycle::violation(txns, &cycle));
+        return Err(cycle::violation(txns, &cycle));
     }
-    let SearchResult::NoOrder(ops) = order::search(&facts, graph) else { return None };
     let why = "no order of the transactions explains what they read; where one leads furthest, none of these can come next";
-    Some(wrong(txns, ViolationKind::NotLinearizable, why.into(), &ops))
+    match order::search(&facts, &graph) {
+        SearchResult::Order => Ok(Proof::Complete),
+        SearchResult::Unknown => Ok(Proof::CyclesOnly),
+        SearchResult::NoOrder(ops) => Err(wrong(txns, ViolationKind::NotLinearizable, why.into(), &ops)),
+    }
 }
 
 /// The transaction that wrote each value.
@@ -167,11 +218,13 @@ struct Writers<'t> {
     /// The transaction, and whether it wrote the same key again later.
     by_value: BTreeMap<(&'t Value, &'t Value), (usize, bool)>,
     keys: usize,
+    /// Decides which writes a read may see.
+    isolation: Isolation,
 }
 
 impl<'t> Writers<'t> {
     /// Fails if a value has two writers.
-    fn of(txns: &'t [Txn]) -> Result<Self, String> {
+    fn of(txns: &'t [Txn], isolation: Isolation) -> Result<Self, String> {
         let mut by_value = BTreeMap::new();
         let mut keys = std::collections::BTreeSet::new();
         for (id, txn) in txns.iter().enumerate() {
@@ -187,7 +240,7 @@ impl<'t> Writers<'t> {
                 }
             }
         }
-        Ok(Self { by_value, keys: keys.len() })
+        Ok(Self { by_value, keys: keys.len(), isolation })
     }
 
     /// The writer of a value that `reader` read. An error: the value was aborted or intermediate.
@@ -200,6 +253,9 @@ impl<'t> Writers<'t> {
         is_last: bool,
     ) -> Result<Option<usize>, Violation> {
         let Some(&(writer, again)) = self.by_value.get(&(key, value)) else { return Ok(None) };
+        if self.isolation == Isolation::ReadUncommitted {
+            return Ok(Some(writer));
+        }
         let because = if txns[writer].fate == Fate::Aborted {
             "which was written by a transaction that did not take effect (G1a)"
         } else if is_last && again && writer != reader {

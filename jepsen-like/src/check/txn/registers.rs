@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Access, Fate, Txn, Writers,
+    Access, Fate, Isolation, Txn, Writers,
     graph::{Dependency, Graph, Group},
     wrong,
 };
@@ -28,6 +28,14 @@ pub(super) fn infer<'t>(
     for (id, txn) in txns.iter().enumerate().filter(|(_, txn)| txn.fate == Fate::Committed) {
         let mut known: BTreeMap<&Value, &Value> = BTreeMap::new();
         for access in &txn.accesses {
+            // Weaker levels allow non-repeatable reads, so only the transaction's own writes stay known.
+            if writers.isolation < Isolation::Snapshot
+                && let Access::Read(key, _) = access
+                && let Some(&value) = known.get(key)
+                && writers.by_value.get(&(key, value)).is_none_or(|&(writer, _)| writer != id)
+            {
+                known.remove(key);
+            }
             match access {
                 Access::Read(key, value) => match known.insert(key, value) {
                     Some(before) if before != value => {

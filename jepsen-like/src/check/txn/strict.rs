@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Level,
     cycle::{self, Cycle},
     facts::Facts,
     graph::{Dependency, Graph},
@@ -154,7 +153,7 @@ pub(super) fn infer<'t>(facts: &Facts<'t>, graph: &mut Graph<'t>) -> Option<Cycl
             return None;
         }
         found.into_iter().for_each(|(before, after, why)| graph.add(before as usize, after as usize, why));
-        if let Some(cycle) = cycle::shortest(graph, Level::StrictSerializable) {
+        if let Some(cycle) = cycle::shortest(graph) {
             return Some(cycle);
         }
     }

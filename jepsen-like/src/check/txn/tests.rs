@@ -1,4 +1,4 @@
-use super::{Access, Fate, Level, Txn, check};
+use super::{Access, Consistency, Fate, Level, Txn, check, judge};
 use crate::{
     check::Verdict,
     formats::Value::{self, Int, Nil},
@@ -64,7 +64,7 @@ fn cycles_are_named_by_their_anomaly() {
         // The same with lists: two updates that do not see each other.
         (&["ax1", "rx1 ax2", "rx1 ax3"], "(G2-item)"),
         // Two transactions that see one of two writes each.
-        (&["wx1", "wy1", "?x1 ?y", "?y1 ?x"], "(G2-item)"),
+        (&["wx1", "wy1", "?x1 ?y", "?y1 ?x"], "(G-nonadjacent)"),
     ] {
         let text = at_once(txns, STRICT);
         assert!(text.contains(name), "{txns:?}: {text}");
@@ -74,7 +74,7 @@ fn cycles_are_named_by_their_anomaly() {
 #[test]
 fn some_reads_are_impossible_by_themselves() {
     for (txns, why) in [
-        (&["rx1 rx12", "ax1", "ax2"][..], "#0 does not see in :x"),
+        (&["rx1 ax1"][..], "(future-read)"),
         (&["ax1 rx", "ax2"], "#0 does not see in :x"),
         (&["rx12", "rx21", "ax1", "ax2"], "grow in different orders"),
         (&["rx11", "ax1"], "twice, and it was appended once"),
@@ -116,4 +116,44 @@ fn a_transaction_without_an_answer_may_have_happened() {
     assert_eq!(said(&[lost.clone(), txn(3, 4, "rx")], STRICT), "");
     assert_eq!(said(&[lost.clone(), txn(3, 4, "rx"), txn(5, 6, "rx1")], STRICT), "");
     assert!(said(&[lost, txn(3, 4, "rx1"), txn(5, 6, "rx")], STRICT).contains("realtime"));
+}
+
+fn anomaly(txns: &[Txn], processes: &[&Value], model: &str) -> Option<String> {
+    judge(txns, processes, Consistency::named(model).unwrap()).0.violation().map(|found| found.text.clone())
+}
+
+#[test]
+fn an_anomaly_is_forbidden_from_its_level_on() {
+    let levels =
+        ["read-uncommitted", "read-committed", "cursor-stability", "snapshot-isolation", "repeatable-read"];
+    for (texts, first, name) in [
+        (&["ax1 ay2", "ax2 ay1", "rx12 ry12"][..], 0, "(G0)"),
+        (&["ax1 ax2", "rx1"], 1, "(G1b)"),
+        (&["ax1 ry1", "ay1 rx1"], 1, "(G1c)"),
+        (&["?x wx1", "?x wx2"], 2, "(lost-update)"),
+        (&["ax1", "rx1 ax2", "rx1 ax3"], 2, "(lost-update)"),
+        (&["rx1 rx12", "ax1", "ax2"], 3, "does not see"),
+        (&["?x1 ?x2", "wx1", "wx2"], 3, "where it knew"),
+        (&["ax1 ay1", "rx1 ry"], 3, "(G-single)"),
+        (&["ax1", "ay1", "rx1 ry", "ry1 rx"], 3, "(G-nonadjacent)"),
+        (&["ax1 ry", "ay1 rx"], 4, "(G2-item)"),
+    ] {
+        let txns: Vec<Txn> = texts.iter().map(|text| txn(1, 9, text)).collect();
+        for (n, level) in levels.into_iter().enumerate() {
+            let found = anomaly(&txns, &[], level).map(|text| text.contains(name));
+            assert_eq!(found, (n >= first).then_some(true), "{texts:?} at {level}");
+        }
+    }
+    let aborted = Txn { fate: Fate::Aborted, ..txn(1, 2, "ax1") };
+    assert_eq!(anomaly(&[aborted, txn(1, 2, "rx1"), txn(3, 4, "ax2 rx2")], &[], levels[0]), None);
+}
+
+#[test]
+fn a_session_sees_its_own_writes() {
+    let stale = [txn(1, 2, "ax1"), txn(3, 4, "rx")];
+    for model in ["strong-session-snapshot-isolation", "strong-session-serializable"] {
+        assert_eq!(anomaly(&stale, &[&Int(0), &Int(1)], model), None);
+        assert!(anomaly(&stale, &[&Int(0), &Int(0)], model).unwrap().contains("(G-single-process)"));
+    }
+    assert!(anomaly(&stale, &[], "strong-snapshot-isolation").unwrap().contains("(G-single-realtime)"));
 }

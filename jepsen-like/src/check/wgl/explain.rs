@@ -9,13 +9,20 @@ use crate::{
 /// The maximum number of operations that the text lists.
 const LINES_MAX: usize = 24;
 
-pub(super) fn violation<M: Model>(model: &M, calls: &[Call<M::Op, M::Ret>], illegal: &Illegal) -> Violation {
+/// `number` gives the number by which users know a call.
+pub(crate) fn violation<M: Model>(
+    model: &M,
+    calls: &[Call<M::Op, M::Ret>],
+    illegal: &Illegal,
+    number: impl Fn(usize) -> usize,
+) -> Violation {
     let id = illegal.impossible;
     let told = |id: usize| {
         let Call { op, answer, .. } = &calls[id];
         model.describe(op, answer.as_ref().map(|(_, ret)| ret))
     };
-    let mut text = format!("no order of the operations lets #{id} answer what it did: {}", told(id));
+    let mut text =
+        format!("no order of the operations lets #{} answer what it did: {}", number(id), told(id));
     if let Some(states) = states_before(model, calls, illegal) {
         text.push_str(&format!("\nwhere an order comes as far as this, the state is {states}"));
     }
@@ -40,15 +47,20 @@ pub(super) fn violation<M: Model>(model: &M, calls: &[Call<M::Op, M::Ret>], ille
     let mut shown: Vec<usize> = others.iter().copied().chain([id]).collect();
     shown.sort_by_key(|&id| calls[id].call);
     for &id in shown.iter().take(LINES_MAX) {
-        let Call { call, answer, .. } = &calls[id];
-        let ret = answer.as_ref().map_or("?".into(), |(ret, _)| ret.to_string());
-        text.push_str(&format!("\n    #{id} [{call}..{ret}] {}", told(id)));
+        text.push_str(&line(model, &calls[id], number(id)));
     }
     if shown.len() > LINES_MAX {
         text.push_str(&format!("\n    and {} more", shown.len() - LINES_MAX));
     }
-    let ops = [id].into_iter().chain(others).collect();
+    let ops = [id].into_iter().chain(others).map(number).collect();
     Violation { kind: ViolationKind::NotLinearizable, text, ops }
+}
+
+/// An operation on a new, indented line.
+pub(crate) fn line<M: Model>(model: &M, call: &Call<M::Op, M::Ret>, number: usize) -> String {
+    let Call { call, op, answer } = call;
+    let ret = answer.as_ref().map_or("?".into(), |(ret, _)| ret.to_string());
+    format!("\n    #{number} [{call}..{ret}] {}", model.describe(op, answer.as_ref().map(|(_, ret)| ret)))
 }
 
 fn is_concurrent<Op, Ret>(calls: &[Call<Op, Ret>], one: usize, other: usize) -> bool {

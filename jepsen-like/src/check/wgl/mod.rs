@@ -27,7 +27,7 @@
 //! ```
 
 mod certificate;
-mod explain;
+pub(crate) mod explain;
 mod list;
 mod memory;
 mod search;
@@ -162,7 +162,7 @@ where
             SearchResult::GaveUp(why) => gave_up = gave_up.or(Some(why)),
             SearchResult::Stuck(stuck) => {
                 let illegal = shrink::illegal(model, calls, ids, stuck, &shared);
-                let verdict = Verdict::Illegal(explain::violation(model, calls, &illegal));
+                let verdict = Verdict::Illegal(explain::violation(model, calls, &illegal, |id| id));
                 return Findings { verdict, orders: Vec::new(), illegal: Some(illegal) };
             }
         }

@@ -4,6 +4,8 @@
 //! read): it may take effect at any time, or never. Every order that explains the history explains this weaker one,
 //! too. So if none does, the operations that were not set free cannot be explained.
 
+use std::time::Instant;
+
 use super::{
     Budget, Call, Illegal, Shared,
     search::{Role, Search, SearchResult},
@@ -106,6 +108,9 @@ impl<M: Model> Shrinker<'_, M> {
         while size > 0 {
             // From the end, since the last operations are the most likely to matter.
             for some in firm(&roles).rchunks(size) {
+                if self.shared.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                    break;
+                }
                 let mut fewer = roles.clone();
                 some.iter().for_each(|&n| fewer[n as usize] = self.free(n));
                 if self.is_illegal(&fewer) {

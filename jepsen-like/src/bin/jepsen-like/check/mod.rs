@@ -2,8 +2,11 @@
 
 mod expected;
 mod progress;
+#[cfg(test)]
+mod tests;
 
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     process::ExitCode,
     time::{Duration, Instant},
@@ -11,12 +14,17 @@ use std::{
 
 use clap::Args;
 use detcd_jepsen_like::{
-    check::{self, Verdict, ViolationKind, etcd, txn::Level, wgl},
+    check::{
+        self, Verdict, ViolationKind, etcd,
+        txn::{Consistency, Level},
+        wgl,
+    },
     formats::{Recorded, jepsen::Recording},
-    history::{History, Outcome},
+    history::{History, Outcome, Request},
     report,
-    subject::{self, Chart, Subject},
+    subject::{self, Basis, Chart, Subject},
 };
+use serde_json::json;
 
 use self::expected::Expected;
 use crate::exit_code;
@@ -24,7 +32,7 @@ use crate::histories::{self, Loaded};
 use crate::util::at_path;
 
 /// Checks whether recorded histories are legal
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(after_help = "\
 A history is what clients did and saw. It is legal if one order of all
 operations explains every response, with each operation taking effect between
@@ -35,7 +43,7 @@ Input formats, detected by content regardless of the file name:
   elle-cli's JSON {\"process\":0,\"type\":\"ok\",\"f\":\"read\",\"value\":5}
   Jepsen's log    INFO  [jepsen worker 0] jepsen.util: 0 :ok :read 5
   history.txt     0 :ok :read 5
-  etcd's calls    as this program's library writes them, a JSON object per line
+  etcd's calls    as this program's library writes them: JSON lines, or one array
   reports of etcd's robustness tests: directories with client-*/operations.json,
                   with the watches and the members' logs beside them
 
@@ -46,7 +54,8 @@ Examples:
   jepsen-like check --expect verdicts.txt runs/  a table: their verdicts, ours
 
 Exit codes: 0 all histories are legal, 1 a history is illegal, 2 a history has
-no verdict and none is illegal.")]
+no verdict and none is illegal. A history in which too little succeeded has no
+verdict.")]
 pub struct CheckArgs {
     /// Histories, or directories of histories
     #[arg(required = true, value_name = "FILE|DIR")]
@@ -55,15 +64,16 @@ pub struct CheckArgs {
     /// mutex, counter, set, bank, registers, transactions, watches
     #[arg(long = "as", value_name = "SUBJECT", value_parser = subject)]
     subject: Option<Subject>,
-    /// The consistency model for transactions: read-committed, serializable, strict-serializable
+    /// The consistency model for transactions: read-uncommitted, read-committed, snapshot-isolation, serializable
+    /// (each also with the prefix strong-session- or strong-), cursor-stability, repeatable-read, strict-serializable
     #[arg(long, value_name = "LEVEL", default_value = "strict-serializable", value_parser = level)]
-    consistency: Level,
+    consistency: Consistency,
     /// Visualize each history as HTML
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Time limit for one history, in seconds
-    #[arg(long, value_name = "SECONDS")]
-    timeout: Option<f64>,
+    /// Time limit for one history, in seconds; 0 for no limit
+    #[arg(long, value_name = "SECONDS", default_value_t = 60.0)]
+    timeout: f64,
     /// The number of independent parts of a history (mostly keys) to check in parallel [default: the number of
     /// CPUs]
     #[arg(long, value_name = "N")]
@@ -75,31 +85,43 @@ pub struct CheckArgs {
     /// any string
     #[arg(long, value_name = "FILE")]
     expect: Option<PathBuf>,
+    /// Print one JSON object per history
+    #[arg(long, conflicts_with = "expect")]
+    json: bool,
     /// Print verdicts only
     #[arg(long, short)]
     quiet: bool,
 }
 
+impl CheckArgs {
+    fn timeout(&self) -> Option<Duration> {
+        let timeout = Duration::try_from_secs_f64(self.timeout).ok();
+        timeout.filter(|timeout| !timeout.is_zero() && Instant::now().checked_add(*timeout).is_some())
+    }
+}
+
 fn subject(name: &str) -> Result<Subject, String> {
-    by_name(&Subject::ALL, Subject::name, name)
+    let found = Subject::ALL.into_iter().find(|subject| subject.name() == name);
+    found.ok_or_else(|| one_of(Subject::ALL.map(Subject::name)))
 }
 
-fn level(name: &str) -> Result<Level, String> {
-    by_name(&Level::ALL, Level::name, name)
+fn level(name: &str) -> Result<Consistency, String> {
+    Consistency::named(name).ok_or_else(|| one_of(Consistency::names()))
 }
 
-fn by_name<T: Copy>(all: &[T], name_of: fn(T) -> &'static str, name: &str) -> Result<T, String> {
-    let names: Vec<&str> = all.iter().copied().map(name_of).collect();
-    let at = names.iter().position(|known| *known == name);
-    at.map(|at| all[at]).ok_or_else(|| format!("it must be one of {}", names.join(", ")))
+fn one_of(names: impl IntoIterator<Item = &'static str>) -> String {
+    format!("it must be one of {}", Vec::from_iter(names).join(", "))
 }
+
+/// A checker's result, with a remark on its limits.
+type Judged = Result<(subject::Checked, Option<&'static str>), String>;
 
 struct Checked {
     about: &'static str,
-    operations: usize,
+    basis: Basis,
     verdict: Verdict,
     chart: Chart,
-    /// Why the members' logs could not be used as evidence.
+    /// A limit of the verdict, such as members' logs that could not be used.
     remark: Option<String>,
     /// The time for checking, without reading the file.
     took: Duration,
@@ -146,6 +168,7 @@ pub fn run(args: &CheckArgs) -> Result<ExitCode, String> {
             (Some(expected), Err(NotChecked::Unread(why))) => {
                 println!("{}: {why}", expected.compare(path, "unread", Duration::ZERO));
             }
+            (None, _) if args.json => println!("{}", json(path, &checked)),
             (None, Ok(checked)) => print_verdict(args, path, checked),
             (None, Err(NotChecked::Empty)) => {
                 println!("empty    {}: it has no operations", path.display())
@@ -156,7 +179,7 @@ pub fn run(args: &CheckArgs) -> Result<ExitCode, String> {
             drawn.push((path.display().to_string(), checked));
         }
     }
-    if histories.len() > 1 {
+    if histories.len() > 1 && !args.json {
         let legal = histories.len() - illegal - without;
         println!(
             "{} histories: {legal} legal, {illegal} illegal, {without} without a verdict",
@@ -177,38 +200,103 @@ pub fn run(args: &CheckArgs) -> Result<ExitCode, String> {
 fn page(drawn: &[(String, Checked)]) -> String {
     let sections = drawn.iter().map(|(title, checked)| report::Section {
         title: title.clone(),
-        facts: format!("{}, {} operations", checked.about, checked.operations),
+        facts: format!(
+            "{}, {} operations: {}. {}",
+            checked.about,
+            checked.basis.operations(),
+            checked.basis,
+            checked.remark.as_deref().unwrap_or_default()
+        ),
         verdict: &checked.verdict,
         picture: report::Picture::Chart(&checked.chart),
     });
     report::page(&sections.collect::<Vec<_>>())
 }
 
+fn json(path: &Path, checked: &Result<Checked, NotChecked>) -> serde_json::Value {
+    let path = path.display().to_string();
+    let checked = match checked {
+        Ok(checked) => checked,
+        Err(NotChecked::Empty) => return json!({"path": path, "verdict": "empty"}),
+        Err(NotChecked::Unread(why)) => return json!({"path": path, "verdict": "unread", "reason": why}),
+    };
+    let reason = match &checked.verdict {
+        Verdict::Ok { .. } => None,
+        Verdict::Illegal(violation) => Some(&violation.text),
+        Verdict::Unknown(why) => Some(why),
+    };
+    json!({
+        "path": path,
+        "verdict": checked.word(),
+        "reason": reason,
+        "subject": checked.about,
+        "operations": checked.basis,
+        "remark": checked.remark,
+    })
+}
+
 fn check_file(args: &CheckArgs, path: &Path) -> Result<Checked, NotChecked> {
-    let Loaded { recorded, log, remark, incomplete } = histories::read(path).map_err(NotChecked::Unread)?;
-    let start = Instant::now();
-    match recorded {
-        Recorded::Etcd(history) if history.is_empty() => Err(NotChecked::Empty),
-        Recorded::Etcd(history) => {
-            // A recorded history does not show leases that expire, nor compactions by the servers or by operators.
-            let mut options =
-                etcd::Options { log, lease_expiry: true, auto_compaction: true, ..etcd::Options::default() };
-            if incomplete.is_some() {
-                // Missing writes can make a search very long, and its result proves little.
-                options.budget /= 20;
-            }
-            let verdict = without_missing_writes(&history, check::check_all(&history, &options).verdict);
-            let verdict = match (verdict, incomplete) {
-                (Verdict::Illegal(_), Some(why)) => Verdict::Unknown(format!("writes may be missing: {why}")),
-                (verdict, _) => verdict,
-            };
-            let took = start.elapsed();
-            let chart = Chart::of_etcd(&history, verdict.violation());
-            Ok(Checked { about: "etcd", operations: history.len(), verdict, chart, remark, took })
+    check_loaded(args, path, histories::read(path).map_err(NotChecked::Unread)?)
+}
+
+fn check_loaded(args: &CheckArgs, path: &Path, loaded: Loaded) -> Result<Checked, NotChecked> {
+    type Work = Box<dyn FnOnce(&wgl::Progress) -> Judged + Send>;
+    let Loaded { recorded, log, remark, incomplete } = loaded;
+    let (about, basis, work): (_, _, Work) = match recorded {
+        Recorded::Etcd(history) if history.is_empty() => return Err(NotChecked::Empty),
+        Recorded::Jepsen(recording) if recording.ops.is_empty() => return Err(NotChecked::Empty),
+        Recorded::Etcd(history) => (
+            "etcd",
+            Basis::of_etcd(&history),
+            Box::new(move |_| Ok((check_etcd(&history, log, incomplete), None))),
+        ),
+        Recorded::Jepsen(recording) => {
+            let subject = args.subject.or_else(|| Subject::of(&recording.ops)).ok_or_else(|| {
+                let names: BTreeSet<&str> = recording.ops.iter().map(|op| op.f.as_str()).collect();
+                NotChecked::Unread(format!("cannot tell what {names:?} are about; use --as"))
+            })?;
+            let (args, basis) = (args.clone(), Basis::of(&recording, subject));
+            (
+                subject.name(),
+                basis,
+                Box::new(move |progress| check_jepsen(&args, &recording, subject, progress)),
+            )
         }
-        Recorded::Jepsen(recording) if recording.ops.is_empty() => Err(NotChecked::Empty),
-        Recorded::Jepsen(recording) => check_jepsen(args, &recording).map_err(NotChecked::Unread),
+    };
+    let start = Instant::now();
+    let (subject::Checked { verdict, chart }, limit) =
+        match progress::supervise(path, args.quiet, args.timeout(), work) {
+            Ok(judged) => judged.map_err(NotChecked::Unread)?,
+            Err(why) => (subject::Checked { verdict: Verdict::Unknown(why), chart: Chart::default() }, None),
+        };
+    let took = start.elapsed();
+    let is_late =
+        matches!(verdict, Verdict::Unknown(_)) && args.timeout().is_some_and(|timeout| took >= timeout);
+    let limit = if is_late { Some("--timeout allows more time; 0 removes the limit") } else { limit };
+    Ok(Checked {
+        about,
+        basis,
+        verdict: basis.qualify(verdict),
+        chart,
+        remark: remark.or(limit.map(String::from)),
+        took,
+    })
+}
+
+fn check_etcd(history: &History, log: Option<Vec<Request>>, incomplete: Option<String>) -> subject::Checked {
+    // A recorded history does not show leases that expire, nor compactions by the servers or by operators.
+    let mut options =
+        etcd::Options { log, lease_expiry: true, auto_compaction: true, ..etcd::Options::default() };
+    if incomplete.is_some() {
+        // Missing writes can make a search very long, and its result proves little.
+        options.budget /= 20;
     }
+    let verdict = without_missing_writes(history, check::check_all(history, &options).verdict);
+    let verdict = match (verdict, incomplete) {
+        (Verdict::Illegal(_), Some(why)) => Verdict::Unknown(format!("writes may be missing: {why}")),
+        (verdict, _) => verdict,
+    };
+    subject::Checked { chart: Chart::of_etcd(history, verdict.violation()), verdict }
 }
 
 /// A violation in a history that did not start with an empty store may only mean that earlier writes are missing.
@@ -239,18 +327,19 @@ fn without_missing_writes(history: &History, verdict: Verdict) -> Verdict {
     ))
 }
 
-fn check_jepsen(args: &CheckArgs, recording: &Recording) -> Result<Checked, String> {
-    let subject = args.subject.or_else(|| Subject::of(&recording.ops));
-    let subject = subject.ok_or_else(|| {
-        let names: std::collections::BTreeSet<&str> = recording.ops.iter().map(|op| op.f.as_str()).collect();
-        format!("cannot tell what {names:?} are about; use --as")
-    })?;
-    let subject = match subject {
-        Subject::Transactions(_) => Subject::Transactions(args.consistency),
-        other => other,
-    };
+fn check_jepsen(
+    args: &CheckArgs,
+    recording: &Recording,
+    subject: Subject,
+    progress: &wgl::Progress,
+) -> Judged {
+    if matches!(subject, Subject::Transactions(_)) {
+        return subject::check_transactions(&recording.ops, args.consistency)
+            .map_err(|error| error.to_string());
+    }
     let options = wgl::Options {
-        timeout: args.timeout.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()),
+        timeout: args.timeout(),
+        progress: Some(progress),
         threads: args
             .threads
             .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get)),
@@ -258,13 +347,16 @@ fn check_jepsen(args: &CheckArgs, recording: &Recording) -> Result<Checked, Stri
         explain: args.html.is_some() || !args.quiet && args.expect.is_none(),
         ..wgl::Options::default()
     };
-    let start = Instant::now();
-    let checked = progress::show(args.quiet, |progress| {
-        subject::check(recording, subject, &wgl::Options { progress: Some(progress), ..options })
-    });
-    let subject::Checked { verdict, chart } = checked.map_err(|error| error.to_string())?;
-    let (about, operations, took) = (subject.name(), recording.ops.len(), start.elapsed());
-    Ok(Checked { about, operations, verdict, chart, remark: None, took })
+    let mut checked = subject::check(recording, subject, &options).map_err(|error| error.to_string())?;
+    let is_weaker = args.consistency != Level::StrictSerializable.into();
+    if is_weaker && subject == Subject::Registers && checked.verdict.violation().is_some() {
+        let why = "it is not strict-serializable, and weaker models need each value to be written once";
+        checked.verdict = Verdict::Unknown(why.into());
+    }
+    Ok((
+        checked,
+        is_weaker.then_some("checked for linearizability: --consistency does not apply to this subject"),
+    ))
 }
 
 fn milliseconds(took: Duration) -> String {
@@ -272,8 +364,8 @@ fn milliseconds(took: Duration) -> String {
 }
 
 fn print_verdict(args: &CheckArgs, path: &Path, checked: &Checked) {
-    let Checked { about, operations, verdict, remark, took, .. } = checked;
-    let facts = format!("{about}, {operations} operations, {}", milliseconds(*took));
+    let Checked { about, basis, verdict, remark, took, .. } = checked;
+    let facts = format!("{about}, {} operations, {}", basis.operations(), milliseconds(*took));
     match verdict {
         Verdict::Ok { .. } => println!("legal    {} ({facts})", path.display()),
         Verdict::Unknown(why) => println!("unknown  {} ({facts}): {why}", path.display()),
@@ -283,6 +375,9 @@ fn print_verdict(args: &CheckArgs, path: &Path, checked: &Checked) {
                 violation.text.lines().for_each(|line| println!("    {line}"));
             }
         }
+    }
+    if !args.quiet {
+        println!("    operations: {basis}");
     }
     if let Some(remark) = remark.as_ref().filter(|_| !args.quiet) {
         println!("    {remark}");

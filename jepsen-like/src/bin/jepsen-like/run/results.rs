@@ -10,7 +10,7 @@ use detcd_jepsen_like::{
     formats::{jepsen, jsonl},
     history::{History, Operation, Outcome, Request, Response},
     report::{self, Fault, Picture, Section, Timeline},
-    subject::{self, Bar, Chart, Mark, Subject},
+    subject::{self, Bar, Basis, Chart, Mark, Subject},
 };
 
 use super::checkers::{Observations, Watcher};
@@ -147,7 +147,7 @@ fn linear(history: &History) -> Checked {
         stats.ops, stats.unknown_fate, stats.revision_max
     );
     let chart = report.verdict.violation().map(|violation| evidence(history, violation)).unwrap_or_default();
-    Checked { rule: "answers", facts, verdict: report.verdict, chart }
+    Checked { rule: "answers", facts, verdict: Basis::of_etcd(history).qualify(report.verdict), chart }
 }
 
 fn jepsen(rule: &'static str, text: &str, subject: Subject) -> Result<Checked, String> {
