@@ -65,6 +65,7 @@ const SCRIPTS: &[(&str, &[&str])] = &[
 const KILLS: &str = "kills of etcd";
 const KUBERNETES: &str = "kubernetes";
 const FILLS: &str = "fills";
+const PORCUPINE: &str = "porcupine";
 
 /// Number of chains for [`certificates`].
 const CHAINS: u64 = 300_000;
@@ -86,14 +87,18 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     let kills = (KILLS, Box::new(|root: &Path| kill_etcd(root, options)) as Step);
     let fills = (FILLS, Box::new(|root: &Path| fill_members(root, options)) as Step);
     let kubernetes = (KUBERNETES, Box::new(|root: &Path| run_kubernetes(root, options)) as Step);
+    let porcupine = (PORCUPINE, Box::new(|root: &Path| compare_with_porcupine(root, options)) as Step);
     let is_chosen = |name: &str| options.only.is_empty() || options.only.iter().any(|it| name.contains(it));
-    let chosen: Vec<_> =
-        steps.chain([kills, fills, kubernetes]).chain(scripts).filter(|(name, _)| is_chosen(name)).collect();
+    let chosen: Vec<_> = steps
+        .chain([kills, fills, kubernetes, porcupine])
+        .chain(scripts)
+        .filter(|(name, _)| is_chosen(name))
+        .collect();
     if chosen.is_empty() {
         let names = STEPS
             .iter()
             .map(|step| step.0)
-            .chain([KILLS, FILLS, KUBERNETES])
+            .chain([KILLS, FILLS, KUBERNETES, PORCUPINE])
             .chain(SCRIPTS.iter().map(|script| script.0));
         return Err(Failure::new(format!("no such step; there are: {}", Vec::from_iter(names).join(", "))));
     }
@@ -129,6 +134,17 @@ fn run_kubernetes(root: &Path, options: &Options) -> Result<(), Failure> {
         Some(reason) => crate::skip(&reason),
         None => kubernetes::run(root, &binaries(root, options)?),
     }
+}
+
+/// Compares the verdicts of `jepsen-like check` on fresh histories with Porcupine's.
+fn compare_with_porcupine(root: &Path, options: &Options) -> Result<(), Failure> {
+    if !is_installed("go", "version") {
+        return crate::skip("Go is not installed");
+    }
+    let mut go = Command::new("go");
+    go.args(["run", ".", "-first", &simulator::commit_number(root)?.to_string(), "-checker"]);
+    go.arg(binaries(root, options)?.join("jepsen-like")).current_dir(root.join("tests/porcupine"));
+    if go.status()?.success() { Ok(()) } else { Err(Failure::new("tests/porcupine failed")) }
 }
 
 fn kill_etcd(root: &Path, options: &Options) -> Result<(), Failure> {
