@@ -1,7 +1,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use detcd_jepsen_like::history::History;
+use detcd_jepsen_like::history::{History, Outcome, PutResponse, Request, Response};
 
 use super::checkers::Observations;
 use super::results::{self, RunInfo};
@@ -35,6 +35,9 @@ async fn an_invalid_program_leaves_no_files() {
 #[test]
 fn a_run_that_stops_early_is_never_legal() {
     let folder = std::env::temp_dir().join(format!("jepsen-like-broken-{}", std::process::id()));
+    let mut history = History::new();
+    let put = history.call(1, 10, Request::put("a", "1"));
+    history.ret(put, 20, Outcome::Ok(Response::Put(PutResponse { revision: 2, prev_kv: None })));
     let code = |broken: Option<&str>, observations: &Observations| {
         std::fs::create_dir_all(&folder).unwrap();
         let info = RunInfo {
@@ -44,7 +47,7 @@ fn a_run_that_stops_early_is_never_legal() {
             data: Vec::new(),
             broken: broken.map(str::to_owned),
         };
-        let code = results::report(info, &History::new(), observations, false).unwrap();
+        let code = results::report(info, &history, observations, false).unwrap();
         std::fs::remove_dir_all(&folder).unwrap();
         format!("{code:?}")
     };

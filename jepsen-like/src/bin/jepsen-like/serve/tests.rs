@@ -108,7 +108,7 @@ async fn the_same_seed_and_requests_meet_the_same_faults() {
 }
 
 #[tokio::test]
-async fn the_gateway_passes_unread_and_is_not_judged() {
+async fn an_unknown_path_passes_unread_and_is_not_judged() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let server = Address::new(listener.local_addr().unwrap().to_string(), None);
     tokio::spawn(async move {
