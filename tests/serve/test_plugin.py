@@ -65,7 +65,7 @@ def test_a_wider_fixture_shares_the_members_of_a_seed(run, pytester, scope, clus
 
 def test_each_test_has_one_outcome(run):
     result = run("""
-        def test_without_requests(etcd): pass
+        def test_without_requests(etcd, detcd_seed): assert detcd_seed == 0
         def test_skipped(etcd): pytest.skip()
         def test_assertion(etcd): assert ctl("get", "a")
         def test_verdict(etcd): fail_a_request()

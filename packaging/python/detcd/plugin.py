@@ -93,6 +93,12 @@ def etcd(_detcd: None, request: SubRequest) -> Iterator[Session]:
     running.verdict = session.end()
 
 
+@pytest.fixture
+def detcd_seed(etcd: Session, request: SubRequest) -> int:
+    """The seed of the test's etcd."""
+    return int(request.node.callspec.params["etcd"][0])
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
     item.stash[_PASSED] = False

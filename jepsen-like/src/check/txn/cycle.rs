@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 
 use super::{
-    Txn, describe,
+    Txn,
+    consistency::Isolation,
+    describe,
     graph::{Dependency, Graph},
     snapshot,
 };
@@ -143,16 +145,16 @@ fn way_back<'t>(
     }
 }
 
-pub(super) fn violation(txns: &[Txn], cycle: &Cycle<'_>) -> Violation {
+pub(super) fn violation(txns: &[Txn], cycle: &Cycle<'_>, isolation: Isolation) -> Violation {
     let count = |is_one: fn(&Dependency<'_>) -> bool| cycle.iter().filter(|(_, why)| is_one(why)).count();
     let missed = count(|why| why.is_anti());
-    let is_anti = |n: usize| cycle[n % cycle.len()].1.is_anti();
     let name = match missed {
         0 if count(|why| matches!(why, Dependency::Seen(_))) == 0 => "G0",
         0 => "G1c",
         1 => "G-single",
-        _ if (0..cycle.len()).any(|n| is_anti(n) && is_anti(n + 1)) => "G2-item",
-        _ => "G-nonadjacent",
+        // The only kind of G2-item that snapshot isolation forbids.
+        _ if isolation == Isolation::Snapshot => "G-nonadjacent",
+        _ => "G2-item",
     };
     let suffix = if count(|why| *why == Dependency::Process) > 0 {
         "-process"

@@ -190,7 +190,7 @@ fn prove<'t>(
     }
     let find = if isolation == Isolation::Snapshot { snapshot::forbidden_cycle } else { cycle::shortest };
     if let Some(cycle) = find(&graph) {
-        return Err(cycle::violation(txns, &cycle));
+        return Err(cycle::violation(txns, &cycle, isolation));
     }
     if isolation < Isolation::Snapshot {
         return Ok(Proof::Complete);
@@ -203,7 +203,7 @@ fn prove<'t>(
     if order == Order::RealTime
         && let Some(cycle) = strict::infer(&facts, &mut graph)
     {
-        return Err(cycle::violation(txns, &cycle));
+        return Err(cycle::violation(txns, &cycle, isolation));
     }
     let why = "no order of the transactions explains what they read; where one leads furthest, none of these can come next";
     match order::search(&facts, &graph) {

@@ -64,7 +64,7 @@ fn cycles_are_named_by_their_anomaly() {
         // The same with lists: two updates that do not see each other.
         (&["ax1", "rx1 ax2", "rx1 ax3"], "(G2-item)"),
         // Two transactions that see one of two writes each.
-        (&["wx1", "wy1", "?x1 ?y", "?y1 ?x"], "(G-nonadjacent)"),
+        (&["wx1", "wy1", "?x1 ?y", "?y1 ?x"], "(G2-item)"),
     ] {
         let text = at_once(txns, STRICT);
         assert!(text.contains(name), "{txns:?}: {text}");
@@ -140,6 +140,7 @@ fn an_anomaly_is_forbidden_from_its_level_on() {
     ] {
         let txns: Vec<Txn> = texts.iter().map(|text| txn(1, 9, text)).collect();
         for (n, level) in levels.into_iter().enumerate() {
+            let name = if name == "(G-nonadjacent)" && n > first { "(G2-item)" } else { name };
             let found = anomaly(&txns, &[], level).map(|text| text.contains(name));
             assert_eq!(found, (n >= first).then_some(true), "{texts:?} at {level}");
         }
