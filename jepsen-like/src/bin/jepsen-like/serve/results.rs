@@ -262,6 +262,10 @@ fn summary(report: &Report) -> String {
             );
         }
     }
+    if report.why_not_judged().is_none() && report.open_questions().is_some() {
+        // Scripts look for the last line.
+        text += "\nApart from these questions:\nno mistake found\n";
+    }
     text
 }
 
