@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use crate::{Finding, Level, RULES};
+use crate::{Finding, Level, RULES, causes};
 
 /// Names findings: `RULE:KEY`, `RULE:PREFIX*`, `RULE`, or `all`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// Returns the findings that stay, and the number of those that are allowed.
+    /// Returns the findings that stay, with one question for each cause, and the number of those that are allowed.
     pub fn apply(&self, mut findings: Vec<Finding>) -> (Vec<Finding>, usize) {
         let all = findings.len();
         findings.retain(|finding| !self.allowed.iter().any(|allowed| allowed.names(finding)));
@@ -65,7 +65,8 @@ impl Answers {
         }
         findings.sort_by_key(|finding| (finding.level, finding.at));
         let allowed = all - findings.len();
-        (findings, allowed)
+        // Merging comes last, so that an answer about a single key still applies.
+        (causes::merge(findings), allowed)
     }
 }
 

@@ -2,6 +2,7 @@
 //! proxies, and `detcd-sim-client` in its calls. The rules read nothing else, and use no clock.
 
 mod answers;
+mod causes;
 mod finding;
 pub mod messages;
 pub mod record;

@@ -33,7 +33,7 @@ impl KnownRequest {
                 span: span(&range.key, &range.range_end),
                 revision: range.revision,
                 is_complete: is_complete(range),
-                created_max: range.max_create_revision,
+                created_max: range.max_create_revision.max(range.max_mod_revision),
             },
             KnownRequest::Put(put) => {
                 Request::Write(Write { edits: vec![put_edit(put)], ..Write::default() })
@@ -170,17 +170,17 @@ fn found(kvs: &[mvccpb::KeyValue]) -> Vec<Pair> {
 }
 
 fn add_txn(txn: &pb::TxnRequest, write: &mut Write) {
-    use compare::TargetUnion::{CreateRevision, Version};
+    use compare::TargetUnion::{CreateRevision, ModRevision, Version};
     write.is_guarded |= !txn.compare.is_empty();
     let is_absent = |one: &&pb::Compare| {
-        one.result == compare::CompareResult::Equal as i32
-            && match one.target_union {
-                Some(CreateRevision(revision)) => revision == 0,
-                Some(Version(version)) => version == 0,
-                // A client may leave out a value of zero.
-                None => one.target <= compare::CompareTarget::Create as i32,
-                _ => false,
-            }
+        let operand = match one.target_union {
+            Some(CreateRevision(operand) | ModRevision(operand) | Version(operand)) => operand,
+            // A client may leave out a value of zero.
+            None if one.target <= compare::CompareTarget::Mod as i32 => 0,
+            _ => return false,
+        };
+        [(compare::CompareResult::Equal as i32, 0), (compare::CompareResult::Less as i32, 1)]
+            .contains(&(one.result, operand))
     };
     write.absent.extend(txn.compare.iter().filter(is_absent).map(|one| one.key.clone()));
     write.compared.extend(txn.compare.iter().map(|one| span(&one.key, &one.range_end)));

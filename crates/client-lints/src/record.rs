@@ -75,7 +75,7 @@ pub enum Request {
         revision: i64,
         /// Whether it asks for the pairs, without filters.
         is_complete: bool,
-        /// The highest creation revision asked for, or 0.
+        /// The highest creation or modification revision asked for, or 0.
         created_max: i64,
     },
     Write(Write),

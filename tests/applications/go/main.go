@@ -30,7 +30,7 @@ var programs = []program{
 	{"discovery", "lease-ran-out?", discovery},
 	{"node-lease", "lease-ran-out", nodeLease},
 	{"queue", "doubled-write?", queue},
-	{"audit-log", "doubled-write", auditLog},
+	{"audit-log", "doubled-write?", auditLog},
 	{"defaults", "doubled-write", defaults},
 }
 

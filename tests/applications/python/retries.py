@@ -6,7 +6,7 @@ import time
 from common import Etcd, ops, program, together
 
 
-@program("doubled-write")
+@program("doubled-write?")
 def orders(mistake):
     """A shop numbers its orders. The twin takes a new number for each attempt."""
     etcd, numbers = Etcd(), itertools.count(1)

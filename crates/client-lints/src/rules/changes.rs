@@ -22,6 +22,18 @@ impl<'r> Version<'r> {
         self.put.map(|put| &put.value)
     }
 
+    /// The attached lease, or 0.
+    pub fn lease(&self) -> i64 {
+        self.put.map_or(0, |put| put.lease)
+    }
+
+    /// Whether the key was created on condition that it was absent.
+    pub fn is_claim(&self) -> bool {
+        self.put.is_some()
+            && self.write.absent.contains(self.key)
+            && self.call.answer.as_ref().is_some_and(|answer| answer.succeeded)
+    }
+
     /// Whether its writer was told that it took effect.
     pub fn is_confirmed(&self) -> bool {
         self.call.received().is_some()
@@ -56,6 +68,10 @@ impl<'r> Changes<'r> {
 
     pub fn all(&self) -> &[Version<'r>] {
         &self.by_revision
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = (&'r [u8], &[Version<'r>])> {
+        self.by_key.iter().map(|(key, versions)| (*key, versions.as_slice()))
     }
 
     /// The versions of a key, oldest first.

@@ -2,15 +2,17 @@
 //!
 //! A lease that is never renewed is a time limit, which is a common use, even if the application revokes it in the end.
 //! So the process must have shown that it counts on the lease: it renewed it. Even then it may have given the keys up, or
-//! come back later. The mistake is certain if it goes on to renew a lease that has ended.
+//! come back later. It is a mistake if the process acts as if it were still registered: it keeps renewing the expired
+//! lease, or it deregisters only after the application has run on and has missed the key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-
+use super::activity::Activity;
+use super::changes::{Changes, Version};
+use super::holds::Hold;
 use super::lifetime::Lifetime;
 use super::{Rule, event, request, seconds};
-use crate::record::{Record, Request, SECOND, Time, Write, shown};
+use crate::record::{Call, Record, Request, SECOND, Time, shown};
 use crate::{Finding, Level};
 
 pub const RULE: &str = "lease-ran-out";
@@ -20,91 +22,147 @@ const ADVICE: &str = "Renew the lease every third of its TTL, and watch for the 
 /// An application has this long to notice the end and to write its keys again.
 const GRACE: Time = 4 * SECOND;
 
-/// So many renewals of a lease that has ended, over this time, show that the process ignores the answers.
-const IGNORED: usize = 3;
-const IGNORED_FOR: Time = 2 * SECOND;
+/// This many renewals after a response with TTL 0 are more than a bounded retry.
+const IGNORED: usize = 5;
 
-pub fn check(record: &Record, lifetimes: &BTreeMap<i64, Lifetime>) -> Vec<Finding> {
+/// A lease that expired although a process was renewing it.
+struct Expiry<'r> {
+    record: &'r Record,
+    lease: i64,
+    lifetime: &'r Lifetime,
+    client: usize,
+}
+
+pub fn check(
+    record: &Record,
+    changes: &Changes<'_>,
+    lifetimes: &BTreeMap<i64, Lifetime>,
+    holds: &[Hold<'_>],
+    activity: &Activity,
+) -> Vec<Finding> {
+    // Keys of locks are not meant to come back.
+    let locks: BTreeSet<_> = holds.iter().map(|hold| &hold.key).collect();
+    let mut last_puts: BTreeMap<i64, Vec<&Version<'_>>> = BTreeMap::new();
+    for put in changes.keys().filter_map(|(_, versions)| versions.last()) {
+        if put.lease() != 0 && !locks.contains(put.key) {
+            last_puts.entry(put.lease()).or_default().push(put);
+        }
+    }
     let mut findings = Vec::new();
-    for (lease, lifetime) in lifetimes {
-        let end = lifetime.end;
-        if lifetime.revoked.is_some_and(|revoked| revoked <= end) {
-            continue;
+    for (lease, puts) in last_puts {
+        let Some(lifetime) = lifetimes.get(&lease).filter(|it| !it.is_revoked_by(it.end)) else { continue };
+        let Some((client, at, reason)) = reason(record, lease, lifetime) else { continue };
+        let expiry = Expiry { record, lease, lifetime, client };
+        let found = puts.into_iter().filter_map(|put| expiry.judge(put, activity));
+        if let Some(mut finding) = found.min_by_key(|finding| finding.level) {
+            finding.evidence.push(event(at, client, reason.to_owned()));
+            findings.push(finding);
         }
-        let Some((client, at, reason)) = reason(record, *lease, lifetime) else { continue };
-        let own = record.renewals.iter().filter(|one| one.lease == *lease);
-        let refusals: Vec<Time> =
-            own.filter_map(|one| one.told.filter(|(_, ttl)| *ttl <= 0)).map(|it| it.0).collect();
-        let is_ignored =
-            refusals.len() >= IGNORED && refusals[refusals.len() - 1] >= refusals[0] + IGNORED_FOR;
-        // A process that has left needs its keys no more.
-        let last = record.present_until(client);
-        let noticed = lifetime.told_ended.map_or(end, |told| told.max(end));
-        let next_grant = last_grant(record, lifetime.grant, end);
-        if !is_ignored && noticed.max(next_grant) + GRACE > last {
-            continue;
-        }
-        let Some((call, key)) = lost_key(record, *lease, end) else { continue };
-        // With another lease, the process may have written a key of another name.
-        let (level, verdict) = if is_ignored && next_grant == 0 {
-            (
-                Level::Mistake,
-                format!(
-                    "It renewed the lease {} more times, though each answer had TTL 0.",
-                    refusals.len() - 1
-                ),
-            )
-        } else {
-            (Level::Question, "Can it do without the key?".to_owned())
-        };
-        let text = format!(
-            "Lease {lease:x} of {} s ended, and {} with it. The process went on for {} without the key. {verdict}",
-            lifetime.ttl,
-            shown(&key),
-            seconds(last.saturating_sub(end)),
-        );
-        let evidence = vec![
-            request(&record.calls[lifetime.grant]),
-            request(&record.calls[call]),
-            event(end, client, format!("lease {lease:x} is over, by the last answer")),
-            event(at, client, reason.to_owned()),
-        ];
-        findings.push(Rule(RULE, ADVICE).found(level, &key, end, text, evidence));
     }
     findings
 }
 
-/// The last time after `end` at which the client asked for another lease. Faults may have delayed what it does next.
-fn last_grant(record: &Record, grant: usize, end: Time) -> Time {
-    let client = record.calls[grant].client;
-    let grants = record.calls.iter().filter(|call| matches!(call.request, Request::Grant { .. }));
-    grants.filter(|call| call.client == client && call.at > end).map(|call| call.at).max().unwrap_or(0)
-}
+impl Expiry<'_> {
+    fn judge(&self, put: &Version<'_>, activity: &Activity) -> Option<Finding> {
+        let Expiry { record, lease, lifetime, client } = *self;
+        let (key, end) = (put.key, lifetime.end);
+        let later = || record.calls.iter().filter(|call| call.at > put.call.at);
+        if later().any(|call| self.replaces(call, put)) {
+            return None;
+        }
+        // A process that has deregistered or left needs its key no more.
+        let delete = later().find(|call| call.deletes(key));
+        let until = delete.map_or(Time::MAX, |call| call.at).min(record.present_until(client));
+        let absence = || later().filter(|call| (lifetime.earliest_end..until).contains(&call.at));
+        let missed = absence().find(|call| call.misses(key));
+        // A key that was created like a lock counts as a registration only if it is looked up.
+        if until < end || put.is_claim() && (missed.is_none() || self.stem(key).is_some()) {
+            return None;
+        }
+        let noticed = lifetime.told_ended.map_or(end, |told| told.max(end));
+        let grants = || {
+            absence().filter(|call| call.client == client && matches!(call.request, Request::Grant { .. }))
+        };
+        let grant = grants().next_back();
+        let is_recovering = grant.is_some_and(|grant| !self.is_for_other_value(grant, put));
+        let deregistration = delete
+            .filter(|call| call.client == client && call.edits().iter().any(|edit| edit.span.key == key));
+        let is_unaware = deregistration.is_some()
+            && !is_recovering
+            && !put.is_claim()
+            && !lifetime.is_revoked_by(noticed + GRACE);
+        // Faults may have delayed the put that follows a new grant. Once a new lease is unused, more grants excuse nothing.
+        let unused =
+            grants().find(|grant| grant.received().is_some() && !self.is_for_other_value(grant, put));
+        let last_attempt =
+            unused.or(grant).filter(|_| is_recovering).map_or(noticed, |grant| grant.ended().max(noticed));
+        let ignored = self.ignored_refusals();
+        let (level, verdict) = if ignored >= IGNORED && grant.is_none() {
+            (
+                Level::Mistake,
+                format!("It renewed the lease {ignored} more times, each after a response with TTL 0."),
+            )
+        } else if is_unaware && missed.is_some() && activity.has_run(None, noticed, until, GRACE) {
+            (
+                Level::Mistake,
+                "It never registered again, and a lookup missed the key before it deregistered.".to_owned(),
+            )
+        } else if last_attempt + GRACE <= until || ignored > 1 {
+            (Level::Question, "It never registered again. Can it do without the key?".to_owned())
+        } else {
+            return None;
+        };
+        let text = format!(
+            "Lease {lease:x} of {} s ended, and {} with it. The process went on for {} without the key. {verdict}",
+            lifetime.ttl,
+            shown(key),
+            seconds(until - end),
+        );
+        let calls = [&record.calls[lifetime.grant], put.call].into_iter().chain(missed).chain(deregistration);
+        let over = event(end, client, format!("lease {lease:x} is over, by the last answer"));
+        let pattern = self.stem(key).map_or_else(|| key.to_vec(), |stem| [stem, b"*"].concat());
+        Some(Rule(RULE, ADVICE).found(level, &pattern, end, text, calls.map(request).chain([over]).collect()))
+    }
 
-/// A key that was lost with the lease and never came back, and the call that wrote it. Keys of locks are not meant to come
-/// back.
-fn lost_key(record: &Record, lease: i64, end: Time) -> Option<(usize, Bytes)> {
-    let is_written_later = |call: usize, key: &Bytes| {
-        record.calls[call + 1..].iter().any(|later| {
-            let Request::Write(write) = &later.request else { return false };
-            write.edits.iter().any(|edit| {
-                let is_moved = edit.put.as_ref().is_some_and(|put| put.lease != lease);
-                edit.span.contains(key) && (is_moved || later.at > end || edit.put.is_none())
-            })
+    /// The key without the lease's ID, which elections and some registrations append.
+    fn stem<'k>(&self, key: &'k [u8]) -> Option<&'k [u8]> {
+        [format!("{:x}", self.lease), self.lease.to_string()]
+            .iter()
+            .find_map(|id| key.strip_suffix(id.as_bytes()))
+    }
+
+    /// Whether the call tries to write the key with another lease, under that lease's ID if the key has an ID.
+    fn replaces(&self, call: &Call, lost: &Version<'_>) -> bool {
+        let mut moved =
+            call.edits().iter().filter(|edit| edit.put.as_ref().is_some_and(|put| put.lease != self.lease));
+        moved.any(|edit| {
+            edit.span.key == lost.key
+                || call.client == self.client
+                    && self.stem(lost.key).is_some_and(|stem| edit.span.key.starts_with(stem))
         })
-    };
-    // Elections and some registrations end their keys with the lease's ID. The next lease has another one.
-    let ids = [format!("{lease:x}"), lease.to_string()];
-    let is_named = |key: &Bytes| ids.iter().any(|id| key.ends_with(id.as_bytes()));
-    record.calls.iter().enumerate().find_map(|(number, call)| {
-        let (Write { absent, .. }, answer) = call.applied()?;
-        let mut keys =
-            answer.changes.iter().filter(|change| change.put.as_ref().is_some_and(|put| put.lease == lease));
-        let key = keys.find(|change| {
-            !absent.contains(&change.key) && !is_named(&change.key) && !is_written_later(number, &change.key)
-        })?;
-        Some((number, key.key.clone()))
-    })
+    }
+
+    /// Whether a new lease serves another registration, and not the lost registration under a new name.
+    fn is_for_other_value(&self, grant: &Call, lost: &Version<'_>) -> bool {
+        let Some((_, granted)) = grant.received() else { return false };
+        let mut puts = self.record.calls.iter().flat_map(Call::edits).filter_map(|edit| edit.put.as_ref());
+        puts.find(|put| put.lease == granted.lease).is_some_and(|put| Some(&put.value) != lost.value())
+    }
+
+    /// Counts renewals that were each sent after the previous refusal had arrived. Renewals in flight prove nothing.
+    fn ignored_refusals(&self) -> usize {
+        let Some(mut refused) = self.lifetime.told_ended else { return 0 };
+        let mut count = 0;
+        for renewal in self.record.renewals.iter().filter(|renewal| renewal.lease == self.lease) {
+            if let Some((at, ..=0)) = renewal.told
+                && renewal.at > refused
+            {
+                refused = at;
+                count += 1;
+            }
+        }
+        count
+    }
 }
 
 /// The process that renewed the lease, and when and why its renewals failed. `None` if it did not count on the lease.

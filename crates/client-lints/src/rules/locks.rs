@@ -4,13 +4,10 @@
 //! the first has taken it. It may still be the holder's own key, so the mistake is certain only if another process has
 //! taken the lock and written the key, and the former holder replaces that value.
 
-use std::collections::BTreeMap;
-
 use super::changes::{Changes, Version};
-use super::holds::{self, Hold};
-use super::lifetime::Lifetime;
+use super::holds::Hold;
 use super::{Rule, event, request, seconds};
-use crate::record::{Record, SECOND, Time, shown};
+use crate::record::{SECOND, Time, shown};
 use crate::{Finding, Level};
 
 pub const RULE: &str = "write-after-lost-lock";
@@ -21,8 +18,7 @@ const ADVICE: &str = "Write in a transaction that compares the creation revision
 /// Clients notice the end of a lease by their own clocks, up to half a second late.
 const MARGIN: Time = SECOND;
 
-pub fn check(record: &Record, changes: &Changes<'_>, lifetimes: &BTreeMap<i64, Lifetime>) -> Vec<Finding> {
-    let holds = holds::all(record, lifetimes);
+pub fn check(changes: &Changes<'_>, holds: &[Hold<'_>]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for hold in holds.iter().filter(|hold| hold.is_sure) {
         let Some(lost) = hold.lost else { continue };
@@ -63,10 +59,7 @@ fn judge(
             replaced.call.client != stale.call.client && replaced.is_confirmed() && replaced.put != stale.put;
         let mut later =
             rivals.iter().filter(|other| other.from > hold.call.at && replaced.call.at > hold.call.at);
-        let next = later.find(|other| {
-            let revision = |hold: &Hold<'_>| hold.call.answer.as_ref().map_or(0, |answer| answer.revision);
-            other.is_believed_by(replaced.call) && revision(other) > revision(hold)
-        });
+        let next = later.find(|other| other.is_believed_by(replaced.call) && other.succeeds(hold));
         next.filter(|_| is_harmed).map(|next| (next.call, replaced.call))
     });
     let was_written = || versions.iter().any(|version| hold.is_valid_for(version.call));

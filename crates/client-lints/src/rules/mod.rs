@@ -1,14 +1,18 @@
 //! The rules. Each judges an application by what it was told.
 //!
-//! A correct application loses no write that etcd has confirmed, stores each item once, and keeps what it has listed and
-//! watches up to date. A rule says "mistake" if the record shows such harm, and the application's own requests show that it
-//! wanted otherwise. Where the requests fit a correct application, too, the rule asks a question.
+//! A correct application loses no acknowledged write, has one holder per lock, stays registered until it deregisters, and
+//! keeps what it has listed and watches up to date. A rule says "mistake" if the record shows such harm, and the
+//! application's own requests show that it wanted otherwise. Where the requests fit a correct application, too, the rule
+//! asks a question.
 
+mod activity;
+mod calls;
 mod changes;
 mod holds;
 mod leases;
 mod lifetime;
 mod locks;
+mod owners;
 #[cfg(test)]
 mod tests;
 mod updates;
@@ -16,24 +20,34 @@ mod values;
 mod watches;
 mod writes;
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
+use self::activity::Activity;
 use self::changes::Changes;
 use crate::record::{Call, Record, Time};
 use crate::{Evidence, Finding, Level};
 
 /// The names of all rules, for reports.
-pub const RULES: [&str; 5] = [locks::RULE, writes::RULE, watches::RULE, leases::RULE, updates::RULE];
+pub const RULES: [&str; 6] =
+    [locks::RULE, writes::RULE, watches::RULE, leases::RULE, updates::RULE, owners::RULE];
 
 /// Returns one finding for each rule and key, mistakes first.
 pub fn check(record: &Record) -> Vec<Finding> {
     let (lifetimes, changes) = (lifetime::all(record), Changes::of(record));
-    let mut findings = locks::check(record, &changes, &lifetimes);
+    let (holds, activity) = (holds::all(record, &lifetimes), Activity::of(record));
+    let mut findings = locks::check(&changes, &holds);
     findings.extend(writes::check(record, &changes));
-    findings.extend(watches::check(record, &changes));
-    findings.extend(leases::check(record, &lifetimes));
+    findings.extend(watches::check(record, &changes, &activity));
+    findings.extend(leases::check(record, &changes, &lifetimes, &holds, &activity));
     findings.extend(updates::check(record, &changes));
+    let taken = owners::check(record, &changes, &lifetimes, &holds);
+    // The request that took a key from its owner may also look like a retry or a lost update.
+    let explained: BTreeSet<_> = taken.iter().map(|finding| (finding.at, &finding.key)).collect();
+    findings.retain(|finding| {
+        finding.level == Level::Mistake || !explained.contains(&(finding.at, &finding.key))
+    });
+    findings.extend(taken);
     for finding in &mut findings {
         finding.evidence.sort_by_key(|one| one.at);
         let is_unsure = finding.evidence.iter().any(|one| record.clients[one.client].is_partly_unread);

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use super::activity::Activity;
 use super::changes::{Changes, Version};
 use super::{Rule, event, request, seconds};
 use crate::messages::span_text;
@@ -22,6 +23,8 @@ const BROKEN: &str = "After an error, watch again from the last revision that yo
 
 /// A process has this long to learn of a change in another way.
 const GRACE: Time = 2 * SECOND;
+/// A process has this much running time to reopen a watch, which allows for a backoff.
+const REOPEN_GRACE: Time = 4 * SECOND;
 /// A list belongs to a watch that follows within this time.
 const LIST_AGE_MAX: Time = 5 * SECOND;
 
@@ -31,7 +34,10 @@ struct Watcher<'a, 'r> {
     calls: Vec<&'r Call>,
     watches: Vec<&'r Watch>,
     present_until: Time,
+    /// The time of the process's last renewal, if that renewal got no response.
+    unanswered_renewal: Option<Time>,
     changes: &'a Changes<'r>,
+    activity: &'a Activity,
 }
 
 /// The source of what a process knew about a range before it began a watch.
@@ -40,17 +46,22 @@ enum Basis<'r> {
     Watch(&'r Watch),
 }
 
-pub fn check<'r>(record: &'r Record, changes: &Changes<'r>) -> Vec<Finding> {
+pub fn check<'r>(record: &'r Record, changes: &Changes<'r>, activity: &Activity) -> Vec<Finding> {
     let clients: BTreeSet<usize> =
         record.watches.iter().map(|watch| record.owner(watch.connection)).collect();
     let mut findings = Vec::new();
     for client in clients {
+        let last_renewal = record.renewals.iter().rfind(|renewal| {
+            record.streams.get(renewal.stream).is_some_and(|stream| record.owner(stream.connection) == client)
+        });
         let watcher = Watcher {
             client,
             calls: record.calls.iter().filter(|call| call.client == client).collect(),
             watches: record.watches.iter().filter(|watch| record.owner(watch.connection) == client).collect(),
             present_until: record.present_until(client),
+            unanswered_renewal: last_renewal.filter(|it| it.told.is_none()).map(|it| it.at),
             changes,
+            activity,
         };
         for watch in watcher.watches.iter().filter(|watch| !watch.is_filtered && watch.created.is_some()) {
             if !waits_for_lock(changes, &watch.span) {
@@ -82,11 +93,9 @@ impl<'r> Watcher<'_, 'r> {
                 && !self.is_read_again(event, watch.at)
         });
         let any = missed.next()?;
-        let is_news = |event: &&Version<'_>| {
-            self.changes.before(event.key, known + 1).is_none_or(|before| before.value() != event.value())
-        };
-        let mut news = [any].into_iter().chain(missed).filter(is_news);
-        let lasting = news.find(|event| !self.is_replaced_soon(event, watch.at));
+        let mut news = [any].into_iter().chain(missed).filter(|event| self.is_news(event, known));
+        let lasting = news
+            .find(|event| !self.is_replaced_soon(event, watch.at) && !self.may_be_read_soon(event, watch.at));
         let has_listed = self.calls.iter().any(|call| call.at < watch.at + GRACE && lists(call, &watch.span));
         let (level, end, event) = match lasting.filter(|_| has_listed) {
             Some(event) => (
@@ -106,29 +115,71 @@ impl<'r> Watcher<'_, 'r> {
         Some(Rule(RULE, advice).found(level, &selected(&watch.span), watch.at, text, evidence))
     }
 
-    /// Finds an event after a broken watch that has no successor. The process may need no more, or try again later.
+    /// Finds an event after a broken watch that has no successor. The process may need no more events, or try again later.
+    /// It is a mistake if its copy of a listed range stays stale while the application runs on.
     fn abandoned(&self, watch: &Watch) -> Option<Finding> {
         let (broken, advice) = self.break_of(watch)?;
         let is_followed = |later: &&Watch| later.at >= broken.at && later.span.covers(&watch.span);
         if self.watches.iter().any(is_followed) {
             return None;
         }
-        let event = self.changes.between(&watch.span, watch.received, i64::MAX).find(|event| {
-            event.call.client != self.client
+        let unseen = || self.changes.between(&watch.span, watch.received, i64::MAX);
+        // If the process's own writes go on across the break, one thread writes and another thread follows.
+        let counts_own = unseen().next().is_some_and(|event| (watch.at..broken.at).contains(&event.call.at))
+            && unseen().filter(|event| event.call.at > broken.at).nth(1).is_some();
+        let mut missed = unseen().filter(|event| {
+            (counts_own || event.call.client != self.client)
                 && event.call.at.max(broken.at) + GRACE < self.present_until
                 && !self.is_watched(event)
                 && !self.is_read_again(event, broken.at)
-        })?;
+        });
+        let first = missed.next()?;
+        let news = [first].into_iter().chain(missed).find(|event| self.is_news(event, watch.received));
+        let (level, end, event) = match news.filter(|event| self.stays_stale(watch, event, broken.at)) {
+            Some(event) => {
+                (Level::Mistake, "The process had listed the keys, and its copy stayed stale.", event)
+            }
+            None => (Level::Question, "Can it do without these events?", first),
+        };
         let text = format!(
             "The watch of {} ended after revision {}, and the process went on for {} without it. It never heard of \
-             \"{}\". Can it do without these events?",
+             \"{}\". {end}",
             span_text(&watch.span.key, &watch.span.end),
             watch.received,
             seconds(self.present_until - broken.at),
             event.call.text
         );
         let (at, evidence) = (broken.at, vec![self.begin_of(watch), broken, request(event.call)]);
-        Some(Rule(RULE, advice).found(Level::Question, &selected(&watch.span), at, text, evidence))
+        Some(Rule(RULE, advice).found(level, &selected(&watch.span), at, text, evidence))
+    }
+
+    fn stays_stale(&self, watch: &Watch, event: &Version<'_>, broken: Time) -> bool {
+        // The watcher of a single key usually waits for one event, and may give up.
+        let is_cache = !watch.span.end.is_empty()
+            && self.calls.iter().any(|call| call.at < broken && lists(call, &watch.span));
+        // After a connection error, only the process's own requests show that it could have reconnected.
+        let witness = matches!(watch.end, Some((_, WatchEnd::Broken(_)))).then_some(self.client);
+        let until = self.next_read(event).unwrap_or(self.present_until);
+        // The process may have been unable to reach any member since then.
+        let until = self.unanswered_renewal.filter(|at| *at >= broken).map_or(until, |at| at.min(until));
+        is_cache && self.activity.has_run(witness, broken.max(event.call.ended()), until, REOPEN_GRACE)
+    }
+
+    /// Whether the event changes the value that the process knew at revision `known`.
+    fn is_news(&self, event: &Version<'_>, known: i64) -> bool {
+        self.changes.before(event.key, known + 1).is_none_or(|before| before.value() != event.value())
+    }
+
+    /// The time of the first read that makes up for the event.
+    fn next_read(&self, event: &Version<'_>) -> Option<Time> {
+        let read =
+            self.calls.iter().find(|call| reads(call, event.key) && call.seen() >= Some(event.revision));
+        read.map(|call| call.at)
+    }
+
+    /// Whether a stall can explain why the next read is late.
+    fn may_be_read_soon(&self, event: &Version<'_>, since: Time) -> bool {
+        self.next_read(event).is_some_and(|at| !self.activity.has_run(Some(self.client), since, at, GRACE))
     }
 
     /// The latest revision before `first` up to which the process knew the range.
@@ -195,7 +246,9 @@ impl<'r> Watcher<'_, 'r> {
 
     fn is_replaced_soon(&self, event: &Version<'_>, since: Time) -> bool {
         let later = self.changes.of_key(event.key).iter().filter(|later| later.revision > event.revision);
-        later.filter(|later| later.call.at < since + GRACE).any(|later| self.is_watched(later))
+        later
+            .take_while(|later| !self.activity.has_run(None, since, later.call.at, GRACE))
+            .any(|later| self.is_watched(later))
     }
 
     /// Whether the process reads the key soon after `since`, or for its next watch, or again and again.

@@ -1,7 +1,5 @@
 //! Finds retries that doubled a write: the first was applied, its answer was lost, and no comparison stopped the second.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 
 use super::changes::{Changes, Version};
@@ -19,8 +17,6 @@ const ADVICE: &str = "An error such as a timeout or a lost connection says nothi
 const RETRY_MAX: Time = 60 * SECOND;
 /// A write that succeeds this often is one that the application repeats on purpose, not a retry.
 const HABIT: usize = 2;
-/// So many other items, all different, show that equal items are no chance.
-const ITEMS_MIN: usize = 5;
 
 /// A write whose answer was lost, and a later one of the same process.
 struct Retry<'a, 'r> {
@@ -96,7 +92,7 @@ impl<'r> Retry<'_, 'r> {
             let is_other = last.call.client != call.client && last.put != edit.put.as_ref();
             (is_other && last.is_confirmed()).then_some((edit, last))
         })?;
-        let has_seen = |call: &Call| reads(call, other.key) && call.seen() >= Some(other.revision);
+        let has_seen = |call: &Call| call.reads(other.key) && call.seen() >= Some(other.revision);
         if self.own_calls().any(has_seen) || self.is_habit(|other| other.edits == write.edits) {
             return None;
         }
@@ -131,7 +127,7 @@ impl<'r> Retry<'_, 'r> {
         // Without a read before the first write, the read after it only looked whether it was applied.
         let since = before.map_or(0, |before| before.revision);
         let mut earlier = self.earlier.iter().rev().filter(|call| call.client == self.first.0.client);
-        let was_read = earlier.any(|call| reads(call, key) && call.seen() >= Some(since));
+        let was_read = earlier.any(|call| call.reads(key) && call.seen() >= Some(since));
         // An application that reads twice has looked whether the first write was applied.
         if !was_read || self.own_calls().filter(|call| has_found(call, key, one)).count() != 1 {
             return None;
@@ -149,29 +145,20 @@ impl<'r> Retry<'_, 'r> {
         // tries its key again, knows about it.
         let is_known = |call: &Call| has_found(call, first, value) || names(call, first);
         let mut later = self.record.calls[self.earlier.len() + 1..].iter();
-        let is_tried_again = later.any(|call| call.client == self.first.0.client && puts_key(call, first));
+        let is_tried_again = later.any(|call| call.client == self.first.0.client && call.puts(first));
         if puts(ones) > 1 || puts(twos) > 1 || is_tried_again || self.own_calls().skip(1).any(is_known) {
             return None;
         }
         let others = self.changes.all().iter().filter(|version| {
             folder(version.key) == Some(home) && version.key != first && version.key != second
         });
-        let confirmed: Vec<&Bytes> =
-            others.filter(|one| one.is_confirmed()).filter_map(Version::value).collect();
-        if confirmed.contains(&value) {
+        if others.filter(|other| other.is_confirmed()).any(|other| other.value() == Some(value)) {
             return None;
         }
-        let are_unique = confirmed.len() >= ITEMS_MIN
-            && confirmed.iter().collect::<BTreeSet<_>>().len() == confirmed.len();
-        // The consumer of a queue may expect an item twice.
-        let is_consumed =
-            self.changes.all().iter().any(|one| one.put.is_none() && folder(one.key) == Some(home));
-        let story = format!("{} and {} hold the same item.", shown(first), shown(second));
-        let (level, end) = match are_unique && !is_consumed {
-            true => (Level::Mistake, format!("The {} other items were stored once.", confirmed.len())),
-            false => (Level::Question, "May it be stored twice?".to_owned()),
-        };
-        Some((level, [home, b"/*"].concat(), format!("{story} {end}"), None))
+        // At-least-once delivery makes the same requests: the record does not show whether readers drop duplicates.
+        let text =
+            format!("{} and {} hold the same item. May it be stored twice?", shown(first), shown(second));
+        Some((Level::Question, [home, b"/*"].concat(), text, None))
     }
 
     /// The calls of the process from the first write on, before the second.
@@ -189,19 +176,10 @@ impl<'r> Retry<'_, 'r> {
     }
 }
 
-fn reads(call: &Call, key: &[u8]) -> bool {
-    matches!(&call.request, Request::Read { span, .. } if span.contains(key))
-}
-
 /// Whether the call compares or changes the key.
 fn names(call: &Call, key: &[u8]) -> bool {
     let Request::Write(write) = &call.request else { return false };
     write.edits.iter().map(|edit| &edit.span).chain(&write.compared).any(|span| span.contains(key))
-}
-
-fn puts_key(call: &Call, key: &Bytes) -> bool {
-    let is_put = |edit: &Edit| edit.put.is_some() && edit.span.key == *key;
-    matches!(&call.request, Request::Write(write) if write.edits.iter().any(is_put))
 }
 
 fn has_found(call: &Call, key: &Bytes, value: &Bytes) -> bool {

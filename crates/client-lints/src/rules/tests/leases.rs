@@ -78,8 +78,23 @@ fn renewing_a_lease_that_has_ended_is_a_mistake() {
     scene.grant(1, 2);
     scene.write(2, 1, Write { edits: vec![put("services/a", "up", LEASE)], ..Write::default() });
     scene.renew(8, 0, 2);
-    for tenths in [40, 50, 60] {
+    for tenths in 40..46 {
         scene.renew(tenths, 0, 0);
     }
     scene.has(&["lease-ran-out"]);
+}
+
+#[test]
+fn a_late_grant_does_not_excuse_an_unused_lease() {
+    let mut scene = Scene::default();
+    scene.grant(1, 2);
+    scene.write(2, 1, Write { edits: vec![put("services/a", "up", LEASE)], ..Write::default() });
+    scene.renew(8, 0, 2);
+    scene.renew(40, 0, 0);
+    for (tenths, lease) in [(41, 0x88), (195, 0x99)] {
+        scene.call(tenths, 1, Request::Grant { ttl: 2 }, Answer { lease, ttl: 2, ..Answer::default() });
+    }
+    scene.put(200, 1, "other", "1");
+    scene.record.end = at(200);
+    scene.has(&["lease-ran-out?"]);
 }

@@ -22,7 +22,7 @@ fn a_watch_from_now_after_a_list_is_a_mistake() {
 
 #[test]
 fn a_prompt_read_polling_or_a_short_watch_make_up_for_a_gap() {
-    let cases: [(&[u64], &[&str]); 3] = [(&[5], &[]), (&[80, 160], &[]), (&[160], &["missed-events"])];
+    let cases: [(&[u64], &[&str]); 3] = [(&[5], &[]), (&[80, 160], &[]), (&[160], &["missed-events?"])];
     for (reads, expected) in cases {
         let mut scene = listed(0);
         reads.iter().for_each(|tenths| scene.list(*tenths, "config/"));
@@ -120,4 +120,18 @@ fn a_watch_that_breaks_early_does_not_hide_the_gap_before_it() {
     let mut scene = listed(0);
     scene.record.watches[0].end = Some((at(6), WatchEnd::Compacted(2)));
     scene.has(&["missed-events"]);
+}
+
+#[test]
+fn a_stale_copy_is_a_question_if_the_process_gets_no_responses() {
+    for (told, expected) in [(Some((at(11), 2)), "missed-events"), (None, "missed-events?")] {
+        let mut scene = listed(2);
+        scene.record.watches[0].end = Some((at(10), WatchEnd::Compacted(2)));
+        scene.renew(11, 0, 2);
+        scene.record.renewals[0].told = told;
+        for tenths in (15..150).step_by(5) {
+            scene.put(tenths, 0, "other", "1");
+        }
+        scene.has(&[expected]);
+    }
 }

@@ -107,14 +107,22 @@ fn a_write_that_was_not_applied_may_be_repeated() {
 }
 
 #[test]
-fn a_doubled_item_among_unique_ones_is_a_mistake_unless_requests_are_unknown() {
+fn an_at_least_once_producer_of_unique_items_is_only_asked() {
     let mut scene = Scene::default();
     for number in 0..5 {
         scene.put(number, 1, &format!("orders/{number}"), &format!("book {number}"));
     }
     lose(scene.put(6, 1, "orders/6", "pen"));
     scene.put(7, 1, "orders/7", "pen");
-    scene.has(&["doubled-write"]);
+    scene.has(&["doubled-write?"]);
+}
+
+#[test]
+fn unknown_requests_turn_a_mistake_into_a_question() {
+    let mut scene = Scene::default();
+    lose(scene.put(1, 1, "job", "new"));
+    scene.guarded(2, 2, "job", "done");
+    scene.put(3, 1, "job", "new");
     scene.record.clients[1].is_partly_unread = true;
     scene.has(&["doubled-write?"]);
 }
