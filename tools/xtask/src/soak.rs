@@ -55,6 +55,7 @@ const SCRIPTS: &[(&str, &[&str])] = &[
     ("stalled-disk.sh", &[]),
     ("snapshots-both-ways.sh", &["OURS/."]),
     ("client-suite.sh", &["--faults", "slow"]),
+    ("public_software.py", &[]),
     ("mixed-tls.sh", &["OURS/etcd", "REAL/etcd"]),
     ("directories-both-ways.sh", &["REAL/.", "OURS/."]),
     ("monitoring.sh", &["OURS/etcd", "REAL/etcd"]),
