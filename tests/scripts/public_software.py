@@ -33,11 +33,13 @@ DRIVERS = {
 RULES = {
     "unregistered": "lease-ran-out",
     "stale": "missed-events",
-    "two holders": "write-after-lost-lock",
+    "two holders": "two-owners",
     "wrong balance": "lost-update",
 }
 # Bugs that must be a mistake in at least one seed.
 KNOWN_BUGS = {"go-kit": ["unregistered", "stale"]}
+# These libraries never recover, so harm that began just before the end justifies a mistake too.
+NO_RECOVERY = {"go-kit", "tooz-group"}
 
 
 def install() -> None:
@@ -66,8 +68,7 @@ def run_seed(name: str, seed: int) -> tuple[set[str], list[str]]:
     report = json.loads((out / "findings.json").read_text())
     mistakes, questions = ({finding["rule"] for finding in report[part]} for part in ("findings", "questions"))
     harms = set(re.findall(r"harm: ([a-z ]+):", log.read_text(errors="replace")))
-    # Harm that began just before the end justifies a finding, but does not require a finding.
-    justified = {RULES[harm.removeprefix("recently ")] for harm in harms}
+    justified = {RULES[harm.removeprefix("recently ")] for harm in harms if harm in RULES or name in NO_RECOVERY}
     observations = {"judged"} | {f"no harm: question {rule}" for rule in questions - justified}
     failures = [f"{log}: {rule} is a mistake, but the driver detected no such harm" for rule in mistakes - justified]
     for harm in harms:

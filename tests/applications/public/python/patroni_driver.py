@@ -4,6 +4,7 @@ import json
 import sys
 import time
 
+from etcd import EtcdConnectionFailed
 from patroni.dcs.etcd3 import Etcd3
 from patroni.exceptions import DCSError
 from patroni.postgresql.mpp import get_mpp
@@ -61,7 +62,12 @@ class Node:
 
 
 def run(number):
-    node = Node(number)
+    try:
+        node = Node(number)
+    except EtcdConnectionFailed as error:
+        # The DCS gives up if its first lease grant times out on every member. The other nodes run without this node.
+        print(repr(error), file=sys.stderr)
+        return
     end = time.monotonic() + SECONDS
     while time.monotonic() < end:
         try:
