@@ -1,5 +1,6 @@
 //! Each mistake, the same application without it, and correct applications that resemble it.
 
+mod invariants;
 mod leases;
 mod locks;
 mod scene;
