@@ -38,7 +38,7 @@ RULES = {
 }
 # Bugs that must be a mistake in at least one seed.
 KNOWN_BUGS = {"go-kit": ["unregistered", "stale"]}
-# These libraries never recover, so harm that began just before the end justifies a mistake too.
+# These libraries never recover, so harm that was seen only briefly justifies a mistake too.
 NO_RECOVERY = {"go-kit", "tooz-group"}
 
 
@@ -68,6 +68,7 @@ def run_seed(name: str, seed: int) -> tuple[set[str], list[str]]:
     report = json.loads((out / "findings.json").read_text())
     mistakes, questions = ({finding["rule"] for finding in report[part]} for part in ("findings", "questions"))
     harms = set(re.findall(r"harm: ([a-z ]+):", log.read_text(errors="replace")))
+    harms -= {f"recently {harm}" for harm in harms}
     justified = {RULES[harm.removeprefix("recently ")] for harm in harms if harm in RULES or name in NO_RECOVERY}
     observations = {"judged"} | {f"no harm: question {rule}" for rule in questions - justified}
     failures = [f"{log}: {rule} is a mistake, but the driver detected no such harm" for rule in mistakes - justified]

@@ -100,21 +100,26 @@ func rollingUpdate() {
 			servers = servers[1:]
 		}
 	}
-	time.Sleep(2 * ttl * time.Second)
-	etcd := connect()
-	lasting := differences(etcd, servers, consumers)
-	for second := 0; second < patience && len(lasting) > 0; second++ {
+	observe(servers, consumers)
+	stop(append(consumers, servers...)...)
+}
+
+// observe reports harm every second, since an expiry can make a stale list correct again by chance.
+func observe(servers, consumers []worker) {
+	etcd, ages := connect(), map[string]int{}
+	for second := 0; second < 2*ttl || len(ages) > 0 && second < 2*ttl+patience; second++ {
 		time.Sleep(time.Second)
 		current := differences(etcd, servers, consumers)
-		maps.DeleteFunc(lasting, func(process, _ string) bool { return current[process] == "" })
-	}
-	for process, kind := range differences(etcd, servers, consumers) {
-		if lasting[process] == "" {
-			kind = "recently " + kind
+		maps.DeleteFunc(ages, func(process string, _ int) bool { return current[process] == "" })
+		for process, kind := range current {
+			switch ages[process]++; ages[process] {
+			case 2:
+				harm("recently "+kind, process)
+			case patience:
+				harm(kind, process)
+			}
 		}
-		harm(kind, process)
 	}
-	stop(append(consumers, servers...)...)
 }
 
 // differences returns the processes that disagree with etcd, with the kind of harm.
