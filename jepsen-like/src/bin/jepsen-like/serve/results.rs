@@ -312,8 +312,10 @@ mod tests {
             report.findings[0].level = level;
             for text in [summary(&report), junit(&report), page(&report)] {
                 assert!(text.contains("--allow ") && text.contains("1 ok, 0 failed, 0 unknown"), "{text}");
-                assert!(!text.to_lowercase().contains("no mistake"), "{text}");
+                let above_finding = text.split("--allow ").next().unwrap();
+                assert!(!above_finding.to_lowercase().contains("no mistake"), "{text}");
             }
+            assert_eq!(summary(&report).ends_with("\nno mistake found\n"), level == Level::Question);
         }
         report.unread = 9;
         assert_eq!(report.why_not_judged(), None, "unjudged traffic must not hide a mistake");
