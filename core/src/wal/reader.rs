@@ -133,8 +133,14 @@ impl Reader {
             }
             return Err(Damage { segment: name, offset: end_offset as u64, reason });
         }
-        if end_offset == 0 {
-            return Err(Damage { segment: name, offset: 0, reason: DamageReason::UnreadableFrame });
+        // Records appended behind half a header could not be read at the next start.
+        let is_header_cut = is_last && self.metadata.is_some() && self.expected_header_record().is_some();
+        if end_offset == 0 || is_header_cut {
+            return Err(Damage {
+                segment: name,
+                offset: end_offset as u64,
+                reason: DamageReason::UnreadableFrame,
+            });
         }
         self.tail = Some(WalTail {
             segment: name,
