@@ -1,8 +1,8 @@
 //! Small random histories of registers, compared with a search through all orders.
 
 use super::{
-    Access, Consistency, Fate, Isolation, Level, Txn, Writers, check, facts::Facts, graph::Graph, judge,
-    order, registers, strict,
+    Access, Consistency, Fate, Isolation, Level, Proof, Txn, Writers, check, facts::Facts, graph::Graph,
+    judge, order, registers, strict,
 };
 use crate::formats::Value::{self, Int, Nil};
 
@@ -192,6 +192,60 @@ fn snapshot_isolation_agrees_with_a_search_through_all_orders() {
         }
     }
     assert!(only_snapshots > 10, "{only_snapshots}");
+}
+
+/// Whether some commit order, with a set of visible predecessors for each transaction, explains all reads. With
+/// `is_parallel_snapshot`, visibility is transitive and includes all earlier writers of the transaction's keys.
+fn has_views(txns: &[Txn], is_parallel_snapshot: bool, order: &[(usize, u32)]) -> bool {
+    let done = order.iter().fold(0, |done, (id, _)| done | 1 << id);
+    let open = || (0..txns.len()).filter(|&id| done >> id & 1 == 0 && txns[id].fate != Fate::Aborted);
+    let writes = |id: usize| txns[id].accesses.iter().filter(|access| matches!(access, Access::Write(..)));
+    let fits = |id: usize, view: u32| {
+        let is_closed = order.iter().all(|&(other, seen)| match view >> other & 1 {
+            1 => seen & !view == 0,
+            _ => !writes(other).any(|theirs| writes(id).any(|own| own.key() == theirs.key())),
+        });
+        let visible = order.iter().filter(|(other, _)| view >> other & 1 == 1).flat_map(|it| writes(it.0));
+        let mut store = [&Nil; KEYS as usize];
+        (is_closed || !is_parallel_snapshot)
+            && visible.chain(&txns[id].accesses).all(|access| match access {
+                Access::Write(Int(key), value) => {
+                    store[*key as usize] = value;
+                    true
+                }
+                Access::Read(Int(key), value) => store[*key as usize] == value,
+                _ => unreachable!(),
+            })
+    };
+    // The least view puts the fewest demands on later transactions.
+    let can_step = |id| {
+        let view = (0..=done).find(|view| view & !done == 0 && fits(id, *view));
+        view.is_some_and(|view| has_views(txns, is_parallel_snapshot, &[order, &[(id, view)]].concat()))
+    };
+    open().all(|id| txns[id].fate != Fate::Committed) || open().any(can_step)
+}
+
+#[test]
+fn atomic_visibility_agrees_with_a_search_through_all_views() {
+    let mut rng = Rng(0x2545_f491_4f6c_dd1d);
+    let mut strongest = [0; 6];
+    for _ in 0..6_000 {
+        let txns = history(&mut rng);
+        let names = [
+            "snapshot-isolation",
+            "consistent-view",
+            "read-atomic",
+            "monotonic-atomic-view",
+            "read-committed",
+        ];
+        let proofs = names.map(|name| judge(&txns, &[], Consistency::named(name).unwrap()).1);
+        let legal = proofs.map(|proof| proof.is_some());
+        assert!(legal.is_sorted(), "{legal:?} {txns:?}");
+        assert_eq!(legal[2], has_views(&txns, false, &[]), "{txns:?}");
+        assert!(legal[1] == has_views(&txns, true, &[]) || proofs[1] == Some(Proof::CyclesOnly), "{txns:?}");
+        strongest[legal.partition_point(|is_legal| !is_legal)] += 1;
+    }
+    assert!(!strongest.contains(&0), "each model must differ from its neighbours: {strongest:?}");
 }
 
 /// The history of a correct store with six concurrent transactions.

@@ -9,12 +9,15 @@ pub struct Consistency {
     pub(super) order: Order,
 }
 
-/// Each level forbids the anomalies of the levels before it.
+/// Each level forbids the anomalies of the levels before it, except for lost updates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Isolation {
     ReadUncommitted,
     ReadCommitted,
     CursorStability,
+    MonotonicAtomicView,
+    ReadAtomic,
+    ParallelSnapshot,
     Snapshot,
     Serializable,
 }
@@ -30,6 +33,11 @@ const MODELS: &[(&str, Isolation, Order)] = &[
     ("read-uncommitted", Isolation::ReadUncommitted, Order::Any),
     ("read-committed", Isolation::ReadCommitted, Order::Any),
     ("cursor-stability", Isolation::CursorStability, Order::Any),
+    ("monotonic-atomic-view", Isolation::MonotonicAtomicView, Order::Any),
+    ("read-atomic", Isolation::ReadAtomic, Order::Any),
+    // Both forbid G1 and G-single.
+    ("parallel-snapshot-isolation", Isolation::ParallelSnapshot, Order::Any),
+    ("consistent-view", Isolation::ParallelSnapshot, Order::Any),
     ("snapshot-isolation", Isolation::Snapshot, Order::Any),
     ("serializable", Isolation::Serializable, Order::Any),
     // It differs from serializability only in predicate reads, which these histories do not have.

@@ -9,7 +9,10 @@ use super::{
     graph::{Dependency, Graph},
     snapshot,
 };
-use crate::check::{Violation, ViolationKind};
+use crate::{
+    check::{Violation, ViolationKind},
+    formats::Value,
+};
 
 /// Transactions with the reason why each came before the next one.
 pub(super) type Cycle<'t> = Vec<(usize, Dependency<'t>)>;
@@ -26,8 +29,30 @@ pub(super) fn shortest<'t>(graph: &Graph<'t>) -> Option<Cycle<'t>> {
     }
     (0..=worst).find_map(|rank| {
         let (component, starts) = components(graph, rank);
-        let ways = starts.iter().take(STARTS_MAX).filter_map(|&start| around(graph, rank, &component, start));
+        let ways = starts.iter().take(STARTS_MAX).filter_map(|&start| {
+            around(graph, start, |_, to, why| {
+                why.rank() <= rank && component[to as usize] == component[start as usize]
+            })
+        });
         ways.min_by_key(Vec::len)
+    })
+}
+
+/// A cycle with at most one anti-dependency.
+pub(super) fn single<'t>(graph: &Graph<'t>) -> Option<Cycle<'t>> {
+    let rank = Dependency::Seen(&Value::Nil).rank();
+    // Tarjan's algorithm numbers the nodes of an acyclic graph so that each edge leads to a lower number.
+    let (height, circular) = components(graph, rank);
+    if !circular.is_empty() {
+        return shortest(graph);
+    }
+    let (component, starts) = components(graph, Dependency::Time.rank());
+    starts.into_iter().find_map(|start| {
+        around(graph, start, |from, to, why| {
+            why.is_anti() == (from == start)
+                && component[to as usize] == component[start as usize]
+                && height[to as usize] >= height[start as usize]
+        })
     })
 }
 
@@ -97,17 +122,18 @@ fn components(graph: &Graph<'_>, rank: u8) -> (Vec<u32>, Vec<u32>) {
     (component, circular)
 }
 
-/// The shortest cycle through `start`.
-fn around<'t>(graph: &Graph<'t>, rank: u8, component: &[u32], start: u32) -> Option<Cycle<'t>> {
+/// The shortest cycle through `start`, on the edges that `admits` accepts.
+fn around<'t>(
+    graph: &Graph<'t>,
+    start: u32,
+    admits: impl Fn(u32, u32, Dependency<'t>) -> bool,
+) -> Option<Cycle<'t>> {
     let mut came_from: std::collections::BTreeMap<u32, (u32, Dependency<'t>)> =
         std::collections::BTreeMap::new();
     let mut queue = VecDeque::from([start]);
     while let Some(node) = queue.pop_front() {
         for &(to, why) in &graph.edges[node as usize] {
-            if why.rank() > rank
-                || component[to as usize] != component[start as usize]
-                || came_from.contains_key(&to)
-            {
+            if !admits(node, to, why) || came_from.contains_key(&to) {
                 continue;
             }
             came_from.insert(to, (node, why));
@@ -149,6 +175,7 @@ pub(super) fn violation(txns: &[Txn], cycle: &Cycle<'_>, isolation: Isolation) -
     let count = |is_one: fn(&Dependency<'_>) -> bool| cycle.iter().filter(|(_, why)| is_one(why)).count();
     let missed = count(|why| why.is_anti());
     let name = match missed {
+        0 if count(|why| matches!(why, Dependency::Superseded(..))) > 0 => "fractured-read",
         0 if count(|why| matches!(why, Dependency::Seen(_))) == 0 => "G0",
         0 => "G1c",
         1 => "G-single",
@@ -176,6 +203,9 @@ pub(super) fn violation(txns: &[Txn], cycle: &Cycle<'_>, isolation: Isolation) -
             Dependency::Seen(key) => format!("#{next} saw what it wrote to {key}"),
             Dependency::Missed(key) | Dependency::Preceded(key) => {
                 format!("#{next} wrote to {key} what it did not see")
+            }
+            Dependency::Superseded(key, reader) => {
+                format!("#{reader} saw a write of it, but read {key} from #{next}")
             }
             Dependency::Process => format!("its process ran #{next} later"),
             Dependency::Time | Dependency::Same => format!("it had ended when #{next} began"),

@@ -15,6 +15,8 @@ pub(super) enum Dependency<'t> {
     Followed(&'t Value),
     /// The first read the key, and by real time the second wrote it later.
     Preceded(&'t Value),
+    /// This reader saw a write of the first, and read the key from the second, although the first wrote the key too.
+    Superseded(&'t Value, u32),
     /// The first had ended when the second began.
     Time,
     /// The same process ran the first and then the second.
@@ -33,7 +35,7 @@ impl Dependency<'_> {
     pub fn counts_at(self, isolation: Isolation) -> bool {
         match self {
             Dependency::Seen(_) => isolation >= Isolation::ReadCommitted,
-            _ => !self.is_anti() || isolation >= Isolation::Snapshot,
+            _ => !self.is_anti() || isolation >= Isolation::ParallelSnapshot,
         }
     }
 
@@ -42,7 +44,7 @@ impl Dependency<'_> {
         match self {
             Dependency::Same | Dependency::Overwritten(_) => 0,
             Dependency::Seen(_) => 1,
-            Dependency::Missed(_) => 2,
+            Dependency::Missed(_) | Dependency::Superseded(..) => 2,
             Dependency::Followed(_) | Dependency::Preceded(_) | Dependency::Time | Dependency::Process => 3,
         }
     }

@@ -148,7 +148,7 @@ fn check_own_appends(txns: &[Txn], id: usize, isolation: Isolation) -> Result<()
                     return Err(wrong(txns, ViolationKind::ReadMismatch, why, &[id]));
                 }
                 // Weaker levels allow non-repeatable reads.
-                if isolation >= Isolation::Snapshot {
+                if isolation >= Isolation::ReadAtomic {
                     known.insert(key, (true, list));
                 }
             }

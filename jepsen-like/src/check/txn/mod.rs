@@ -24,6 +24,7 @@
 //! assert!(verdict.violation().is_some_and(|violation| violation.text.contains("G-single-realtime")));
 //! ```
 
+mod atomic;
 #[cfg(test)]
 mod brute_tests;
 mod consistency;
@@ -185,18 +186,35 @@ fn prove<'t>(
         graph.add_real_time(txns);
     }
     graph.edges.iter_mut().for_each(|edges| edges.retain(|(_, why)| why.counts_at(isolation)));
-    if matches!(isolation, Isolation::CursorStability | Isolation::Snapshot) {
-        snapshot::check_updates(txns)?;
+    match isolation {
+        Isolation::CursorStability | Isolation::ParallelSnapshot | Isolation::Snapshot => {
+            snapshot::check_updates(txns)?
+        }
+        Isolation::MonotonicAtomicView | Isolation::ReadAtomic => atomic::infer(txns, writers, &mut graph)?,
+        _ => {}
     }
-    let find = if isolation == Isolation::Snapshot { snapshot::forbidden_cycle } else { cycle::shortest };
+    let find = match isolation {
+        Isolation::ParallelSnapshot => cycle::single,
+        Isolation::Snapshot => snapshot::forbidden_cycle,
+        _ => cycle::shortest,
+    };
     if let Some(cycle) = find(&graph) {
         return Err(cycle::violation(txns, &cycle, isolation));
     }
-    if isolation < Isolation::Snapshot {
+    if isolation < Isolation::ParallelSnapshot {
         return Ok(Proof::Complete);
     }
     // Registers need more than the known order of versions.
     let Some(facts) = Facts::of(txns, writers, &graph) else { return Ok(Proof::Complete) };
+    if isolation == Isolation::ParallelSnapshot {
+        // No search knows this model. A weaker model can refute the history, and a stronger model can prove it.
+        atomic::infer(txns, writers, &mut graph)?;
+        graph.edges.iter_mut().for_each(|edges| edges.retain(|(_, why)| !why.is_anti()));
+        return match cycle::shortest(&graph) {
+            Some(cycle) => Err(cycle::violation(txns, &cycle, isolation)),
+            None => Ok(snapshot::search(txns, &facts, sessions, model).unwrap_or(Proof::CyclesOnly)),
+        };
+    }
     if isolation == Isolation::Snapshot {
         return snapshot::search(txns, &facts, sessions, model);
     }

@@ -29,7 +29,7 @@ pub(super) fn infer<'t>(
         let mut known: BTreeMap<&Value, &Value> = BTreeMap::new();
         for access in &txn.accesses {
             // Weaker levels allow non-repeatable reads, so only the transaction's own writes stay known.
-            if writers.isolation < Isolation::Snapshot
+            if writers.isolation < Isolation::ReadAtomic
                 && let Access::Read(key, _) = access
                 && let Some(&value) = known.get(key)
                 && writers.by_value.get(&(key, value)).is_none_or(|&(writer, _)| writer != id)

@@ -158,3 +158,23 @@ fn a_session_sees_its_own_writes() {
     }
     assert!(anomaly(&stale, &[], "strong-snapshot-isolation").unwrap().contains("(G-single-realtime)"));
 }
+
+#[test]
+fn atomic_visibility_has_three_strengths() {
+    let levels =
+        ["monotonic-atomic-view", "read-atomic", "parallel-snapshot-isolation", "snapshot-isolation"];
+    for (texts, first, name) in [
+        (&["ax1 ay1", "rx1 ry"][..], 0, "(fractured-read)"),
+        (&["wx1 wy1", "wx2 wy2", "?x1 ?y2", "?x2 ?y1"], 0, "(fractured-read)"),
+        (&["ax1 ay1", "ry rx1"], 1, "(fractured-read)"),
+        (&["rx rx1", "ax1"], 1, "does not see"),
+        (&["?x wx1", "?x wx2"], 2, "(lost-update)"),
+        (&["ax1", "rx1 ay1", "ry1 rx"], 2, "(G-single)"),
+        (&["ax1", "ay1", "rx1 ry", "ry1 rx"], 3, "(G-nonadjacent)"),
+    ] {
+        let txns: Vec<Txn> = texts.iter().map(|text| txn(1, 9, text)).collect();
+        let found = levels.map(|level| anomaly(&txns, &[], level));
+        assert_eq!(found.each_ref().map(Option::is_some), [0, 1, 2, 3].map(|n| n >= first), "{texts:?}");
+        assert!(found[first].as_ref().unwrap().contains(name), "{found:?}");
+    }
+}

@@ -65,13 +65,14 @@ pub struct CheckArgs {
     #[arg(long = "as", value_name = "SUBJECT", value_parser = subject)]
     subject: Option<Subject>,
     /// The consistency model for transactions: read-uncommitted, read-committed, snapshot-isolation, serializable
-    /// (each also with the prefix strong-session- or strong-), cursor-stability, repeatable-read, strict-serializable
+    /// (each also with the prefix strong-session- or strong-), cursor-stability, monotonic-atomic-view, read-atomic,
+    /// parallel-snapshot-isolation, consistent-view, repeatable-read, strict-serializable
     #[arg(long, value_name = "LEVEL", default_value = "strict-serializable", value_parser = level)]
     consistency: Consistency,
     /// Visualize each history as HTML
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Time limit for one history, in seconds; 0 for no limit
+    /// Time limit for one history, in seconds; inf for no limit
     #[arg(long, value_name = "SECONDS", default_value_t = 60.0)]
     timeout: f64,
     /// The number of independent parts of a history (mostly keys) to check in parallel [default: the number of
@@ -96,7 +97,7 @@ pub struct CheckArgs {
 impl CheckArgs {
     fn timeout(&self) -> Option<Duration> {
         let timeout = Duration::try_from_secs_f64(self.timeout).ok();
-        timeout.filter(|timeout| !timeout.is_zero() && Instant::now().checked_add(*timeout).is_some())
+        timeout.filter(|timeout| Instant::now().checked_add(*timeout).is_some())
     }
 }
 
@@ -272,7 +273,7 @@ fn check_loaded(args: &CheckArgs, path: &Path, loaded: Loaded) -> Result<Checked
     let took = start.elapsed();
     let is_late =
         matches!(verdict, Verdict::Unknown(_)) && args.timeout().is_some_and(|timeout| took >= timeout);
-    let limit = if is_late { Some("--timeout allows more time; 0 removes the limit") } else { limit };
+    let limit = if is_late { Some("--timeout allows more time; inf removes the limit") } else { limit };
     Ok(Checked {
         about,
         basis,
