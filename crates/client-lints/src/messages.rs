@@ -100,7 +100,9 @@ impl KnownRequest {
             }
             KnownRequest::Delete(delete) => {
                 let answer = pb::DeleteRangeResponse::decode(bytes).ok()?;
-                Answer { changes: deleted(delete, &answer), ..plain(answer.header) }
+                let mut all = plain(answer.header);
+                add_deleted(delete, &answer, &mut all);
+                all
             }
             KnownRequest::Txn(txn) => {
                 let answer = pb::TxnResponse::decode(bytes).ok()?;
@@ -157,12 +159,14 @@ fn delete_edit(delete: &pb::DeleteRangeRequest) -> Edit {
     Edit { span: span(&delete.key, &delete.range_end), put: None }
 }
 
-/// The deleted keys, as far as the answer tells.
-fn deleted(delete: &pb::DeleteRangeRequest, answer: &pb::DeleteRangeResponse) -> Vec<Change> {
-    if answer.prev_kvs.is_empty() && answer.deleted > 0 && delete.range_end.is_empty() {
-        return vec![Change { key: delete.key.clone(), put: None }];
+fn add_deleted(delete: &pb::DeleteRangeRequest, answer: &pb::DeleteRangeResponse, all: &mut Answer) {
+    if answer.deleted == 0 || !answer.prev_kvs.is_empty() {
+        all.changes.extend(answer.prev_kvs.iter().map(|kv| Change { key: kv.key.clone(), put: None }));
+    } else if delete.range_end.is_empty() {
+        all.changes.push(Change { key: delete.key.clone(), put: None });
+    } else {
+        all.cleared.push(span(&delete.key, &delete.range_end));
     }
-    answer.prev_kvs.iter().map(|kv| Change { key: kv.key.clone(), put: None }).collect()
 }
 
 fn found(kvs: &[mvccpb::KeyValue]) -> Vec<Pair> {
@@ -212,7 +216,7 @@ fn add_answers(txn: &pb::TxnRequest, answer: &pb::TxnResponse, all: &mut Answer)
             (
                 Some(request_op::Request::RequestDeleteRange(delete)),
                 Some(response_op::Response::ResponseDeleteRange(answer)),
-            ) => all.changes.extend(deleted(delete, answer)),
+            ) => add_deleted(delete, answer, all),
             (
                 Some(request_op::Request::RequestTxn(txn)),
                 Some(response_op::Response::ResponseTxn(answer)),

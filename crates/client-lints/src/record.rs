@@ -1,6 +1,8 @@
 //! The record of a session: each request, what the member answered, and what the application was told. The rules read
 //! nothing else.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use detcd_proto::etcdserverpb as pb;
 
@@ -119,11 +121,19 @@ pub struct Answer {
     pub succeeded: bool,
     pub found: Vec<Pair>,
     pub changes: Vec<Change>,
+    /// Ranges in which keys were deleted that the response does not name.
+    pub cleared: Vec<Span>,
     /// The granted lease and its TTL.
     pub lease: i64,
     pub ttl: i64,
     /// The key that stands for a lock or a leadership.
     pub key: Bytes,
+}
+
+impl Answer {
+    fn has_changes(&self) -> bool {
+        !self.changes.is_empty() || !self.cleared.is_empty()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -174,7 +184,7 @@ impl Call {
     /// The write and its changes, if it took effect.
     pub fn applied(&self) -> Option<(&Write, &Answer)> {
         match (&self.request, &self.answer) {
-            (Request::Write(write), Some(answer)) if !answer.changes.is_empty() => Some((write, answer)),
+            (Request::Write(write), Some(answer)) if answer.has_changes() => Some((write, answer)),
             _ => None,
         }
     }
@@ -189,11 +199,11 @@ impl Call {
                 format!("comparison failed, revision {}", answer.revision)
             }
             (Some((_, Delivered::Answer)), None) => "ok".to_owned(),
-            (Some((_, Delivered::Error(error))), Some(answer)) if !answer.changes.is_empty() => {
+            (Some((_, Delivered::Error(error))), Some(answer)) if answer.has_changes() => {
                 format!("applied at revision {}, but the application was told: {error}", answer.revision)
             }
             (Some((_, Delivered::Error(error))), _) => format!("error: {error}"),
-            (None, Some(answer)) if !answer.changes.is_empty() => {
+            (None, Some(answer)) if answer.has_changes() => {
                 format!("applied at revision {}, but the application got no answer", answer.revision)
             }
             (None, _) => "no answer".to_owned(),
@@ -327,6 +337,10 @@ pub struct Client {
     pub name: String,
     /// Whether it made requests about keys that the record lacks.
     pub is_partly_unread: bool,
+    /// The times in which it was stopped, or waited for a CPU or the disk.
+    pub stalls: Vec<Range<Time>>,
+    /// The last time at which the operating system listed it, or 0.
+    pub alive_until: Time,
 }
 
 #[derive(Clone, Debug)]
@@ -334,6 +348,8 @@ pub struct Connection {
     pub client: usize,
     /// `None` while it is open.
     pub end: Option<Time>,
+    /// Whether it ended against the client's will.
+    pub is_broken: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -353,14 +369,14 @@ impl Record {
     /// Returns the number of the client of this name, which may be new.
     pub fn client(&mut self, name: String) -> usize {
         self.clients.iter().rposition(|known| known.name == name).unwrap_or_else(|| {
-            self.clients.push(Client { name, is_partly_unread: false });
+            self.clients.push(Client { name, ..Client::default() });
             self.clients.len() - 1
         })
     }
 
     /// Notes a connection and returns its number.
     pub fn connected(&mut self, client: usize) -> usize {
-        self.connections.push(Connection { client, end: None });
+        self.connections.push(Connection { client, end: None, is_broken: false });
         self.connections.len() - 1
     }
 
@@ -385,6 +401,7 @@ impl Record {
     /// Ends all streams of a connection. A stream that has ended keeps its first reason.
     pub fn close(&mut self, connection: usize, at: Time, is_broken: bool) {
         self.connections[connection].end = Some(at);
+        self.connections[connection].is_broken = is_broken;
         for watch in self.watches.iter_mut().filter(|watch| watch.connection == connection) {
             let end =
                 if is_broken { WatchEnd::Broken("connection reset".to_owned()) } else { WatchEnd::Closed };
@@ -404,10 +421,14 @@ impl Record {
         }
     }
 
-    /// The last time at which the client had a connection.
+    /// The time at which the client closed its last connection, or exited after that connection broke.
     pub fn present_until(&self, client: usize) -> Time {
         let own = self.connections.iter().filter(|one| one.client == client);
-        own.map(|one| one.end.unwrap_or(self.end)).max().unwrap_or(self.end)
+        match own.map(|one| (one.end.unwrap_or(self.end), one.is_broken)).max() {
+            Some((end, true)) => end.max(self.clients[client].alive_until.min(self.end)),
+            Some((end, false)) => end,
+            None => self.end,
+        }
     }
 }
 

@@ -18,7 +18,7 @@ type program struct {
 
 var programs = []program{
 	{"stm-stock", "lost-update", stmStock},
-	{"stm-bank", "lost-update?", stmBank},
+	{"stm-bank", "lost-update", stmBank},
 	{"guaranteed-update", "lost-update", guaranteedUpdate},
 	{"semaphore", "lost-update", semaphore},
 	{"mutex", "write-after-lost-lock", mutex},
@@ -26,7 +26,7 @@ var programs = []program{
 	{"cron", "write-after-lost-lock", cron},
 	{"informer", "missed-events", informer},
 	{"syncer", "missed-events", syncer},
-	{"cache", "missed-events?", cache},
+	{"cache", "missed-events", cache},
 	{"discovery", "lease-ran-out?", discovery},
 	{"node-lease", "lease-ran-out", nodeLease},
 	{"queue", "doubled-write?", queue},

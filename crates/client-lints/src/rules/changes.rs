@@ -1,10 +1,20 @@
-//! The changes of a record, by revision and by key. Leases that expire and deletes of ranges leave none.
+//! The changes of a record, by revision and by key. An expiry has no request, and leaves no change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::record::{Call, Put, Record, Span, Write};
+use super::lifetime::Lifetime;
+use crate::record::{Call, Put, Record, Request, Span, Write};
+
+/// A revocation counts as guarded, because it deletes only keys that still have the lease.
+static REVOCATION: Write = Write {
+    is_guarded: true,
+    absent: Vec::new(),
+    edits: Vec::new(),
+    compared: Vec::new(),
+    reads: Vec::new(),
+};
 
 /// A change that took effect.
 #[derive(Clone, Copy)]
@@ -46,19 +56,8 @@ pub struct Changes<'r> {
 }
 
 impl<'r> Changes<'r> {
-    pub fn of(record: &'r Record) -> Changes<'r> {
-        let mut by_revision = Vec::new();
-        for call in &record.calls {
-            let Some((write, answer)) = call.applied() else { continue };
-            by_revision.extend(answer.changes.iter().map(|change| Version {
-                revision: answer.revision,
-                key: &change.key,
-                put: change.put.as_ref(),
-                call,
-                write,
-            }));
-        }
-        by_revision.sort_by_key(|version| version.revision);
+    pub fn of(record: &'r Record, lifetimes: &BTreeMap<i64, Lifetime>) -> Changes<'r> {
+        let by_revision = replay(record, lifetimes);
         let mut by_key: BTreeMap<&[u8], Vec<Version<'_>>> = BTreeMap::new();
         for version in &by_revision {
             by_key.entry(version.key).or_default().push(*version);
@@ -96,4 +95,45 @@ impl<'r> Changes<'r> {
         let later = versions[versions.partition_point(|version| version.revision <= after)..].iter();
         later.take_while(move |version| version.revision < until).filter(|version| span.contains(version.key))
     }
+}
+
+/// Applies the writes in revision order, which shows the keys that range deletes and revocations remove.
+fn replay<'r>(record: &'r Record, lifetimes: &BTreeMap<i64, Lifetime>) -> Vec<Version<'r>> {
+    let writes = record.calls.iter().filter_map(|call| match call.request {
+        Request::Revoke { .. } => Some((call, &REVOCATION, call.answer.as_ref()?)),
+        _ => call.applied().map(|(write, answer)| (call, write, answer)),
+    });
+    let mut writes: Vec<_> = writes.collect();
+    writes.sort_by_key(|(.., answer)| answer.revision);
+    let mut lease_of: BTreeMap<&Bytes, i64> = BTreeMap::new();
+    let mut ever_attached: BTreeMap<i64, BTreeSet<&Bytes>> = BTreeMap::new();
+    let mut versions = Vec::new();
+    for (call, write, answer) in writes {
+        let mut removed = BTreeSet::new();
+        if let Request::Revoke { lease } = &call.request {
+            removed = ever_attached.remove(lease).unwrap_or_default();
+            removed.retain(|key| lease_of.get(key) == Some(lease));
+        }
+        for span in &answer.cleared {
+            let keys = lease_of.range::<Bytes, _>(&span.key..).take_while(|(key, _)| span.contains(key));
+            for (key, lease) in Vec::from_iter(keys.map(|(key, lease)| (*key, *lease))) {
+                lease_of.remove(key);
+                // Otherwise the key may have expired before.
+                if lease == 0 || lifetimes.get(&lease).is_some_and(|it| it.is_surely_alive(call.ended())) {
+                    removed.insert(key);
+                }
+            }
+        }
+        let named = answer.changes.iter().map(|change| (&change.key, change.put.as_ref()));
+        for (key, put) in removed.into_iter().map(|key| (key, None)).chain(named) {
+            if let Some(put) = put {
+                lease_of.insert(key, put.lease);
+                ever_attached.entry(put.lease).or_default().insert(key);
+            } else {
+                lease_of.remove(key);
+            }
+            versions.push(Version { revision: answer.revision, key, put, call, write });
+        }
+    }
+    versions
 }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::event;
 use super::lifetime::Lifetime;
+use crate::Evidence;
 use crate::record::{Call, Record, Request, Span, Time};
 
 pub struct Hold<'r> {
@@ -25,7 +27,7 @@ pub struct Hold<'r> {
     /// The end of the lease, if it comes before the release.
     pub lost: Option<Time>,
     /// The release, or else the time at which the process begins anew with another lease.
-    until: Option<Time>,
+    pub until: Option<Time>,
 }
 
 impl Hold<'_> {
@@ -41,11 +43,16 @@ impl Hold<'_> {
             && self.until.is_none_or(|until| call.at < until)
     }
 
+    pub fn expiry(&self, at: Time) -> Evidence {
+        event(at, self.call.client, format!("lease {:x} is over, and the lock with it", self.lease))
+    }
+
     pub fn is_valid_for(&self, call: &Call) -> bool {
         self.is_believed_by(call) && self.lost.is_none_or(|lost| call.at < lost)
     }
 }
 
+/// Returns the holds sorted by name and revision.
 pub fn all<'r>(record: &'r Record, lifetimes: &BTreeMap<i64, Lifetime>) -> Vec<Hold<'r>> {
     let mut holds = acquired(record);
     holds.sort_by(|left, right| (&left.name, left.revision).cmp(&(&right.name, right.revision)));

@@ -3,14 +3,14 @@
 //! A lease that is never renewed is a time limit, which is a common use, even if the application revokes it in the end.
 //! So the process must have shown that it counts on the lease: it renewed it. Even then it may have given the keys up, or
 //! come back later. It is a mistake if the process acts as if it were still registered: it keeps renewing the expired
-//! lease, or it deregisters only after the application has run on and has missed the key.
+//! lease, or it runs on while others miss the key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::activity::Activity;
 use super::changes::{Changes, Version};
 use super::holds::Hold;
 use super::lifetime::Lifetime;
+use super::running::{RECOVERY, RunningTime};
 use super::{Rule, event, request, seconds};
 use crate::record::{Call, Record, Request, SECOND, Time, shown};
 use crate::{Finding, Level};
@@ -19,7 +19,7 @@ pub const RULE: &str = "lease-ran-out";
 const ADVICE: &str = "Renew the lease every third of its TTL, and watch for the end of the renewals: a broken \
     stream, an answer with TTL 0, or no answer for as long as the TTL. Then take a new lease and write its keys again.";
 
-/// An application has this long to notice the end and to write its keys again.
+/// A key that is gone for less running time is not worth a question.
 const GRACE: Time = 4 * SECOND;
 
 /// This many renewals after a response with TTL 0 are more than a bounded retry.
@@ -38,7 +38,7 @@ pub fn check(
     changes: &Changes<'_>,
     lifetimes: &BTreeMap<i64, Lifetime>,
     holds: &[Hold<'_>],
-    activity: &Activity,
+    running: &RunningTime,
 ) -> Vec<Finding> {
     // Keys of locks are not meant to come back.
     let locks: BTreeSet<_> = holds.iter().map(|hold| &hold.key).collect();
@@ -53,7 +53,7 @@ pub fn check(
         let Some(lifetime) = lifetimes.get(&lease).filter(|it| !it.is_revoked_by(it.end)) else { continue };
         let Some((client, at, reason)) = reason(record, lease, lifetime) else { continue };
         let expiry = Expiry { record, lease, lifetime, client };
-        let found = puts.into_iter().filter_map(|put| expiry.judge(put, activity));
+        let found = puts.into_iter().filter_map(|put| expiry.judge(put, running));
         if let Some(mut finding) = found.min_by_key(|finding| finding.level) {
             finding.evidence.push(event(at, client, reason.to_owned()));
             findings.push(finding);
@@ -63,7 +63,7 @@ pub fn check(
 }
 
 impl Expiry<'_> {
-    fn judge(&self, put: &Version<'_>, activity: &Activity) -> Option<Finding> {
+    fn judge(&self, put: &Version<'_>, running: &RunningTime) -> Option<Finding> {
         let Expiry { record, lease, lifetime, client } = *self;
         let (key, end) = (put.key, lifetime.end);
         let later = || record.calls.iter().filter(|call| call.at > put.call.at);
@@ -85,12 +85,15 @@ impl Expiry<'_> {
         };
         let grant = grants().next_back();
         let is_recovering = grant.is_some_and(|grant| !self.is_for_other_value(grant, put));
-        let deregistration = delete
-            .filter(|call| call.client == client && call.edits().iter().any(|edit| edit.span.key == key));
-        let is_unaware = deregistration.is_some()
-            && !is_recovering
-            && !put.is_claim()
-            && !lifetime.is_revoked_by(noticed + GRACE);
+        let deregistration = later().find(|call| {
+            let deletes = call.deletes(key) && call.edits().iter().any(|edit| edit.span.key == key);
+            call.client == client && (deletes || call.request == Request::Revoke { lease })
+        });
+        // A late deregistration shows that the process still counted on the key. Without it, the process may be draining.
+        let (left, allowed) =
+            deregistration.map_or((until, 2 * RECOVERY), |call| (call.at.min(until), RECOVERY));
+        let is_unaware =
+            !is_recovering && !put.is_claim() && running.between(client, noticed, left) >= allowed;
         // Faults may have delayed the put that follows a new grant. Once a new lease is unused, more grants excuse nothing.
         let unused =
             grants().find(|grant| grant.received().is_some() && !self.is_for_other_value(grant, put));
@@ -102,12 +105,12 @@ impl Expiry<'_> {
                 Level::Mistake,
                 format!("It renewed the lease {ignored} more times, each after a response with TTL 0."),
             )
-        } else if is_unaware && missed.is_some() && activity.has_run(None, noticed, until, GRACE) {
+        } else if is_unaware && (missed.is_some() || self.is_watched(key)) {
             (
                 Level::Mistake,
-                "It never registered again, and a lookup missed the key before it deregistered.".to_owned(),
+                "It never registered again, and a lookup or a watcher missed the key.".to_owned(),
             )
-        } else if last_attempt + GRACE <= until || ignored > 1 {
+        } else if running.between(client, last_attempt, until) >= GRACE || ignored > 1 {
             (Level::Question, "It never registered again. Can it do without the key?".to_owned())
         } else {
             return None;
@@ -122,6 +125,14 @@ impl Expiry<'_> {
         let over = event(end, client, format!("lease {lease:x} is over, by the last answer"));
         let pattern = self.stem(key).map_or_else(|| key.to_vec(), |stem| [stem, b"*"].concat());
         Some(Rule(RULE, ADVICE).found(level, &pattern, end, text, calls.map(request).chain([over]).collect()))
+    }
+
+    /// Whether the lease has surely ended while a watcher followed the key.
+    fn is_watched(&self, key: &[u8]) -> bool {
+        let mut watches = self.record.watches.iter().filter(|watch| watch.span.contains(key));
+        self.lifetime.told_ended.is_some_and(|ended| {
+            watches.any(|watch| watch.at < ended && watch.end.as_ref().is_none_or(|(at, _)| *at > ended))
+        })
     }
 
     /// The key without the lease's ID, which elections and some registrations append.

@@ -23,6 +23,10 @@ impl Lifetime {
         self.revoked.is_some_and(|revoked| revoked <= at)
     }
 
+    pub fn is_renewed_after(&self, at: Time) -> bool {
+        self.earliest_end > at.saturating_add(span(self.ttl))
+    }
+
     pub fn is_surely_alive(&self, at: Time) -> bool {
         at < self.earliest_end && !self.is_revoked_by(at)
     }

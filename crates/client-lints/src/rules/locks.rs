@@ -6,7 +6,7 @@
 
 use super::changes::{Changes, Version};
 use super::holds::Hold;
-use super::{Rule, event, request, seconds};
+use super::{Rule, request, seconds};
 use crate::record::{SECOND, Time, shown};
 use crate::{Finding, Level};
 
@@ -72,9 +72,7 @@ fn judge(
     };
     let (key, late, name) = (shown(stale.key), seconds(stale.call.at - lost), shown(&hold.name));
     let text = format!("{key} was written {late} after the lock {name} had ended with its lease. {end}");
-    let ended =
-        event(lost, hold.call.client, format!("lease {:x} is over, and the lock with it", hold.lease));
-    let mut evidence = vec![request(hold.call), ended, request(stale.call)];
+    let mut evidence = vec![request(hold.call), hold.expiry(lost), request(stale.call)];
     evidence.extend(successor.into_iter().flat_map(|(lock, write)| [request(lock), request(write)]));
     Some(Rule(RULE, ADVICE).found(level, stale.key, stale.call.at, text, evidence))
 }

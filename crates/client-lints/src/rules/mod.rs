@@ -5,7 +5,6 @@
 //! application's own requests show that it wanted otherwise. Where the requests fit a correct application, too, the rule
 //! asks a question.
 
-mod activity;
 mod calls;
 mod changes;
 mod holds;
@@ -13,8 +12,10 @@ mod leases;
 mod lifetime;
 mod locks;
 mod owners;
+mod running;
 #[cfg(test)]
 mod tests;
+mod transfers;
 mod updates;
 mod values;
 mod watches;
@@ -23,8 +24,8 @@ mod writes;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::activity::Activity;
 use self::changes::Changes;
+use self::running::RunningTime;
 use crate::record::{Call, Record, Time};
 use crate::{Evidence, Finding, Level};
 
@@ -34,14 +35,14 @@ pub const RULES: [&str; 6] =
 
 /// Returns one finding for each rule and key, mistakes first.
 pub fn check(record: &Record) -> Vec<Finding> {
-    let (lifetimes, changes) = (lifetime::all(record), Changes::of(record));
-    let (holds, activity) = (holds::all(record, &lifetimes), Activity::of(record));
+    let (lifetimes, running) = (lifetime::all(record), RunningTime::of(record));
+    let (changes, holds) = (Changes::of(record, &lifetimes), holds::all(record, &lifetimes));
     let mut findings = locks::check(&changes, &holds);
-    findings.extend(writes::check(record, &changes));
-    findings.extend(watches::check(record, &changes, &activity));
-    findings.extend(leases::check(record, &changes, &lifetimes, &holds, &activity));
-    findings.extend(updates::check(record, &changes));
-    let taken = owners::check(record, &changes, &lifetimes, &holds);
+    findings.extend(writes::check(record, &changes, &running));
+    findings.extend(watches::check(record, &changes, &running));
+    findings.extend(leases::check(record, &changes, &lifetimes, &holds, &running));
+    findings.extend(updates::check(record, &changes, &running));
+    let taken = owners::check(record, &changes, &lifetimes, &holds, &running);
     // The request that took a key from its owner may also look like a retry or a lost update.
     let explained: BTreeSet<_> = taken.iter().map(|finding| (finding.at, &finding.key)).collect();
     findings.retain(|finding| {

@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use super::changes::{Changes, Version};
 use super::holds::Hold;
 use super::lifetime::Lifetime;
+use super::running::RunningTime;
 use super::{Rule, request};
-use crate::record::{Call, Record, shown};
+use crate::record::{Call, Record, SECOND, Time, shown};
 use crate::{Finding, Level};
 
 pub const RULE: &str = "two-owners";
@@ -18,11 +19,18 @@ const ADVICE: &str = "Create the key in a transaction that requires it to be abs
     or in a transaction that compares its creation revision with yours. After an error or a pause, the key may belong \
     to another process.";
 
+const UNFENCED: &str = "No lock with a lease can stop a holder that is paused or cut off. Pass the creation revision of \
+    the lock's key to the resource, and let the resource refuse requests with an older revision.";
+
+/// A former holder that releases its lock within this running time has not used it.
+const RELEASE_DELAY: Time = SECOND / 4;
+
 pub fn check(
     record: &Record,
     changes: &Changes<'_>,
     lifetimes: &BTreeMap<i64, Lifetime>,
     holds: &[Hold<'_>],
+    running: &RunningTime,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (key, versions) in changes.keys() {
@@ -31,6 +39,10 @@ pub fn check(
             let (owned, taken) = (&pair[0], &pair[1]);
             let is_owned = owned.lease() != 0 || owned.is_claim();
             if !is_owned || taken.write.is_guarded || taken.call.client == owned.call.client {
+                continue;
+            }
+            if let Some(finding) = evicted(record, &versions[index..], lifetimes) {
+                findings.push(finding);
                 continue;
             }
             // A consumer or a janitor deletes keys that it never wrote.
@@ -45,7 +57,68 @@ pub fn check(
         }
     }
     findings.extend(holds.iter().filter_map(overlap));
+    let locks = holds.chunk_by(|left, right| left.name == right.name);
+    findings.extend(locks.filter_map(|lock| unfenced(record, lock, running)));
     findings
+}
+
+/// Finds a registration that is deleted unseen and for good, while its owner goes on renewing the lease.
+fn evicted(
+    record: &Record,
+    versions: &[Version<'_>],
+    lifetimes: &BTreeMap<i64, Lifetime>,
+) -> Option<Finding> {
+    let [owned, delete @ Version { put: None, .. }] = versions else { return None };
+    if owned.is_claim() || !lifetimes.get(&owned.lease())?.is_renewed_after(delete.call.ended()) {
+        return None;
+    }
+    let (key, client) = (owned.key, delete.call.client);
+    let mut own = record.calls.iter().filter(|call| call.client == client && call.at < delete.call.at);
+    if own.any(|call| call.reads(key) && call.seen() >= Some(owned.revision))
+        || record
+            .watches
+            .iter()
+            .any(|watch| record.owner(watch.connection) == client && watch.span.contains(key))
+    {
+        return None;
+    }
+    let text = format!(
+        "A process deleted {} without reading it. Its owner went on renewing the lease, and never put the key again. May \
+         it delete the key of another process?",
+        shown(key)
+    );
+    let evidence = vec![request(owned.call), request(delete.call)];
+    Some(Rule(RULE, ADVICE).found(Level::Question, key, delete.call.at, text, evidence))
+}
+
+/// Finds a holder that carries on beside its successor, if the lock guards something that the record does not show.
+fn unfenced(record: &Record, lock: &[Hold<'_>], running: &RunningTime) -> Option<Finding> {
+    let (former, lost, next) = lock.iter().filter(|hold| hold.is_sure).find_map(|former| {
+        let (client, lost, until) = (former.call.client, former.lost?, former.released.and(former.until)?);
+        let next = lock.iter().find(|next| {
+            let from = former.from.max(next.from);
+            next.is_sure
+                && next.call.client != client
+                && next.succeeds(former)
+                && next.until.is_none_or(|until| from < until)
+                && running.between(client, from, until) >= RELEASE_DELAY
+        })?;
+        Some((former, lost, next))
+    })?;
+    let guards_keys = record.calls.iter().any(|call| {
+        call.edits().iter().any(|edit| !edit.span.key.starts_with(&former.name))
+            && lock.iter().any(|hold| hold.is_believed_by(call))
+    });
+    if guards_keys {
+        return None;
+    }
+    let text = format!(
+        "The lock {} ended with its lease, and another process took it before the first holder released it. Its holders \
+         write no keys. Is the resource outside etcd safe with two holders?",
+        shown(&former.name)
+    );
+    let evidence = vec![request(former.call), former.expiry(lost), request(next.call)];
+    Some(Rule(RULE, UNFENCED).found(Level::Question, &former.name, next.from, text, evidence))
 }
 
 /// Reports two holders whatever removed the first holder's key, such as a range delete or the Lock service.

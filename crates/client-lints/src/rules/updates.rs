@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::changes::{Changes, Version};
+use super::running::RunningTime;
+use super::transfers::{Transfers, changes_total};
 use super::values::{items, step, undoes};
 use super::{Rule, request};
 use crate::record::{Call, Record, Request, SECOND, Time, shown};
@@ -17,7 +19,7 @@ pub const RULE: &str = "lost-update";
 const ADVICE: &str = "Put the value in a transaction that compares the key's modification revision with the one that you \
     read. If the comparison fails, read again and repeat the change.";
 
-/// A put is made from one of so many latest reads of its process, within this time.
+/// A put is made from one of so many latest reads of its process, within this running time.
 const READS_MAX: usize = 64;
 const AGE_MAX: Time = 60 * SECOND;
 /// A key is a counter if so many puts, and all, add the same to the value that was read.
@@ -37,8 +39,9 @@ struct Attempt<'r> {
 }
 
 /// The reads and puts of one key, in the order of their requests.
-#[derive(Default)]
 struct Uses<'r> {
+    record: &'r Record,
+    running: &'r RunningTime,
     reads: Vec<Read<'r>>,
     attempts: Vec<Attempt<'r>>,
 }
@@ -51,27 +54,40 @@ struct Pairing {
     /// Whether a process that reads the key never puts it without a read.
     is_habit: bool,
     is_counter: bool,
+    /// Whether each put moves an amount between this key and other keys.
+    is_account: bool,
 }
 
-pub fn check(record: &Record, changes: &Changes<'_>) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for (key, uses) in uses(record) {
-        if uses.reads.is_empty() || changes.of_key(key).len() < 2 {
-            continue;
-        }
+pub fn check(record: &Record, changes: &Changes<'_>, running: &RunningTime) -> Vec<Finding> {
+    let (mut paired, mut transfers) = (Vec::new(), Transfers::default());
+    for (key, uses) in uses(record, running).into_iter().filter(|(_, uses)| !uses.reads.is_empty()) {
         let pairing = uses.pair(usual_step(changes.of_key(key)).as_deref());
+        for &(attempt, read) in &pairing.pairs {
+            transfers.note(uses.attempts[attempt].call, key, uses.reads[read].value);
+        }
+        paired.push((key, uses, pairing));
+    }
+    let mut findings = Vec::new();
+    for (key, uses, mut pairing) in paired {
+        let calls = pairing.pairs.iter().map(|(attempt, _)| uses.attempts[*attempt].call);
+        let applied: Vec<&Call> = calls.filter(|call| call.applied().is_some()).collect();
+        pairing.is_account = applied.len() >= HABIT && applied.iter().all(|call| transfers.keeps_total(call));
         findings.extend(pairing.pairs.iter().filter_map(|pair| uses.judge(key, *pair, &pairing, changes)));
     }
     findings
 }
 
-fn uses(record: &Record) -> BTreeMap<&Bytes, Uses<'_>> {
+fn uses<'r>(record: &'r Record, running: &'r RunningTime) -> BTreeMap<&'r Bytes, Uses<'r>> {
+    let unused = || Uses { record, running, reads: Vec::new(), attempts: Vec::new() };
     let mut all: BTreeMap<&Bytes, Uses<'_>> = BTreeMap::new();
     for call in &record.calls {
         let Request::Write(write) = &call.request else { continue };
         for edit in write.edits.iter().filter(|_| !write.is_guarded) {
             if let Some(put) = &edit.put {
-                all.entry(&edit.span.key).or_default().attempts.push(Attempt { call, value: &put.value });
+                all.entry(&edit.span.key)
+                    .or_insert_with(unused)
+                    .attempts
+                    .push(Attempt { call, value: &put.value });
             }
         }
     }
@@ -105,8 +121,13 @@ fn usual_step(versions: &[Version<'_>]) -> Option<Vec<i128>> {
 
 impl<'r> Uses<'r> {
     fn pair(&self, usual: Option<&[i128]>) -> Pairing {
-        let mut pairing =
-            Pairing { pairs: Vec::new(), used: BTreeSet::new(), is_habit: true, is_counter: true };
+        let mut pairing = Pairing {
+            pairs: Vec::new(),
+            used: BTreeSet::new(),
+            is_habit: true,
+            is_counter: true,
+            is_account: false,
+        };
         let mut failed = BTreeSet::new();
         for (number, attempt) in self.attempts.iter().enumerate() {
             let mut reads = self.reads_before(attempt.call).peekable();
@@ -135,8 +156,11 @@ impl<'r> Uses<'r> {
     /// The reads whose answers the process had when it made the call, newest first.
     fn reads_before(&self, call: &'r Call) -> impl Iterator<Item = (usize, &Read<'r>)> {
         let earlier = &self.reads[..self.reads.partition_point(|read| read.call.at <= call.at)];
-        let recent =
-            earlier.iter().enumerate().rev().take_while(|(_, read)| read.call.at + AGE_MAX > call.at);
+        let recent = earlier
+            .iter()
+            .enumerate()
+            .rev()
+            .take_while(|(_, read)| self.running.between(call.client, read.call.at, call.at) < AGE_MAX);
         recent
             .filter(|(_, read)| read.call.client == call.client && read.call.ended() <= call.at)
             .take(READS_MAX)
@@ -150,6 +174,16 @@ impl<'r> Uses<'r> {
         times.sort_unstable();
         times.dedup();
         times.windows(2).any(|two| two[1].0 < two[0].1)
+    }
+
+    /// Whether the read only filled a cache, whose watch has delivered the newer version.
+    fn may_know_from_watch(&self, key: &[u8], read: &Read<'_>, newer: &Version<'_>) -> bool {
+        self.record.watches.iter().any(|watch| {
+            self.record.owner(watch.connection) == read.call.client
+                && watch.at > read.call.at
+                && watch.span.contains(key)
+                && watch.first().is_some_and(|first| (first..=watch.received).contains(&newer.revision))
+        })
     }
 
     fn judge(
@@ -171,15 +205,22 @@ impl<'r> Uses<'r> {
             return None;
         }
         let is_edit = pairing.is_habit && undoes(base.value, theirs, mine.value);
+        let is_unbalanced = pairing.is_account && changes_total(mine.call, changes);
         let is_own = lost.call.client == mine.call.client;
-        if is_own && !((pairing.is_counter || is_edit) && self.has_threads(mine.call.client)) {
+        if is_own && !((pairing.is_counter || is_edit || is_unbalanced) && self.has_threads(mine.call.client))
+        {
             return None;
         }
         let [name, old, newer, new] = [&key[..], base.value, theirs, mine.value].map(shown);
         let old = if base.value.is_empty() { "missing".to_owned() } else { old };
         let story =
             format!("{name} was read as {old}, changed to {newer} by another write, and then put as {new}.");
-        let (level, end) = if theirs == mine.value {
+        let (level, end) = if is_unbalanced {
+            (
+                Level::Mistake,
+                "Each write moves an amount between keys, but this write has changed their total.",
+            )
+        } else if theirs == mine.value {
             // Two processes may have come to the same result.
             pairing
                 .is_counter
@@ -192,8 +233,7 @@ impl<'r> Uses<'r> {
         } else if is_edit {
             (Level::Mistake, "The put changes another part of the value, and undoes that write.")
         } else {
-            pairing
-                .is_habit
+            (pairing.is_habit && !self.may_know_from_watch(key, base, lost))
                 .then_some((Level::Question, "May the put replace a value that it has not seen?"))?
         };
         let evidence = vec![request(base.call), request(lost.call), request(mine.call)];

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use super::activity::Activity;
 use super::changes::{Changes, Version};
+use super::running::{RECOVERY, RunningTime};
 use super::{Rule, event, request, seconds};
 use crate::messages::span_text;
 use crate::record::{Call, Record, Request, SECOND, Span, Time, Watch, WatchEnd};
@@ -21,11 +21,9 @@ const COMPACTED: &str = "After a compaction, read the whole range again, take th
 const BROKEN: &str = "After an error, watch again from the last revision that you received + 1. A watch without a start \
     revision begins now, and skips what happened in between.";
 
-/// A process has this long to learn of a change in another way.
+/// A process has this much running time to learn of a change in another way.
 const GRACE: Time = 2 * SECOND;
-/// A process has this much running time to reopen a watch, which allows for a backoff.
-const REOPEN_GRACE: Time = 4 * SECOND;
-/// A list belongs to a watch that follows within this time.
+/// A list belongs to a watch that follows within this running time.
 const LIST_AGE_MAX: Time = 5 * SECOND;
 
 /// The requests of one process.
@@ -34,10 +32,10 @@ struct Watcher<'a, 'r> {
     calls: Vec<&'r Call>,
     watches: Vec<&'r Watch>,
     present_until: Time,
-    /// The time of the process's last renewal, if that renewal got no response.
-    unanswered_renewal: Option<Time>,
+    /// The times of the renewals after the last renewal that got a response, newest first.
+    unanswered_renewals: Vec<Time>,
     changes: &'a Changes<'r>,
-    activity: &'a Activity,
+    running: &'a RunningTime,
 }
 
 /// The source of what a process knew about a range before it began a watch.
@@ -46,12 +44,12 @@ enum Basis<'r> {
     Watch(&'r Watch),
 }
 
-pub fn check<'r>(record: &'r Record, changes: &Changes<'r>, activity: &Activity) -> Vec<Finding> {
+pub fn check<'r>(record: &'r Record, changes: &Changes<'r>, running: &RunningTime) -> Vec<Finding> {
     let clients: BTreeSet<usize> =
         record.watches.iter().map(|watch| record.owner(watch.connection)).collect();
     let mut findings = Vec::new();
     for client in clients {
-        let last_renewal = record.renewals.iter().rfind(|renewal| {
+        let renewals = record.renewals.iter().rev().filter(|renewal| {
             record.streams.get(renewal.stream).is_some_and(|stream| record.owner(stream.connection) == client)
         });
         let watcher = Watcher {
@@ -59,9 +57,9 @@ pub fn check<'r>(record: &'r Record, changes: &Changes<'r>, activity: &Activity)
             calls: record.calls.iter().filter(|call| call.client == client).collect(),
             watches: record.watches.iter().filter(|watch| record.owner(watch.connection) == client).collect(),
             present_until: record.present_until(client),
-            unanswered_renewal: last_renewal.filter(|it| it.told.is_none()).map(|it| it.at),
+            unanswered_renewals: renewals.take_while(|it| it.told.is_none()).map(|it| it.at).collect(),
             changes,
-            activity,
+            running,
         };
         for watch in watcher.watches.iter().filter(|watch| !watch.is_filtered && watch.created.is_some()) {
             if !waits_for_lock(changes, &watch.span) {
@@ -78,12 +76,12 @@ impl<'r> Watcher<'_, 'r> {
         let first = watch.first()?;
         let (known, basis) = self.basis(watch, first)?;
         let (before, advice) = match basis {
-            Basis::List(list) if list.ended() + LIST_AGE_MAX > watch.at => (request(list), LISTED),
+            Basis::List(list) if self.ran(list.ended(), watch.at) < LIST_AGE_MAX => (request(list), LISTED),
             Basis::List(_) => return None,
             Basis::Watch(earlier) => self.break_of(earlier)?,
         };
         let gap: Vec<&Version<'_>> = self.changes.between(&watch.span, known, first).collect();
-        if gap.is_empty() || self.watched_until(watch) < watch.at + GRACE {
+        if gap.is_empty() || self.is_soon(watch.at, self.watched_until(watch)) {
             return None;
         }
         let counts_own = self.follows_own_writes(watch, &basis, &gap);
@@ -94,9 +92,13 @@ impl<'r> Watcher<'_, 'r> {
         });
         let any = missed.next()?;
         let mut news = [any].into_iter().chain(missed).filter(|event| self.is_news(event, known));
-        let lasting = news
-            .find(|event| !self.is_replaced_soon(event, watch.at) && !self.may_be_read_soon(event, watch.at));
-        let has_listed = self.calls.iter().any(|call| call.at < watch.at + GRACE && lists(call, &watch.span));
+        let lasting = news.find(|event| {
+            let is_last =
+                self.changes.before(event.key, first).is_some_and(|it| it.revision == event.revision);
+            is_last && !self.is_replaced_soon(event, watch.at)
+        });
+        let has_listed =
+            self.calls.iter().any(|call| lists(call, &watch.span) && self.is_soon(watch.at, call.at));
         let (level, end, event) = match lasting.filter(|_| has_listed) {
             Some(event) => (
                 Level::Mistake,
@@ -129,13 +131,17 @@ impl<'r> Watcher<'_, 'r> {
             && unseen().filter(|event| event.call.at > broken.at).nth(1).is_some();
         let mut missed = unseen().filter(|event| {
             (counts_own || event.call.client != self.client)
-                && event.call.at.max(broken.at) + GRACE < self.present_until
+                && !self.is_soon(event.call.at.max(broken.at), self.present_until)
                 && !self.is_watched(event)
                 && !self.is_read_again(event, broken.at)
         });
         let first = missed.next()?;
-        let news = [first].into_iter().chain(missed).find(|event| self.is_news(event, watch.received));
-        let (level, end, event) = match news.filter(|event| self.stays_stale(watch, event, broken.at)) {
+        // The watcher of a single key usually waits for one event, and may give up.
+        let is_cache = !watch.span.end.is_empty()
+            && self.calls.iter().any(|call| call.at < broken.at && lists(call, &watch.span));
+        let mut news = [first].into_iter().chain(missed).filter(|event| self.is_news(event, watch.received));
+        let stale = is_cache.then(|| news.find(|event| self.stays_stale(watch, event, broken.at)));
+        let (level, end, event) = match stale.flatten() {
             Some(event) => {
                 (Level::Mistake, "The process had listed the keys, and its copy stayed stale.", event)
             }
@@ -154,20 +160,29 @@ impl<'r> Watcher<'_, 'r> {
     }
 
     fn stays_stale(&self, watch: &Watch, event: &Version<'_>, broken: Time) -> bool {
-        // The watcher of a single key usually waits for one event, and may give up.
-        let is_cache = !watch.span.end.is_empty()
-            && self.calls.iter().any(|call| call.at < broken && lists(call, &watch.span));
-        // After a connection error, only the process's own requests show that it could have reconnected.
-        let witness = matches!(watch.end, Some((_, WatchEnd::Broken(_)))).then_some(self.client);
-        let until = self.next_read(event).unwrap_or(self.present_until);
+        let mut later = self.changes.of_key(event.key).iter().filter(|later| later.revision > event.revision);
+        let restored = later.find(|later| !self.is_news(later, watch.received)).map(|later| later.call.at);
         // The process may have been unable to reach any member since then.
-        let until = self.unanswered_renewal.filter(|at| *at >= broken).map_or(until, |at| at.min(until));
-        is_cache && self.activity.has_run(witness, broken.max(event.call.ended()), until, REOPEN_GRACE)
+        let cut_off = self.unanswered_renewals.iter().copied().rfind(|at| *at >= broken);
+        let until = [restored, cut_off, self.next_read(event)]
+            .into_iter()
+            .flatten()
+            .fold(self.present_until, Time::min);
+        self.ran(broken.max(event.call.ended()), until) >= RECOVERY
+    }
+
+    fn ran(&self, from: Time, until: Time) -> Time {
+        self.running.between(self.client, from, until)
+    }
+
+    /// Also true if `at` comes first.
+    fn is_soon(&self, since: Time, at: Time) -> bool {
+        self.ran(since, at) < GRACE
     }
 
     /// Whether the event changes the value that the process knew at revision `known`.
     fn is_news(&self, event: &Version<'_>, known: i64) -> bool {
-        self.changes.before(event.key, known + 1).is_none_or(|before| before.value() != event.value())
+        self.changes.before(event.key, known + 1).and_then(Version::value) != event.value()
     }
 
     /// The time of the first read that makes up for the event.
@@ -177,14 +192,10 @@ impl<'r> Watcher<'_, 'r> {
         read.map(|call| call.at)
     }
 
-    /// Whether a stall can explain why the next read is late.
-    fn may_be_read_soon(&self, event: &Version<'_>, since: Time) -> bool {
-        self.next_read(event).is_some_and(|at| !self.activity.has_run(Some(self.client), since, at, GRACE))
-    }
-
     /// The latest revision before `first` up to which the process knew the range.
     fn basis(&self, watch: &Watch, first: i64) -> Option<(i64, Basis<'r>)> {
-        let listed = self.calls.iter().filter(|call| call.at < watch.at + GRACE && lists(call, &watch.span));
+        let listed =
+            self.calls.iter().filter(|call| lists(call, &watch.span) && self.is_soon(watch.at, call.at));
         let listed = listed.filter_map(|call| Some((call.seen()?, call.ended(), Basis::List(call))));
         let earlier =
             self.watches.iter().filter(|other| other.created.is_some() && other.span.covers(&watch.span));
@@ -246,8 +257,9 @@ impl<'r> Watcher<'_, 'r> {
 
     fn is_replaced_soon(&self, event: &Version<'_>, since: Time) -> bool {
         let later = self.changes.of_key(event.key).iter().filter(|later| later.revision > event.revision);
+        // A stall of the writer must not turn a question into a mistake.
         later
-            .take_while(|later| !self.activity.has_run(None, since, later.call.at, GRACE))
+            .take_while(|later| self.running.between(later.call.client, since, later.call.at) < GRACE)
             .any(|later| self.is_watched(later))
     }
 
@@ -260,10 +272,10 @@ impl<'r> Watcher<'_, 'r> {
             let is_near = |next: &&Watch| {
                 next.at > since
                     && next.span.contains(event.key)
-                    && next.at + GRACE > call.at
-                    && next.at < call.ended() + GRACE
+                    && self.is_soon(next.at, call.at)
+                    && self.is_soon(call.ended(), next.at)
             };
-            call.at < since + GRACE || self.watches.iter().any(is_near)
+            self.is_soon(since, call.at) || self.watches.iter().any(is_near)
         };
         // A fault may have delayed the next attempt beyond the end.
         let is_trying = reads.last().is_some_and(|call| call.received().is_none());

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::changes::{Changes, Version};
+use super::running::RunningTime;
 use super::values::repeats;
 use super::{Rule, request};
 use crate::record::{Call, Edit, Record, Request, SECOND, Time, Write, shown};
@@ -13,7 +14,7 @@ const ADVICE: &str = "An error such as a timeout or a lost connection says nothi
     transaction that compares the key's modification revision with the one you read before the first attempt, or that \
     requires an ID of the operation to be absent. If the comparison fails, read: the first attempt may have succeeded.";
 
-/// The longest time between a write and its retry.
+/// The longest running time between a write and its retry.
 const RETRY_MAX: Time = 60 * SECOND;
 /// A write that succeeds this often is one that the application repeats on purpose, not a retry.
 const HABIT: usize = 2;
@@ -33,7 +34,7 @@ struct Retry<'a, 'r> {
 /// The level, the key and the text of a finding, with the write that the retry has undone.
 type Effect<'r> = (Level, Vec<u8>, String, Option<&'r Call>);
 
-pub fn check<'r>(record: &'r Record, changes: &Changes<'r>) -> Vec<Finding> {
+pub fn check<'r>(record: &'r Record, changes: &Changes<'r>, running: &RunningTime) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (number, lost) in record.calls.iter().enumerate() {
         // A write with a lease tells about its writer, so that repeating it changes nothing. If its comparisons failed, its
@@ -44,8 +45,11 @@ pub fn check<'r>(record: &'r Record, changes: &Changes<'r>) -> Vec<Finding> {
             continue;
         }
         let (earlier, later) = record.calls.split_at(number);
-        let soon =
-            later.iter().enumerate().skip(1).take_while(|(_, call)| call.at < lost.ended() + RETRY_MAX);
+        let soon = later
+            .iter()
+            .enumerate()
+            .skip(1)
+            .take_while(|(_, call)| running.between(lost.client, lost.ended(), call.at) < RETRY_MAX);
         let mut own = soon.filter(|(_, call)| call.client == lost.client && call.at >= lost.ended());
         findings.extend(own.find_map(|(offset, call)| {
             let (again, applied) = call.applied()?;

@@ -1,6 +1,6 @@
 //! This process, its threads and its children.
 use crate::{ProcessStats, Signal, ThreadStats, posix::resource_usage};
-use procfs::{boot_time_secs, page_size, process::Process, ticks_per_second};
+use procfs::{ProcResult, boot_time_secs, page_size, process::Process, ticks_per_second};
 use rustix::process::{
     Resource, Rlimit, getpid, getppid, getrlimit, set_parent_process_death_signal, setrlimit,
 };
@@ -29,7 +29,16 @@ pub fn process_stats() -> ProcessStats {
 }
 
 pub fn thread_stats() -> Vec<ThreadStats> {
-    let tasks = Process::myself().and_then(|process| process.tasks());
+    threads(Process::myself())
+}
+
+/// Empty if the process is gone or hidden.
+pub fn thread_stats_of(process: u32) -> Vec<ThreadStats> {
+    threads(Process::new(process.cast_signed()))
+}
+
+fn threads(process: ProcResult<Process>) -> Vec<ThreadStats> {
+    let tasks = process.and_then(|process| process.tasks());
     let stats = tasks.into_iter().flatten().filter_map(|task| task.ok()?.stat().ok());
     stats
         .map(|stat| {

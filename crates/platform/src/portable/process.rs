@@ -37,6 +37,10 @@ pub fn thread_stats() -> Vec<ThreadStats> {
     Vec::new()
 }
 
+pub fn thread_stats_of(_process: u32) -> Vec<ThreadStats> {
+    Vec::new()
+}
+
 /// Counts the faults of all threads.
 pub fn major_faults() -> u64 {
     resource_usage(libc::RUSAGE_SELF).ru_majflt as u64

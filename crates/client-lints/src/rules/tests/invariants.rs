@@ -1,7 +1,7 @@
 //! Harm to keys, whichever library caused it: two holders, a lost registration, a stale cache.
 
-use super::scene::{LEASE, Scene, at, bytes, put};
-use crate::record::{Answer, Edit, Request, Span, WatchEnd, Write};
+use super::scene::{LEASE, Scene, at, bytes, everything_below, put};
+use crate::record::{Answer, Delivered, Edit, Request, Span, WatchEnd, Write};
 use crate::{causes, check};
 
 fn claim() -> Write {
@@ -17,11 +17,6 @@ fn claim() -> Write {
 
 fn delete(key: &str) -> Write {
     Write { edits: vec![Edit { span: Span::of(&bytes(key)), put: None }], ..Write::default() }
-}
-
-/// Shows that the machine was not stalled.
-fn keep_busy(scene: &mut Scene, tenths: std::ops::Range<u64>) {
-    tenths.for_each(|tenth| scene.get(tenth, 2, "other", "x"));
 }
 
 #[test]
@@ -40,29 +35,160 @@ fn an_unlock_that_removes_the_lock_of_another_process_is_a_mistake() {
 }
 
 #[test]
-fn a_lost_registration_is_a_mistake_only_if_the_application_ran_on() {
-    for (busy_until, expected) in [(42, "lease-ran-out?"), (120, "lease-ran-out")] {
+fn a_lost_registration_is_a_mistake_if_the_process_ran_on_and_the_key_was_missed() {
+    let cases: [(u64, bool, bool, &[&str]); 6] = [
+        (20, true, true, &[]),
+        (50, true, true, &["lease-ran-out?"]),
+        (70, true, true, &["lease-ran-out"]),
+        (70, true, false, &["lease-ran-out?"]),
+        (130, true, false, &["lease-ran-out"]),
+        (130, false, true, &["lease-ran-out?"]),
+    ];
+    for (ran, is_missed, deregisters, expected) in cases {
         let mut scene = Scene::default();
         scene.grant(1, 2);
-        scene.write(2, 1, Write { edits: vec![put("services/a", "up", LEASE)], ..Write::default() });
+        scene.attach(2, 1, "services/a", LEASE);
         scene.renew(30, 0, 0);
-        scene.list(40, "services/");
-        keep_busy(&mut scene, 41..busy_until);
-        scene.call(150, 1, Request::Write(delete("services/a")), Answer::default());
-        scene.has(&[expected]);
+        scene.list(40, if is_missed { "services/" } else { "other/" });
+        scene.record.clients[1].stalls.push(at(30 + ran)..at(200));
+        if deregisters {
+            scene.call(190, 1, Request::Write(delete("services/a")), Answer::default());
+        }
+        scene.has(expected);
     }
 }
 
 #[test]
-fn a_stale_cache_is_a_mistake_only_if_the_application_ran_on() {
-    for (busy_until, expected) in [(12, "missed-events?"), (120, "missed-events")] {
+fn a_stale_cache_is_a_mistake_only_if_the_process_could_have_recovered() {
+    let cases: [(u64, &[&str]); 3] = [(10, &[]), (50, &["missed-events?"]), (70, &["missed-events"])];
+    for ((ran, expected), is_member_slow) in cases.into_iter().flat_map(|case| [(case, false), (case, true)])
+    {
         let mut scene = Scene::default();
         scene.put(0, 2, "config/a", "1");
         scene.list(1, "config/");
         scene.watch(2, 2).end = Some((at(5), WatchEnd::Compacted(2)));
         scene.put(10, 2, "config/a", "2");
-        keep_busy(&mut scene, 11..busy_until);
-        scene.has(&[expected]);
+        if is_member_slow {
+            scene.put(10 + ran, 1, "other", "x").told = Some((at(200), Delivered::Answer));
+        } else {
+            scene.record.clients[1].stalls.push(at(10 + ran)..at(200));
+        }
+        scene.has(expected);
+    }
+}
+
+#[test]
+fn a_prefix_delete_that_takes_a_live_registration_unseen_is_a_question() {
+    for (has_read, is_renewed) in [(false, true), (true, true), (false, false)] {
+        let mut scene = Scene::default();
+        scene.grant(1, 2);
+        scene.attach(2, 1, "nodes/10", LEASE);
+        if has_read {
+            scene.get(3, 2, "nodes/10", "up");
+        }
+        scene.clear(4, 2, "nodes/1");
+        if is_renewed {
+            scene.renew(8, 0, 2);
+        }
+        scene.has(if is_renewed && !has_read { &["two-owners?"] } else { &[] });
+    }
+}
+
+#[test]
+fn a_plain_put_over_the_live_claim_of_another_process_is_a_question() {
+    for (tenths, expected) in [(10, &["two-owners?"][..]), (50, &[])] {
+        let mut scene = Scene::default();
+        scene.grant(1, 2);
+        scene.write(2, 1, Write { edits: vec![put("lock", "held", LEASE)], ..claim() });
+        scene.attach(tenths, 2, "lock", 0x88);
+        scene.has(expected);
+    }
+}
+
+#[test]
+fn two_holders_of_a_lock_that_guards_no_keys_are_a_question() {
+    for (released, guards_key) in [(40, false), (31, false), (40, true)] {
+        let mut scene = Scene::default();
+        scene.grant(1, 2);
+        let key = scene.lock(2, 1, LEASE);
+        if guards_key {
+            scene.guarded(3, 1, "balance", "1");
+        }
+        scene.lock(30, 2, 0x88);
+        scene.unlock(released, 1, key);
+        scene.has(if released == 40 && !guards_key { &["two-owners?"] } else { &[] });
+    }
+}
+
+/// The requests of `recipes.RWMutex`: a reader waits for older writers, and a writer for all older keys.
+fn read_write_lock(scene: &mut Scene, tenths: u64, client: usize, lease: i64, side: &str) {
+    let key = format!("rw/{side}/{tenths}");
+    let entry = Write { absent: vec![bytes(&key)], edits: vec![put(&key, "", lease)], ..claim() };
+    let created_max = scene.write(tenths, client, entry).seen().unwrap() - 1;
+    let span = everything_below(if side == "read" { "rw/write" } else { "rw/" });
+    let wait = Request::Read { span, revision: 0, is_complete: false, created_max };
+    scene.call(tenths + 1, client, wait, Answer::default());
+}
+
+#[test]
+fn only_readers_share_a_read_write_lock() {
+    for sides in [["read", "read"], ["read", "write"], ["write", "read"], ["write", "write"]] {
+        let mut scene = Scene::default();
+        scene.put(0, 0, "plan", "none");
+        scene.grant(1, 2);
+        read_write_lock(&mut scene, 2, 1, LEASE, sides[0]);
+        read_write_lock(&mut scene, 5, 2, 0x88, sides[1]);
+        scene.has(if sides == ["read"; 2] { &[] } else { &["two-owners?"] });
+    }
+}
+
+#[test]
+fn a_former_writer_of_a_read_write_lock_may_not_overwrite_its_successor() {
+    let mut scene = Scene::default();
+    scene.put(0, 0, "plan", "none");
+    scene.grant(1, 2);
+    read_write_lock(&mut scene, 2, 1, LEASE, "write");
+    read_write_lock(&mut scene, 30, 2, 0x88, "write");
+    scene.put(35, 2, "plan", "new");
+    scene.put(40, 1, "plan", "old");
+    scene.has(&["write-after-lost-lock"]);
+}
+
+/// If both transfers write the same keys, the last writer wins and the total holds, as with weights that are rebalanced.
+#[test]
+fn a_transfer_that_changes_the_total_is_a_mistake() {
+    let cases: [(&str, &str, &str, &[&str]); 2] =
+        [("c", "50", "57", &["lost-update"]), ("b", "51", "58", &["lost-update?"; 2])];
+    for (target, read, written, expected) in cases {
+        let mut scene = Scene::default();
+        let transfer = |pairs: [(&str, &str); 2]| Write {
+            edits: pairs.map(|(key, value)| put(key, value, 0)).into(),
+            ..Write::default()
+        };
+        for key in ["a", "b", "c"] {
+            scene.put(0, 0, key, "50");
+            scene.get(1, 1, key, "50");
+        }
+        scene.write(2, 1, transfer([("a", "49"), ("b", "51")]));
+        for (client, key, value) in [(1, "a", "49"), (1, "b", "51"), (2, "a", "49"), (2, target, read)] {
+            scene.get(3, client, key, value);
+        }
+        scene.write(4, 1, transfer([("a", "46"), ("b", "54")]));
+        scene.write(5, 2, transfer([("a", "42"), (target, written)]));
+        scene.has(expected);
+    }
+}
+
+#[test]
+fn a_put_may_replace_a_value_that_its_process_knows_from_a_watch() {
+    for (received, expected) in [(1, &["lost-update?"][..]), (2, &[])] {
+        let mut scene = Scene::default();
+        scene.put(0, 0, "config/a", "old");
+        scene.get(1, 1, "config/a", "old");
+        scene.watch(2, 2).received = received;
+        scene.put(3, 0, "config/a", "newer");
+        scene.put(4, 1, "config/a", "newest");
+        scene.has(expected);
     }
 }
 

@@ -76,6 +76,23 @@ impl Scene {
         self.write(tenths, client, Write { edits: vec![put(key, value, 0)], ..Write::default() })
     }
 
+    /// Deletes a prefix, with a response that does not name the keys.
+    pub fn clear(&mut self, tenths: u64, client: usize, prefix: &str) {
+        self.revision += 1;
+        let span = everything_below(prefix);
+        let write = Write { edits: vec![Edit { span: span.clone(), put: None }], ..Write::default() };
+        self.call(tenths, client, Request::Write(write), Answer { cleared: vec![span], ..Answer::default() });
+    }
+
+    pub fn revoke(&mut self, tenths: u64, client: usize) {
+        self.revision += 1;
+        self.call(tenths, client, Request::Revoke { lease: LEASE }, Answer::default());
+    }
+
+    pub fn attach(&mut self, tenths: u64, client: usize, key: &str, lease: i64) {
+        self.write(tenths, client, Write { edits: vec![put(key, "up", lease)], ..Write::default() });
+    }
+
     pub fn guarded(&mut self, tenths: u64, client: usize, key: &str, value: &str) -> &mut Call {
         self.write(
             tenths,
@@ -148,13 +165,44 @@ impl Scene {
     /// The rules of all findings. A question has its mark.
     #[track_caller]
     pub fn has(&self, expected: &[&str]) {
-        let findings = check(&self.record);
-        let mark = |level| if level == Level::Question { "?" } else { "" };
-        let rules: Vec<String> =
-            findings.iter().map(|one| format!("{}{}", one.rule, mark(one.level))).collect();
-        assert_eq!(rules, expected, "{findings:#?}");
-        assert!(findings.iter().all(|finding| RULES.contains(&finding.rule)));
+        assert_findings(&self.record, expected);
+        // Leases do expire during a stall. Nothing else may depend on the machine's load.
+        if !self.record.calls.iter().any(|call| matches!(call.request, Request::Grant { .. })) {
+            assert_findings(&overloaded(self.record.clone()), expected);
+        }
     }
+}
+
+#[track_caller]
+fn assert_findings(record: &Record, expected: &[&str]) {
+    let findings = check(record);
+    let mark = |level| if level == Level::Question { "?" } else { "" };
+    let rules: Vec<String> = findings.iter().map(|one| format!("{}{}", one.rule, mark(one.level))).collect();
+    assert_eq!(rules, expected, "{findings:#?}");
+    assert!(findings.iter().all(|finding| RULES.contains(&finding.rule)));
+}
+
+/// The same record on a machine that stalls for 100 s after each tenth of a second.
+fn overloaded(mut record: Record) -> Record {
+    const STALL: Time = 100 * SECOND;
+    let delayed = |time: Time| time + time / at(1) * STALL;
+    let ends = Vec::from_iter((1..=record.end / at(1)).map(|tenth| delayed(at(tenth))));
+    let mut times = vec![&mut record.end];
+    for client in &mut record.clients {
+        let own = client.stalls.iter().map(|stall| delayed(stall.start)..delayed(stall.end));
+        client.stalls = own.chain(ends.iter().map(|end| end - STALL..*end)).collect();
+        times.push(&mut client.alive_until);
+    }
+    for call in &mut record.calls {
+        times.extend([&mut call.at].into_iter().chain(call.told.as_mut().map(|told| &mut told.0)));
+    }
+    for watch in &mut record.watches {
+        times.extend([&mut watch.at].into_iter().chain(watch.end.as_mut().map(|end| &mut end.0)));
+    }
+    times.extend(record.renewals.iter_mut().map(|renewal| &mut renewal.at));
+    times.extend(record.connections.iter_mut().filter_map(|connection| connection.end.as_mut()));
+    times.into_iter().for_each(|time| *time = delayed(*time));
+    record
 }
 
 /// The application hears of a timeout, though the write was applied.

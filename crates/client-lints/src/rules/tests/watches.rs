@@ -1,6 +1,6 @@
 //! Lists and watches. Client 1 watches.
 
-use super::scene::{Scene, at};
+use super::scene::{LEASE, Scene, at};
 use crate::record::{Delivered, WatchEnd};
 
 /// A list at revision 1, a change, and a watch from `start`.
@@ -22,7 +22,7 @@ fn a_watch_from_now_after_a_list_is_a_mistake() {
 
 #[test]
 fn a_prompt_read_polling_or_a_short_watch_make_up_for_a_gap() {
-    let cases: [(&[u64], &[&str]); 3] = [(&[5], &[]), (&[80, 160], &[]), (&[160], &["missed-events?"])];
+    let cases: [(&[u64], &[&str]); 3] = [(&[5], &[]), (&[80, 160], &[]), (&[160], &["missed-events"])];
     for (reads, expected) in cases {
         let mut scene = listed(0);
         reads.iter().for_each(|tenths| scene.list(*tenths, "config/"));
@@ -109,7 +109,7 @@ fn a_watch_that_the_application_ended_misses_nothing() {
 
 #[test]
 fn a_broken_watch_without_a_successor_is_a_question_while_the_process_stays() {
-    let mut scene = ended(WatchEnd::Compacted(2), true);
+    let mut scene = ended(WatchEnd::Compacted(2), false);
     scene.has(&["missed-events?"]);
     scene.record.close(1, at(14), false);
     scene.has(&[]);
@@ -129,9 +129,44 @@ fn a_stale_copy_is_a_question_if_the_process_gets_no_responses() {
         scene.record.watches[0].end = Some((at(10), WatchEnd::Compacted(2)));
         scene.renew(11, 0, 2);
         scene.record.renewals[0].told = told;
-        for tenths in (15..150).step_by(5) {
-            scene.put(tenths, 0, "other", "1");
-        }
         scene.has(&[expected]);
+    }
+}
+
+#[test]
+fn a_range_delete_and_a_revocation_are_events() {
+    for lease in [0, LEASE] {
+        let mut scene = Scene::default();
+        scene.attach(1, 0, "config/a", lease);
+        scene.list(2, "config/");
+        if lease == 0 {
+            scene.clear(3, 0, "config/")
+        } else {
+            scene.revoke(3, 0)
+        }
+        scene.watch(4, 0);
+        scene.has(&["missed-events"]);
+    }
+}
+
+#[test]
+fn a_key_that_comes_and_goes_unseen_leaves_the_copy_correct() {
+    for is_reopened in [false, true] {
+        let mut scene = ended(WatchEnd::Compacted(2), true);
+        scene.clear(6, 0, "config/b");
+        if is_reopened {
+            scene.watch(7, 0);
+        }
+        scene.has(&["missed-events?"]);
+    }
+}
+
+#[test]
+fn a_process_that_never_reconnects_is_judged_until_it_exits() {
+    for (exit, expected) in [(15, &[][..]), (150, &["missed-events"])] {
+        let mut scene = listed(2);
+        scene.record.close(1, at(10), true);
+        scene.record.clients[1].alive_until = at(exit);
+        scene.has(expected);
     }
 }

@@ -15,6 +15,7 @@ mod reduce;
 mod results;
 mod seeds;
 mod session;
+mod stalls;
 mod terminal;
 #[cfg(test)]
 mod tests;
@@ -73,8 +74,8 @@ pub struct ServeArgs {
     /// Only these of the seed's faults, as a reduced failure names them; or none
     #[arg(long, value_name = "IDS", value_parser = ids, requires = "seed")]
     only_faults: Option<Ids>,
-    /// Stop the command after this many seconds; 0 for no limit [default: 600, unless the command reads the terminal]
-    #[arg(long, value_name = "SECONDS")]
+    /// Stop the command after this many seconds; inf for no limit [default: 600, unless the command reads the terminal]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     timeout: Option<u64>,
     /// The address of the first member; other members use the next ports [default: free ports of 127.0.0.1]
     #[arg(long, value_name = "IP:PORT")]
@@ -115,6 +116,13 @@ was found but the command failed. A question alone does not fail.";
 
 #[derive(Clone)]
 struct Kinds(Vec<Fault>);
+
+/// The value of `--timeout inf`.
+const NO_TIMEOUT: u64 = u64::MAX;
+
+fn seconds(text: &str) -> Result<u64, std::num::ParseIntError> {
+    if text.eq_ignore_ascii_case("inf") { Ok(NO_TIMEOUT) } else { text.parse() }
+}
 
 fn kinds(text: &str) -> Result<Kinds, String> {
     fault_list(text).map(Kinds)

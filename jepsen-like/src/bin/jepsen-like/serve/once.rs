@@ -103,7 +103,7 @@ pub async fn run(args: &ServeArgs, etcd: &Path, interrupted: impl Future<Output 
 pub async fn expired(timeout: Option<u64>, default: u64, is_interactive: &Cell<bool>) -> u64 {
     let seconds = timeout.unwrap_or(default);
     tokio::time::sleep(Duration::from_secs(seconds)).await;
-    if timeout.map_or(is_interactive.get(), |seconds| seconds == 0) {
+    if timeout.is_none() && is_interactive.get() {
         return std::future::pending().await;
     }
     seconds

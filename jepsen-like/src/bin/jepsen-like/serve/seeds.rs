@@ -141,8 +141,11 @@ impl Search<'_> {
     /// Returns the run with the fewest faults that fails alike, if one has fewer.
     async fn reduce(&self, failure: &Outcome) -> Result<Option<Outcome>, String> {
         // With other faults, the command may hang.
-        let timeout =
-            self.args.timeout.filter(|seconds| *seconds > 0).or(Some(3 * failure.took.as_secs() + 30));
+        let timeout = self
+            .args
+            .timeout
+            .filter(|seconds| *seconds != super::NO_TIMEOUT)
+            .or(Some(3 * failure.took.as_secs() + 30));
         let (mut best, mut runs, mut left) = (None::<Outcome>, 0, failure.faults.len());
         let fails = async |sets: &[Vec<Drawn>]| {
             if *self.interrupted.borrow() {

@@ -53,12 +53,13 @@ fn a_mistake_and_a_failed_command_have_different_codes() {
 }
 
 #[tokio::test]
-async fn the_default_timeout_spares_an_interactive_command_and_zero_disables_it() {
+async fn the_default_timeout_spares_an_interactive_command_and_inf_disables_it() {
     let (batch, interactive) = (false.into(), true.into());
     assert_eq!(expired(None, 0, &batch).await, 0);
+    assert_eq!(expired(Some(0), 600, &batch).await, 0);
     tokio::select! {
         _ = expired(None, 0, &interactive) => panic!("an interactive command timed out"),
-        _ = expired(Some(0), 0, &batch) => panic!("--timeout 0 timed out"),
+        _ = expired(super::seconds("inf").ok(), 0, &batch) => panic!("--timeout inf timed out"),
         seconds = expired(Some(1), 0, &interactive) => assert_eq!(seconds, 1),
     }
 }

@@ -36,6 +36,7 @@ use self::streamed::Streamed;
 use self::watch::Watches;
 use super::faults::Fault;
 use super::session::Session;
+use super::stalls;
 use crate::etcd::path;
 use crate::processes;
 use crate::run::links::listen;
@@ -78,8 +79,7 @@ async fn serve(session: Arc<Session>, member: usize, stream: TcpStream) {
     stream.set_nodelay(true).ok();
     upstream.set_nodelay(true).ok();
     let Ok(is_http2) = http2::has_preface(&stream).await else { return };
-    let process = process(&stream).await;
-    let owner = session.record().client(process);
+    let owner = identify(&session, &stream).await;
     // The HTTP library owns the socket. A second handle lets a fault reset it.
     let Ok((stream, handle)) = duplicate(stream) else { return };
     let handshake = if is_http2 { http2::connect(upstream).await } else { http1::connect(upstream).await };
@@ -109,12 +109,21 @@ async fn serve(session: Arc<Session>, member: usize, stream: TcpStream) {
     session.record().close(id, session.now(), is_broken);
 }
 
-/// The name of the process that has made a connection. Those of other machines, containers or users count as one.
-async fn process(stream: &TcpStream) -> String {
+/// Returns the client that has made a connection. Processes of other machines, containers or users count as one client.
+async fn identify(session: &Arc<Session>, stream: &TcpStream) -> usize {
     let ends = stream.peer_addr().ok().zip(stream.local_addr().ok());
-    let find =
-        move || Some(processes::name(ends.and_then(|(from, to)| LocalSocket::find(from, to))?.owner()?));
-    tokio::task::spawn_blocking(find).await.ok().flatten().unwrap_or_else(|| "an unknown process".to_owned())
+    let find = move || {
+        let process = ends.and_then(|(from, to)| LocalSocket::find(from, to))?.owner()?;
+        Some((process, processes::name(process)))
+    };
+    let (process, name) = tokio::task::spawn_blocking(find).await.ok().flatten().unzip();
+    let mut record = session.record();
+    let known = record.clients.len();
+    let client = record.client(name.unwrap_or_else(|| "an unknown process".to_owned()));
+    if client == known {
+        tokio::spawn(stalls::observe(session.clone(), client, process));
+    }
+    client
 }
 
 /// The place in the application's code, from the metadata of a call.
