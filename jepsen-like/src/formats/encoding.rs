@@ -12,6 +12,11 @@
 pub fn decode(bytes: Vec<u8>) -> String {
     let text = match Unit::of(&bytes) {
         Some(unit) => unit.decode(&bytes),
+        // The mark declares UTF-8, so a stray byte must not change the other characters.
+        None if bytes.starts_with(super::UTF8_MARK) => bytes
+            .utf8_chunks()
+            .flat_map(|chunk| chunk.valid().chars().chain(chunk.invalid().iter().copied().map(char::from)))
+            .collect(),
         // In an unknown code page, one character per byte keeps different values different.
         None => String::from_utf8(bytes)
             .unwrap_or_else(|error| error.into_bytes().into_iter().map(char::from).collect()),

@@ -24,34 +24,64 @@ use super::{
 
 /// Reads EDN, JSON or the lines of a log, whichever `text` is.
 pub fn read(text: &str) -> Result<Recording, ReadError> {
+    Ok(read_with_remark(text)?.0)
+}
+
+pub(super) fn read_with_remark(text: &str) -> Result<(Recording, Option<String>), ReadError> {
     let text = text.trim_start_matches(encoding::MARK);
-    if log::is_one(text) {
-        return log::read(text);
-    }
+    let plain = log::strip_colors(text);
+    let result = if log::is_one(&plain) { log::read(&plain) } else { read_maps(text) };
+    result.map_err(|error| match error {
+        ReadError::Line { line, .. } if text.lines().nth(line - 1).is_some_and(is_prefixed_map) => {
+            ReadError::Line { line, why: "a prefix precedes the map; remove it with sed 's/^[^{]*//'".into() }
+        }
+        other => other,
+    })
+}
+
+fn is_prefixed_map(line: &str) -> bool {
+    line.split_once('{').is_some_and(|(prefix, map)| {
+        prefix.contains(char::is_numeric) && map.contains("type") && map.contains("invoke")
+    })
+}
+
+fn read_maps(text: &str) -> Result<(Recording, Option<String>), ReadError> {
     // The first key is a string in JSON and a keyword in EDN.
     let after = text.find('{').map_or("", |at| text[at + 1..].trim_start());
     let notation = if after.starts_with('"') { Notation::Json } else { Notation::Edn };
     let mut parser = Parser::new(text, notation);
     let is_list = parser.take(b'[')? || (notation == Notation::Edn && parser.take(b'(')?);
     let mut pairing = Pairing::default();
+    let (mut last_call, mut last_ok, mut remark) = (i64::MIN, i64::MIN, None);
     while let Some(next) = parser.peek()? {
         if is_list && (parser.take(b']')? || parser.take(b')')?) {
             if parser.peek()?.is_some() {
                 return Err(parser.wrong("something follows the list of operations"));
             }
-            return Ok(Recording { ops: pairing.ops, nil_is_known: false });
+            return Ok((Recording { ops: pairing.ops, nil_is_known: false }, remark));
         }
         let line = parser.line();
         if next != b'{' && next != b'#' {
             return Err(parser.wrong("an operation should be a map"));
         }
         let map = parser.value()?;
-        pairing.add(event(line, &map)?, false)?;
+        let event = event(line, &map)?;
+        // Only the order between a call and a response affects a verdict.
+        if let (Some(&Value::Int(time)), Kind::Invoke | Kind::Ok) = (map.get("time"), event.kind) {
+            let (same, other) =
+                if event.kind == Kind::Ok { (&mut last_ok, last_call) } else { (&mut last_call, last_ok) };
+            *same = time.max(*same);
+            if time < other && remark.is_none() {
+                remark =
+                    Some(format!(":time runs backwards on line {line}: events were judged in file order"));
+            }
+        }
+        pairing.add(event, false)?;
     }
     if is_list {
         return Err(parser.wrong("the list of operations has no end"));
     }
-    Ok(Recording { ops: pairing.ops, nil_is_known: false })
+    Ok((Recording { ops: pairing.ops, nil_is_known: false }, remark))
 }
 
 fn event(line: usize, map: &Value) -> Result<Event, ReadError> {

@@ -117,7 +117,9 @@ fn objects(mut text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 /// Adds the object that begins on `line`.
 fn add(history: &mut History, line: usize, text: &str) -> Result<(), ReadError> {
-    if text.is_empty() || begins_with(text, "\"incomplete\"") {
+    let has_request =
+        || text.parse::<serde_json::Value>().is_ok_and(|object| object.get("request").is_some());
+    if text.is_empty() || begins_with(text, "\"incomplete\"") && !has_request() {
         return Ok(());
     }
     let wrong = |why: &str| Err(ReadError::Line { line, why: why.into() });

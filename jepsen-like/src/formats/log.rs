@@ -8,7 +8,7 @@
 //! | the same with `--logging-json` | `{"message":"0 :ok :read 5","logger_name":"jepsen.util",…}` |
 //! | `history.txt` | `0 :ok :read 5`, then an error; some files have line numbers |
 //!
-//! Times, line numbers, levels and bracketed fields before an operation are skipped.
+//! Times, line numbers, levels, container names and bracketed fields before an operation are skipped.
 
 use std::borrow::Cow;
 
@@ -20,6 +20,8 @@ use super::{
 
 /// The loggers that Jepsen writes operations with.
 const LOGGERS: [&str; 3] = ["jepsen.util", "jepsen.print", "jepsen.core"];
+
+const DATE_NAMES: &str = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec Mon Tue Wed Thu Fri Sat Sun";
 
 /// A line without what the logger puts before the message.
 struct LogLine<'l> {
@@ -36,12 +38,15 @@ impl<'l> LogLine<'l> {
             return Self::of_json(line);
         }
         let found = LOGGERS.iter().filter_map(|logger| Some((line.find(logger)?, logger.len()))).min();
-        let Some((at, len)) = found else {
+        // After an operation, a logger's name is part of a value or an error.
+        let Some((at, len)) = found.filter(|&(at, _)| !starts(&line[..at]).any(is_strict_operation)) else {
             return Self { text: line.into(), has_logger: false, is_of_2014: false };
         };
         let rest = &line[at + len..];
         let text = rest.strip_prefix(':').unwrap_or(rest).trim_start();
-        let is_of_2014 = text.starts_with("- ") || text.starts_with("-\t");
+        // Logback's default pattern has the dash too, but also the thread name.
+        let is_of_2014 =
+            (text.starts_with("- ") || text.starts_with("-\t")) && !line[..at].contains("jepsen worker");
         Self {
             text: text.trim_start_matches("- ").trim_start_matches("-\t").into(),
             has_logger: true,
@@ -59,32 +64,61 @@ impl<'l> LogLine<'l> {
 
     /// The message from the process on, if it looks like an operation.
     fn operation(&self) -> Option<&str> {
-        let starts = || std::iter::successors(Some(self.text.trim_start()), |text| without_prefix(text));
         let begins = |text: &str, fits: fn(&str, &str) -> bool| {
             let mut words = text.split_whitespace();
             words.next().zip(words.next()).is_some_and(|(first, second)| fits(first, second))
         };
         // The last match counts, because a time and a level, as in `17 INFO`, look like an operation too.
-        starts()
-            .filter(|text| begins(text, |first, second| is_process(first) && is_kind(second)))
+        starts(&self.text)
+            .filter(|text| {
+                is_strict_operation(text)
+                    || begins(text, |first, second| is_process(first) && is_kind(second))
+            })
             .last()
             .or_else(|| {
                 // An unknown type, which `event` reports as an error.
-                starts().find(|text| {
+                starts(&self.text).find(|text| {
                     begins(text, |first, second| first.parse::<i64>().is_ok() && second.starts_with(':'))
                 })
             })
     }
 }
 
-/// The text after its first field, if that is in brackets, or is a time, a number or a level.
+/// The suffixes of a line at which an operation may begin.
+fn starts(text: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(text.trim_start()), |text| without_prefix(text))
+}
+
+/// Whether `text` begins like `c1 :ok :read`. The two keywords identify an operation with any process name.
+fn is_strict_operation(text: &str) -> bool {
+    let mut words = text.split_whitespace();
+    let is_name = |word: &str| word.starts_with(|c: char| c.is_alphanumeric() || c == '"');
+    words.next().is_some_and(|word| is_process(word) || is_name(word))
+        && words.next().is_some_and(|word| word.starts_with(':') && is_kind(word))
+        && words.next().is_some_and(|word| word.starts_with(':'))
+}
+
+/// Removes ANSI escape sequences, which would become part of a line's last value.
+pub(super) fn strip_colors(text: &str) -> Cow<'_, str> {
+    let Some((first, rest)) = text.split_once("\x1b[") else { return text.into() };
+    let rest = rest.split("\x1b[").map(|part| {
+        let part = part.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';');
+        part.strip_prefix(|c: char| c.is_ascii_alphabetic()).unwrap_or(part)
+    });
+    std::iter::once(first).chain(rest).collect()
+}
+
+/// The text after its first field, if that is in brackets, or is a time, a number, a level or a container name.
 fn without_prefix(text: &str) -> Option<&str> {
     if let Some(field) = text.strip_prefix(['[', '(']) {
         return Some(field.split_once([']', ')'])?.1.trim_start());
     }
     let (word, rest) = text.split_once(char::is_whitespace)?;
-    let is_time = word.trim_start_matches('+').starts_with(|c: char| c.is_ascii_digit());
-    (is_time || matches!(word, "INFO" | "DEBUG" | "UTC" | "-" | "|" | ":")).then(|| rest.trim_start())
+    let rest = rest.trim_start();
+    let is_time = word.trim_start_matches(['+', '-']).starts_with(|c: char| c.is_ascii_digit())
+        || word.len() == 3 && DATE_NAMES.contains(word);
+    let is_level_or_zone = word.bytes().all(|byte| byte.is_ascii_uppercase());
+    (is_time || is_level_or_zone || matches!(word, "-" | "|" | ":") || rest.starts_with('|')).then_some(rest)
 }
 
 fn is_kind(word: &str) -> bool {
@@ -103,8 +137,10 @@ pub(super) fn is_one(text: &str) -> bool {
     match text.chars().next() {
         Some('{') => lines.next().is_some_and(|line| line.contains("\"logger_name\"")),
         // A list of maps is not a log.
-        Some('[') => text[1..].trim_start().starts_with(|c: char| c.is_ascii_alphanumeric()),
-        Some('(' | '#' | ';') | None => false,
+        Some('[' | '(') => {
+            text[1..].trim_start().starts_with(|c: char| c.is_ascii_alphanumeric() || c == '+')
+        }
+        Some('#' | ';') | None => false,
         Some(_) => lines.any(|line| {
             let parsed = LogLine::of(line);
             parsed.has_logger || parsed.operation().is_some()
@@ -112,7 +148,7 @@ pub(super) fn is_one(text: &str) -> bool {
     }
 }
 
-pub(super) fn read(text: &str) -> Result<Recording, ReadError> {
+pub(super) fn read(text: &str) -> Result<(Recording, Option<String>), ReadError> {
     let mut pairing = Pairing::default();
     let is_log = text.lines().any(|line| LogLine::of(line).has_logger);
     let mut nil_is_known = false;
@@ -121,7 +157,10 @@ pub(super) fn read(text: &str) -> Result<Recording, ReadError> {
     for (line, content) in (1..).zip(text.lines()) {
         let parsed = LogLine::of(content);
         let Some(operation) = parsed.operation() else {
-            if is_log || has_error || content.trim().is_empty() {
+            // An operation after an unknown prefix must not pass for the continuation of an error.
+            let has_operation =
+                || content.match_indices(char::is_numeric).any(|(at, _)| is_strict_operation(&content[at..]));
+            if is_log || has_error && !has_operation() || content.trim().is_empty() {
                 continue;
             }
             return Err(ReadError::Line { line, why: "this is not an operation".into() });
@@ -138,7 +177,9 @@ pub(super) fn read(text: &str) -> Result<Recording, ReadError> {
         let why = "this looks like an operation, but not like `0 :invoke :read nil`".into();
         return Err(ReadError::Line { line: n + 1, why });
     }
-    Ok(Recording { ops: pairing.ops, nil_is_known })
+    let is_cut = text.rsplit('\n').next().is_some_and(|last| LogLine::of(last).operation().is_some());
+    let remark = is_cut.then(|| "the last line has no newline: its operation may be truncated".into());
+    Ok((Recording { ops: pairing.ops, nil_is_known }, remark))
 }
 
 /// The operation, or `None` if it is not a client's, and the error after it.
@@ -146,9 +187,10 @@ fn event(line: usize, text: &str) -> Result<(Option<Event>, &str), ReadError> {
     let mut parser = Parser::new(text, Notation::Edn).at_line(line);
     let process = parser.value()?;
     let kind = parser.value()?;
-    if !matches!(process, Value::Int(_) | Value::Nil) {
-        // The nemesis may write text that is not EDN.
-        return Ok((None, ""));
+    // A nemesis of any name logs `:info` with text that may not be EDN. A client's `:info` leaves its call unknown
+    // anyway. `:type :ok` is a line of a pretty-printed map.
+    if process.word().is_some_and(|name| matches!(name, "nemesis" | "type") || kind.word() == Some("info")) {
+        return Ok((None, parser.rest().trim()));
     }
     let wrong = || ReadError::Line { line, why: format!("{kind} is not a type: invoke, ok, fail or info") };
     let kind = kind.word().and_then(Kind::from_word).ok_or_else(wrong)?;

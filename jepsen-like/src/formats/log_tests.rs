@@ -45,6 +45,16 @@ fn all_log_formats_give_the_same_history() {
         lines("[10:00:01][n1]", ""),
         lines("2025-02-03T10:00:01.1Z ", ""),
         lines("1738576801 INFO ", ""),
+        lines("[+1.2s] INFO jepsen.util: ", ""),
+        lines("(10:00:00) INFO jepsen.util: ", ""),
+        lines("Jan 02 10:00:00 AM CET ", ""),
+        lines("2024-01-01 10:00:00 -0500 ", ""),
+        lines("control-1  | ", ""),
+        lines("\x1b[1;32mINFO jepsen.util: ", "\x1b[0m"),
+        lines("", "").replace(":did-not-succeed", "jepsen.util$timeout"),
+        lines("", "").replace("not EDN", "exited\nSTDERR:\nno process"),
+        lines("", "").replace("0\t", ":checker\t").replace(":nemesis", ":clock-nemesis"),
+        lines("INFO jepsen.util: ", "").replace("0\t", "\"c\"\t").replace("1\t", "c1\t") + " :type :ok\n",
         numbered,
         json,
     ] {
@@ -61,7 +71,12 @@ fn only_old_logs_show_failed_comparisons() {
         read(text).map(|recording| (recording.ops[0].end.clone(), recording.nil_is_known)).unwrap()
     };
     assert_eq!(end(&with("INFO  jepsen.util - ")), (End::Refused, true));
-    for before in ["", "INFO jepsen.util: ", "INFO [2015] main - jepsen.util "] {
+    for before in [
+        "",
+        "INFO jepsen.util: ",
+        "INFO [2015] main - jepsen.util ",
+        "[jepsen worker 0] INFO  jepsen.util - ",
+    ] {
         assert_eq!(end(&with(before)), (End::Failed, false));
     }
 }
@@ -79,6 +94,7 @@ fn a_malformed_operation_is_an_error() {
     let good = "0 :invoke :write 3\n";
     for (line, why) in [
         ("0 :okay :write 3", ":okay is not a type: invoke, ok, fail or info"),
+        ("0 :ok :read 3", "process 0 answers \"read\", but called \"write\" on line 1"),
         ("0 :ok", "the operation has no name"),
         ("0 :ok :write [3", "line 2 opens a value that is not closed"),
         ("1 :ok :write 3", "process 1 answers \"write\", without a call"),

@@ -74,38 +74,49 @@ pub fn read(text: &str) -> Result<Recorded, ReadError> {
 }
 
 /// Like [`read`], from a reader. In the [`jsonl`] format its text may be larger than memory.
-pub fn read_from(mut from: impl BufRead) -> Result<Recorded, ReadError> {
-    let mut text = Vec::new();
+pub fn read_from(from: impl BufRead) -> Result<Recorded, ReadError> {
+    Ok(read_with_remark(from)?.0)
+}
+
+/// Like [`read_from`], with a remark if the file looks truncated or out of order.
+pub fn read_with_remark(mut from: impl BufRead) -> Result<(Recorded, Option<String>), ReadError> {
+    let (mut text, mut mark) = (Vec::new(), Vec::new());
     while text.trim_ascii().is_empty() && from.read_until(b'\n', &mut text).map_err(ReadError::Io)? > 0 {
+        if text.starts_with(GZIP_MAGIC) {
+            let why = "it is compressed with gzip; decompress it first";
+            return Err(ReadError::Io(io::Error::new(io::ErrorKind::InvalidData, why)));
+        }
         if encoding::Unit::of(&text).is_some() {
             from.read_to_end(&mut text).map_err(ReadError::Io)?;
             return read_text(&decode(text));
         }
         if text.starts_with(UTF8_MARK) {
-            text.drain(..UTF8_MARK.len());
+            mark = text.drain(..UTF8_MARK.len()).collect();
         }
     }
     // Lines end with carriage returns only, so this is the whole file.
     if text.contains(&b'\r') && !text.contains(&b'\n') {
-        return read_text(&decode(text));
+        return read_text(&decode([mark, text].concat()));
     }
     if jsonl::is_one(&String::from_utf8_lossy(&text)) {
-        return jsonl::read(text.as_slice().chain(from)).map(Recorded::Etcd);
+        return jsonl::read(text.as_slice().chain(from)).map(|history| (Recorded::Etcd(history), None));
     }
+    text.splice(..0, mark);
     from.read_to_end(&mut text).map_err(ReadError::Io)?;
     read_text(&decode(text))
 }
 
-fn read_text(text: &str) -> Result<Recorded, ReadError> {
+fn read_text(text: &str) -> Result<(Recorded, Option<String>), ReadError> {
     if text.lines().find(|line| !line.trim().is_empty()).is_some_and(jsonl::is_one) {
-        return jsonl::read(text.as_bytes()).map(Recorded::Etcd);
+        return jsonl::read(text.as_bytes()).map(|history| (Recorded::Etcd(history), None));
     }
     if let Some(history) = jsonl::read_objects(text) {
-        return history.map(Recorded::Etcd);
+        return history.map(|history| (Recorded::Etcd(history), None));
     }
-    jepsen::read(text).map(Recorded::Jepsen)
+    jepsen::read_with_remark(text).map(|(recording, remark)| (Recorded::Jepsen(recording), remark))
 }
 
+const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 
 #[cfg(test)]
@@ -134,6 +145,25 @@ mod tests {
         assert!(error(format!("[\n{op},\n{{}}]")).starts_with("line 3 of the history: missing field"));
         assert!(error(format!("[{op},")).ends_with("has no end"));
         assert_eq!(super::jsonl::incomplete(b"[\n{\"incomplete\": \"x\"},").as_deref(), Some("x"));
+    }
+
+    #[test]
+    fn irregular_input_is_read_or_explained() {
+        for (bytes, expected) in [
+            (&b"\x1f\x8b\x08"[..], "gzip"),
+            (b"10:00:00 {:type :invoke}", "a prefix precedes"),
+            (b"[10:00:00] {:type :invoke}", "a prefix precedes"),
+            (b":nemesis :info :kill nil\nhost: 0 :invoke :read nil\n", "not an operation"),
+            (b"0 :invoke :write 1", "truncated"),
+            (b"0 :invoke :write 1\n", "}), None)"),
+            (b"{:type :invoke :time 5} {:type :ok :time 6}\n{:type :invoke :time 3}", "backwards on line 2"),
+            (b"{:type :invoke :time 5} {:type :invoke :time 3}", "}), None)"),
+            (b"\xef\xbb\xbf{:type :invoke :value \"\xc3\xbc\"}\n; \xe9", "\"ü\""),
+            (br#"{"incomplete":false,"client":7,"call":1,"request":{"put":{"key":"a"}},"outcome":{"unknown":""}}"#, "client: 7"),
+        ] {
+            let result = format!("{:?}", super::read_with_remark(bytes));
+            assert!(result.contains(expected), "{expected}: {result}");
+        }
     }
 
     #[test]

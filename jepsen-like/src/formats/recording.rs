@@ -125,6 +125,10 @@ impl Pairing {
             return Err(ReadError::Line { line, why });
         };
         let op = &mut self.ops[id];
+        if kind == Kind::Ok && f != op.f && !f.is_empty() && !op.f.is_empty() {
+            let why = format!("process {process} answers {f:?}, but called {:?} on line {}", op.f, op.line);
+            return Err(ReadError::Line { line, why });
+        }
         op.end = match kind {
             Kind::Ok => End::Ok(value),
             Kind::Fail if is_refused => End::Refused,
