@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::{Subject, register, transactions, watches};
+use super::{Subject, register, transactions, translate, watches};
 use crate::{
     check::Verdict,
     formats::{
@@ -32,10 +32,14 @@ pub struct Basis {
     /// Whether a write succeeded, or a read found data.
     #[serde(skip)]
     has_data: bool,
+    /// Whether a response shows a write, or would have shown its loss.
+    #[serde(skip)]
+    observes_write: bool,
 }
 
 /// The contribution of one operation.
 pub(super) struct Evidence {
+    pub reads: bool,
     pub writes: bool,
     pub observes: bool,
     pub finds_data: bool,
@@ -43,14 +47,16 @@ pub(super) struct Evidence {
 
 impl Basis {
     pub fn of(recording: &Recording, subject: Subject) -> Self {
+        let ops = &*super::normalize(&recording.ops);
         let evidence = match subject {
             Subject::Register => register::evidence(recording),
-            _ => recording.ops.iter().map(|op| evidence(op, subject)).collect(),
+            Subject::Bank => of_bank(ops),
+            _ => ops.iter().map(|op| evidence(op, subject)).collect(),
         };
-        let mut basis = Self::default();
-        for (op, evidence) in recording.ops.iter().zip(evidence) {
+        let mut basis = Self { observes_write: observes_write(ops, &evidence, subject), ..Self::default() };
+        for (op, evidence) in ops.iter().zip(evidence) {
             match op.end {
-                End::Ok(_) if evidence.writes || evidence.observes => basis.ok += 1,
+                End::Ok(_) if evidence.observes || evidence.writes && !evidence.reads => basis.ok += 1,
                 End::Ok(_) => basis.not_judged += 1,
                 End::Failed | End::Refused => basis.failed += 1,
                 End::Unknown => basis.unknown += 1,
@@ -61,7 +67,8 @@ impl Basis {
     }
 
     pub fn of_etcd(history: &History) -> Self {
-        let mut basis = Self::default();
+        // The response to a write shows its revision.
+        let mut basis = Self { observes_write: true, ..Self::default() };
         for op in history.ops() {
             match op.outcome {
                 Outcome::Ok(_) => basis.ok += 1,
@@ -71,7 +78,8 @@ impl Basis {
             // Every response has a revision to check.
             let observes = op.response().is_some();
             let finds_data = op.response().is_some_and(|response| response.revision() > 1);
-            basis.add(&Evidence { writes: op.request.can_write(), observes, finds_data }, observes);
+            let writes = op.request.can_write();
+            basis.add(&Evidence { reads: true, writes, observes, finds_data }, observes);
         }
         basis
     }
@@ -96,6 +104,8 @@ impl Basis {
             format!("only {} of {} operations succeeded with a result", self.ok, self.operations())
         } else if self.writes >= FEW && !self.has_data {
             format!("none of {} writes succeeded or was read", self.writes)
+        } else if self.writes >= FEW && !self.observes_write {
+            format!("no read shows the effect of any of {} writes", self.writes)
         } else {
             return verdict;
         };
@@ -115,24 +125,57 @@ pub(super) fn is_data(value: &Value) -> bool {
     !matches!(value, Value::Nil | Value::Int(0)) && value.word() != Some("") && value.items() != Some(&[])
 }
 
+fn observes_write(ops: &[Op], evidence: &[Evidence], subject: Subject) -> bool {
+    let all = || ops.iter().zip(evidence);
+    let observers = || all().filter(|(_, evidence)| evidence.observes);
+    // Initial balances are unknown, so transfers before the first read leave no trace.
+    let start = observers().filter_map(|(op, _)| op.ret).min().filter(|_| subject == Subject::Bank);
+    let writes =
+        all().filter(|(op, evidence)| evidence.writes && op.answer().is_some() && Some(op.call) > start);
+    let acknowledged = writes.filter_map(|(op, _)| op.ret).min().unwrap_or(u64::MAX);
+    observers().any(|(op, evidence)| evidence.finds_data || op.call > acknowledged)
+}
+
+/// Accounts are funded from the start, so only a changed balance counts as data.
+fn of_bank(ops: &[Op]) -> Vec<Evidence> {
+    let balances = |op: &Op| translate::bank(op).ok()??.1?;
+    let first = ops.iter().filter_map(balances).find(|balances| !balances.is_empty());
+    let of = |op: &Op| {
+        let (reads, balances) = (op.f == "read", balances(op));
+        let observes = balances.is_some() && first.is_some();
+        Evidence { reads, writes: !reads, observes, finds_data: observes && balances != first }
+    };
+    ops.iter().map(of).collect()
+}
+
 fn evidence(op: &Op, subject: Subject) -> Evidence {
     let answer = op.answer().filter(|answer| **answer != Value::Nil);
     let result = match subject {
         Subject::Mutex => {
-            return Evidence { writes: true, observes: op.answer().is_some(), finds_data: false };
+            return Evidence {
+                reads: false,
+                writes: true,
+                observes: op.answer().is_some(),
+                finds_data: false,
+            };
         }
         Subject::Transactions(_) | Subject::Registers => return of_transaction(op, subject),
         Subject::Watches if watches::is_watch(op) => {
             answer.and_then(|answer| answer.get("log")).filter(|log| is_data(log))
         }
         _ if !matches!(op.f.as_str(), "read" | "get") => {
-            return Evidence { writes: true, observes: false, finds_data: false };
+            return Evidence { reads: false, writes: true, observes: false, finds_data: false };
         }
         Subject::Set => answer.filter(|answer| answer.items().is_some()),
-        Subject::Bank => answer.filter(|answer| super::is_map(answer)),
+        Subject::Strings => op.answer(),
         _ => answer,
     };
-    Evidence { writes: false, observes: result.is_some(), finds_data: result.is_some_and(is_data) }
+    Evidence {
+        reads: true,
+        writes: false,
+        observes: result.is_some(),
+        finds_data: result.is_some_and(is_data),
+    }
 }
 
 fn of_transaction(op: &Op, subject: Subject) -> Evidence {
@@ -142,6 +185,7 @@ fn of_transaction(op: &Op, subject: Subject) -> Evidence {
     // With unknown initial values, nil is an unknown result.
     reads.retain(|&(f, _, value)| is_read(f) && (subject != Subject::Registers || *value != Value::Nil));
     Evidence {
+        reads: asked.iter().any(|(f, ..)| is_read(f)),
         writes: asked.iter().any(|(f, ..)| !is_read(f)),
         observes: !reads.is_empty(),
         finds_data: reads.iter().any(|(.., value)| is_data(value)),

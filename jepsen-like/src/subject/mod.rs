@@ -19,7 +19,9 @@
 
 mod basis;
 mod chart;
+mod keyed;
 mod models;
+mod normal;
 mod precheck;
 mod register;
 mod search;
@@ -35,7 +37,9 @@ pub use self::{
     transactions::check as check_transactions,
 };
 use self::{
+    keyed::search_by_key,
     models::{Bank, Counter, Registers},
+    normal::normalize,
     search::search,
 };
 use crate::{
@@ -99,6 +103,7 @@ impl Subject {
 
     /// Recognises the object by the names and values of the operations.
     pub fn of(ops: &[Op]) -> Option<Self> {
+        let ops = &*normalize(ops);
         let all = |names: &[&str]| ops.iter().all(|op| names.contains(&op.f.as_str()));
         let some = |name: &str| ops.iter().any(|op| op.f == name);
         let answers = || ops.iter().filter_map(Op::answer);
@@ -155,12 +160,12 @@ pub fn check(
     subject: Subject,
     options: &wgl::Options<'_>,
 ) -> Result<Checked, ReadError> {
-    let ops = &recording.ops;
+    let ops = &*normalize(&recording.ops);
     match subject {
-        Subject::Register => register::check(recording, options),
+        Subject::Register => register::check(ops, recording.nil_is_known, options),
         Subject::Strings => search(&Strings, ops, options, translate::string),
-        Subject::Mutex => search(&Mutex, ops, options, translate::mutex),
-        Subject::Counter => search(&Counter, ops, options, translate::counter),
+        Subject::Mutex => search_by_key(&Mutex, ops, options, translate::mutex),
+        Subject::Counter => search_by_key(&Counter, ops, options, translate::counter),
         Subject::Set => translate::set(ops, options),
         Subject::Bank => search(&Bank, ops, options, translate::bank),
         Subject::Registers => search(&Registers, ops, options, translate::registers),

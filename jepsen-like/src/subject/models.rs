@@ -122,7 +122,7 @@ impl Model for Set {
     }
 }
 
-pub(super) fn with(set: &[u64], n: u32) -> Arc<[u64]> {
+fn with(set: &[u64], n: u32) -> Arc<[u64]> {
     let mut after: Arc<[u64]> = set.into();
     if let Some(words) = Arc::get_mut(&mut after) {
         words[n as usize / 64] |= 1 << (n % 64);

@@ -172,13 +172,17 @@ pub(super) fn evidence(recording: &Recording) -> Vec<Evidence> {
         let observes = answer.map_or(op.f == "cas" && op.end == End::Refused, |(version, value)| {
             version.is_some() || op.f == "cas" || is_read && (recording.nil_is_known || *value != Value::Nil)
         });
-        Evidence { writes: !is_read, observes, finds_data: answer.is_some_and(|(_, value)| is_data(value)) }
+        let finds_data = answer.is_some_and(|(_, value)| is_data(value));
+        Evidence { reads: is_read, writes: !is_read, observes, finds_data }
     };
     recording.ops.iter().map(of).collect()
 }
 
-pub(super) fn check(recording: &Recording, options: &wgl::Options<'_>) -> Result<Checked, ReadError> {
-    let ops = &recording.ops;
+pub(super) fn check(
+    ops: &[Op],
+    nil_is_known: bool,
+    options: &wgl::Options<'_>,
+) -> Result<Checked, ReadError> {
     let shape = Shape::of(ops);
     let key = |op: &Op| shape.key(&op.asked).or(op.key.as_ref()).cloned().unwrap_or(Value::Nil);
     let mut keys: BTreeMap<Value, u32> = BTreeMap::new();
@@ -186,7 +190,7 @@ pub(super) fn check(recording: &Recording, options: &wgl::Options<'_>) -> Result
         let next = keys.len() as u32;
         keys.entry(key(op)).or_insert(next);
     }
-    let first = recording.nil_is_known.then_some(Value::Nil);
+    let first = nil_is_known.then_some(Value::Nil);
     let model = Cells {
         first,
         is_versioned: ops.iter().any(|op| shape.answer(op).is_some_and(|answer| answer.0.is_some())),
@@ -199,7 +203,7 @@ pub(super) fn check(recording: &Recording, options: &wgl::Options<'_>) -> Result
         let answer = answer.map(|answer| answer.1);
         let (translated, held) = match op.f.as_str() {
             "read" => {
-                let value = answer.filter(|answer| recording.nil_is_known || **answer != Value::Nil).cloned();
+                let value = answer.filter(|answer| nil_is_known || **answer != Value::Nil).cloned();
                 let ret = CellRet { version, value, held: true };
                 let is_told = ret.version.is_some() || ret.value.is_some();
                 return Ok(is_told.then_some(((register, CellOp::Read), Some(ret))));
@@ -227,15 +231,17 @@ pub(super) fn check(recording: &Recording, options: &wgl::Options<'_>) -> Result
 }
 
 /// The value that was written. A client may choose it while writing and return it. An answer of another type than the
-/// call, like `"OK"`, is not a value.
+/// call is an acknowledgement, and so is `"OK"`.
 fn effective<'v>(asked: &'v Value, answer: Option<&'v Value>) -> &'v Value {
     match answer {
-        Some(answer) if *asked == Value::Nil || discriminant(asked) == discriminant(answer) => answer,
+        Some(answer) if *asked == Value::Nil => answer,
+        Some(answer) if answer.word().is_some_and(|word| word.eq_ignore_ascii_case("ok")) => asked,
+        Some(answer) if discriminant(asked) == discriminant(answer) => answer,
         _ => asked,
     }
 }
 
-fn pair(value: &Value) -> Option<(&Value, &Value)> {
+pub(super) fn pair(value: &Value) -> Option<(&Value, &Value)> {
     match value {
         Value::List(pair) if pair.len() == 2 => Some((&pair[0], &pair[1])),
         _ => None,

@@ -93,3 +93,67 @@ fn an_error_names_the_line() {
     let error = check(&recording, Subject::Counter, &Options::default()).unwrap_err().to_string();
     assert_eq!(error, "line 3 of the history: :much is not a number");
 }
+
+/// The verdict and counts for sequential operations like `ok read nil -> 1`.
+fn summary(ops: &str) -> String {
+    let events = ops.split_terminator("; ").flat_map(|op| {
+        let (end, op) = op.split_once(' ').unwrap();
+        let (f, values) = op.split_once(' ').unwrap();
+        let (asked, answer) = values.split_once(" -> ").unwrap_or((values, values));
+        [("invoke", asked), (end, answer)]
+            .map(|(kind, value)| format!("{{:type :{kind} :f :{f} :value {value}}}"))
+    });
+    let recording = jepsen::read(&events.collect::<String>()).unwrap();
+    let subject = Subject::of(&recording.ops).unwrap();
+    let basis = super::Basis::of(&recording, subject);
+    match check(&recording, subject, &Options::default()) {
+        Ok(checked) => format!("{:?} {basis}", basis.qualify(checked.verdict)),
+        Err(error) => error.to_string(),
+    }
+}
+
+#[test]
+fn keys_and_values_are_judged_by_meaning() {
+    for (ops, expected) in [
+        ("ok get nil :key 1", "Ok"),
+        ("ok put 5 :key 1; ok get nil :key 1", "Illegal"),
+        (r#"ok write "a" -> "OK"; ok read "a""#, "Ok"),
+        ("ok write {:a #{1 2} :b 2}; ok read {:b 2 :a #{2 1}}", "Ok"),
+        ("ok write {:a [1 2]}; ok read {:a [2 1]}", "Illegal"),
+        ("ok acquire nil :key 1; ok acquire nil :key 2", "Ok"),
+        ("ok acquire nil :key 1; ok release nil :key 2", "Illegal"),
+        ("ok add 1 :key 1; ok read 0 :key 2", "Ok"),
+        ("ok add 1 :key 1; ok add 2 :key 2; ok read [1 2]", "Ok"),
+        ("ok add [1 5]; ok add [2 6]; ok read [1 nil] -> [1 #{5}]", "Ok"),
+        ("ok add [1 5]; ok read [1 nil] -> [1 4]", "the counter was at least 5"),
+        ("ok add [1 5]; ok read nil -> [[1 5]]", "Ok"),
+        ("ok txn [[:append :x 1]]; ok txn [[:r :x 9]]", "not a list"),
+        ("ok txn [[:w :x 1]]; ok txn [[:r :x nil] [:w :x 1]]", "1 not judged"),
+        ("ok write 1; ok write 1; ok watch {:revision 3 :log [1 1]}", "Ok"),
+        ("ok write 1; ok write 1; ok watch {:revision 3 :log [9]}", "never written"),
+        ("fail write 1; ok watch {:revision 2 :log [1]}", "write failed"),
+        ("fail write 1; info write 1; ok watch {:revision 2 :log [1]}", "Ok"),
+        ("ok watch {:revision 2 :log [1]}; ok write 1", "only later"),
+    ] {
+        assert!(summary(ops).contains(expected), "{ops}: {}", summary(ops));
+    }
+}
+
+#[test]
+fn many_unobserved_writes_give_no_verdict() {
+    let transfer = "ok transfer {:from 0 :to 1 :amount 1}; ";
+    for (before, repeated, after, expected) in [
+        ("ok read []; ", "ok add 1; ", "info read nil", "no read shows"),
+        ("ok read 0; ", "ok add 1; ", "fail read nil", "no read shows"),
+        ("ok read 0; ", "ok write 1; ok read nil; ", "", "no read shows"),
+        ("ok read 0; ", "", "ok write 1", "Ok"),
+        ("", "ok write 0; ", "ok read 0", "Ok"),
+        ("", transfer, "ok read {0 0 1 10}", "no read shows"),
+        ("", transfer, "ok read {}; ok read {}", "no read returned"),
+        ("ok read {0 10 1 0}; ", transfer, "ok read {0 0 1 10}", "Ok"),
+        ("", &transfer.replace("ok", "ok read {0 5}; fail"), "", "none of 10 writes"),
+    ] {
+        let ops = [before, &repeated.repeat(10), after].concat();
+        assert!(summary(&ops).contains(expected), "{ops}: {}", summary(&ops));
+    }
+}

@@ -46,13 +46,15 @@ pub(super) fn has_lists(ops: &[Op]) -> bool {
 
 /// Checks transactions against any consistency model. Also returns a remark if the check was incomplete.
 pub fn check(ops: &[Op], model: Consistency) -> Result<(Checked, Option<&'static str>), ReadError> {
+    let ops = &*super::normalize(ops);
     let has_lists = has_lists(ops);
     let txns: Vec<Txn> = ops.iter().map(|op| translate(op, has_lists)).collect::<Result<_, _>>()?;
     let processes: Vec<&Value> = ops.iter().map(|op| &op.process).collect();
     let (verdict, proof) = txn::judge(&txns, &processes, model);
     let evidence = verdict.violation().map_or(&[][..], |violation| &violation.ops);
     let chart = chart(ops, &txns, evidence);
-    let remark = "only dependency cycles were judged, as in Elle: there are too many orders to search";
+    let remark =
+        "only dependency cycles were judged, as in Elle: no order of all transactions was established";
     Ok((Checked { verdict, chart }, (proof == Some(Proof::CyclesOnly)).then_some(remark)))
 }
 
@@ -66,6 +68,18 @@ fn translate(op: &Op, has_lists: bool) -> Result<Txn, ReadError> {
     };
     let value = op.answer().filter(|value| **value != Value::Nil).unwrap_or(&op.asked);
     let steps = accesses(value).ok_or_else(|| wrong(value))?;
+    let is_scalar =
+        |value: &Value| *value != Value::Nil && value.items().is_none() && value.word() != Some("");
+    if has_lists
+        && op.answer() == Some(value)
+        && let Some((_, key, read)) =
+            steps.iter().find(|(f, _, read)| matches!(*f, "r" | "read") && is_scalar(read))
+    {
+        return Err(ReadError::Line {
+            line: op.line,
+            why: format!("the read of {key} returned {read}, not a list"),
+        });
+    }
     let step = |(f, key, value): (&str, &Value, &Value)| match f {
         "append" => Some(Access::Append(key.clone(), value.clone())),
         "w" | "write" => Some(Access::Write(key.clone(), value.clone())),

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Checked,
-    models::{Access, Balances, Bank, BankOp, Counter, CounterOp, Registers, Set, SetOp, with},
-    search::{Translated, effect, search, unknown},
+    keyed::search_by_key,
+    models::{Access, Balances, Bank, BankOp, Counter, CounterOp, Registers, Set, SetOp},
+    search::{Translated, effect, unknown},
 };
 use crate::{
     check::wgl,
@@ -57,6 +58,8 @@ pub(super) fn string(op: &Op) -> Translated<Strings> {
         other => other.to_string(),
     };
     let key = op.key.as_ref().map(text).ok_or("it has no :key")?;
+    // A missing key reads as nil, and is the empty string in the model.
+    let text = |value: &Value| if *value == Value::Nil { String::new() } else { text(value) };
     let translated = match op.f.as_str() {
         "get" => StringOp::Get,
         "put" => StringOp::Put(text(&op.asked)),
@@ -90,21 +93,18 @@ pub(super) fn set(ops: &[Op], options: &wgl::Options<'_>) -> Result<Checked, Rea
     let double = names.len() as u32;
     names.extend(doubled.map(|element| Value::Name(format!("{element}-twice"))));
     let model = Set { names };
-    search(&model, ops, options, |op| {
+    search_by_key(&model, ops, options, |op| {
         let translated = match op.f.as_str() {
             "add" => SetOp::Add(numbers[&op.asked]),
             "read" => SetOp::Read,
             _ => return unknown(op),
         };
         let result = op.answer().filter(|_| read(op)).and_then(Value::items).map(|elements| {
-            let mut result = model.init();
-            for element in elements {
-                result = with(&result, numbers[element]);
+            let mut bits = model.init().to_vec();
+            for n in elements.iter().map(|element| numbers[element]).chain(twice(elements).map(|_| double)) {
+                bits[n as usize / 64] |= 1 << (n % 64);
             }
-            if twice(elements).is_some() {
-                result = with(&result, double);
-            }
-            result
+            bits.into()
         });
         Ok(effect(op).map(|answer| (translated, answer.map(|_| result))))
     })

@@ -59,6 +59,7 @@ pub(super) fn check(ops: &[Op]) -> Result<Checked, ReadError> {
     all.sort_by_key(|seen| (seen.revision, seen.log.len()));
     let violation = violation
         .or_else(|| all.windows(2).find_map(|pair| difference(&pair[0], &pair[1])))
+        .or_else(|| unwritten(ops, &all))
         .or_else(|| all.last().and_then(|seen| against_writes(ops, seen)));
     let evidence = violation.as_ref().map_or(&[][..], |(_, ops)| ops);
     let chart = chart(ops, evidence);
@@ -97,24 +98,47 @@ fn difference(behind: &Received<'_>, ahead: &Received<'_>) -> Option<(String, Ve
     })
 }
 
+/// An event that no write can have caused.
+fn unwritten(ops: &[Op], all: &[Received<'_>]) -> Option<(String, Vec<usize>)> {
+    // For each value, the earliest write, preferring those that did not fail.
+    let mut first = BTreeMap::new();
+    for (id, op) in ops.iter().enumerate().filter(|(_, op)| op.f == "write") {
+        let write = (matches!(op.end, End::Failed | End::Refused), op.call, id);
+        let known = first.entry(&op.asked).or_insert(write);
+        *known = write.min(*known);
+    }
+    // A client that is called with nil chooses the value itself.
+    if first.contains_key(&Value::Nil) {
+        return None;
+    }
+    all.iter().rev().flat_map(|seen| &seen.log).find_map(|&(value, by)| {
+        let (why, evidence) = match first.get(value) {
+            None => ("which was never written", vec![by]),
+            Some(&(true, _, write)) => ("whose write failed", vec![by, write]),
+            Some(&(_, call, write)) if ops[by].ret? < call => {
+                ("which was written only later", vec![by, write])
+            }
+            Some(_) => return None,
+        };
+        Some((format!("#{by} saw {value}, {why}"), evidence))
+    })
+}
+
 /// How the longest log contradicts the writes, if it does. A client may retry a write, so only its first event counts.
 fn against_writes(ops: &[Op], seen: &Received<'_>) -> Option<(String, Vec<usize>)> {
-    let mut writes: BTreeMap<&Value, usize> = BTreeMap::new();
+    let mut writes: BTreeMap<&Value, Option<usize>> = BTreeMap::new();
     for (id, op) in ops.iter().enumerate().filter(|(_, op)| op.f == "write") {
-        if writes.insert(&op.asked, id).is_some() {
+        if op.asked == Value::Nil {
             return None;
         }
+        // A repeated value does not identify its write.
+        writes.entry(&op.asked).and_modify(|write| *write = None).or_insert(Some(id));
     }
     let ended = |id: usize| ops[id].ret.filter(|_| ops[id].answer().is_some()).unwrap_or(u64::MAX);
     // The latest call among the writes seen so far.
     let mut newest: Option<usize> = None;
     for &(value, by) in &seen.log {
-        let Some(write) = writes.remove(value) else {
-            if ops.iter().any(|op| op.f == "write" && op.asked == *value) {
-                continue;
-            }
-            return Some((format!("#{by} saw {value}, which was never written"), vec![by]));
-        };
+        let Some(write) = writes.remove(value).flatten() else { continue };
         if let Some(newest) = newest.filter(|&newest| ended(write) < ops[newest].call) {
             let why = format!("#{by} saw {value} after {}, which was written later", ops[newest].asked);
             return Some((why, vec![by, write, newest]));
@@ -122,7 +146,7 @@ fn against_writes(ops: &[Op], seen: &Received<'_>) -> Option<(String, Vec<usize>
         newest = newest.filter(|&newest| ops[newest].call > ops[write].call).or(Some(write));
     }
     let newest = newest?;
-    let lost = writes.into_values().find(|&write| ended(write) < ops[newest].call)?;
+    let lost = writes.into_values().flatten().find(|&write| ended(write) < ops[newest].call)?;
     let why = format!(
         "#{} saw {}, and not {}, which was written before",
         seen.last, ops[newest].asked, ops[lost].asked
