@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, mem::discriminant};
 use super::{
     Checked,
     basis::{Evidence, is_data},
-    precheck::{Entry, Precheck, Refutation, Sum, Writes},
+    precheck::{self, Entry, Precheck, Refutation, Sum, register::Step},
     search::{search, unknown},
 };
 use crate::{
@@ -140,24 +140,28 @@ impl Model for Cells {
 
 impl Precheck for Cells {
     fn precheck(&self, part: &[Entry<'_, Self>]) -> Result<(), Refutation> {
-        let changes = || part.iter().filter(|(_, op, ret)| !self.is_read(op, *ret));
-        let versions = Sum::new(changes().map(|&(span, ..)| (span, 1)));
-        let writes = Writes::new(changes().filter_map(|&(span, (_, op), _)| match op {
-            CellOp::Write(value) => Some((span, value)),
-            CellOp::CompareAndSet(old, new) => (old != new).then_some((span, new)),
-            CellOp::Read => None,
-        }));
-        for &(span, (_, op), ret) in part {
-            let Some(ret) = ret else { continue };
-            let seen = match op {
-                CellOp::CompareAndSet(old, _) if ret.held => Some(old),
-                _ => ret.value.as_ref(),
+        let steps = part.iter().map(|&(span, (_, op), ret)| {
+            let (old, new) = match op {
+                CellOp::Read => (ret.and_then(|ret| ret.value.as_ref()), None),
+                CellOp::Write(value) => (None, Some(value)),
+                CellOp::CompareAndSet(..) if ret.is_some_and(|ret| !ret.held) => (None, None),
+                CellOp::CompareAndSet(old, new) => (Some(old), (old != new).then_some(new)),
             };
-            if let Some(value) = seen {
-                writes.check(span, &[value], self.holds(self.first.as_ref(), value))?;
-            }
-            if let Some(version) = ret.version {
-                versions.check(span, "the version", version)?;
+            Step { span, old, new }
+        });
+        precheck::register::check(&steps.collect::<Vec<_>>(), |value| {
+            self.holds(self.first.as_ref(), value)
+        })?;
+        let changes = part.iter().filter(|(_, op, ret)| !self.is_read(op, *ret));
+        let versions = Sum::new(changes.map(|&(span, ..)| (span, 1)));
+        let mut creators = BTreeMap::new();
+        for &(span, op, ret) in part {
+            let Some(version) = ret.and_then(|ret| ret.version) else { continue };
+            versions.check(span, "the version", version)?;
+            if !self.is_read(op, ret)
+                && let Some(other) = creators.insert(version, span.id)
+            {
+                return span.refuted(format!("version {version} was created twice"), [other]);
             }
         }
         Ok(())

@@ -2,6 +2,7 @@
 //! search would not end, and never accept a history.
 
 mod models;
+pub(super) mod register;
 #[cfg(test)]
 mod tests;
 
@@ -29,7 +30,7 @@ pub(super) struct Refutation {
 }
 
 impl Span {
-    fn refuted(
+    pub fn refuted(
         self,
         why: impl Into<String>,
         evidence: impl IntoIterator<Item = usize>,
@@ -132,6 +133,33 @@ impl Sum {
         let (begun, ended) = events.unzip();
         let add = |a: (i128, i128), b: (i128, i128)| (a.0 + b.0, a.1 + b.1);
         Self { begun: Running::new(begun, add), ended: Running::new(ended, add) }
+    }
+
+    /// Checks that the changes in between can explain the difference of any two reads. The initial value may be unknown.
+    fn check_differences(&self, reads: &[(Span, i64)], name: &str) -> Result<(), Refutation> {
+        let (decrements, increments) = self.begun.until(u64::MAX).unwrap_or_default();
+        // A sum that may have wrapped around has no bounds.
+        if i64::try_from(increments - decrements).is_err() {
+            return Ok(());
+        }
+        // Changes that ended before a read began are part of its value; all other changes may follow it.
+        let bounds = reads.iter().map(|&(read, value)| {
+            let (ended, value) = (self.ended.before(read.call).unwrap_or_default(), i128::from(value));
+            (read.ret, ((value - ended.0, read.id), (value - ended.1, read.id)))
+        });
+        let bounds = Running::new(bounds.collect(), |a, b| (a.0.max(b.0), a.1.min(b.1)));
+        for &(read, value) in reads {
+            let Some(((low, low_read), (high, high_read))) = bounds.before(read.call) else { continue };
+            let begun = self.begun.until(read.ret).unwrap_or_default();
+            let (low, high) = (low + begun.0, high + begun.1);
+            if i128::from(value) < low {
+                return read.refuted(format!("{name} cannot have fallen below {low}"), [low_read]);
+            }
+            if i128::from(value) > high {
+                return read.refuted(format!("{name} cannot have risen above {high}"), [high_read]);
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the sum can have been `value` during `read`.

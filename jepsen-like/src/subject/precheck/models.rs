@@ -8,7 +8,7 @@ use crate::{
         mutex::{Mutex, MutexOp},
         strings::{StringOp, Strings},
     },
-    subject::models::{Access, Bank, Counter, CounterOp, Registers, Set, SetOp},
+    subject::models::{Access, Bank, BankOp, Counter, CounterOp, Registers, Set, SetOp},
 };
 
 impl Precheck for Counter {
@@ -17,8 +17,9 @@ impl Precheck for Counter {
             CounterOp::Add(amount) => Some((span, *amount)),
             CounterOp::Read => None,
         }));
-        let mut reads = part.iter().filter_map(|&(span, _, ret)| Some((span, (*ret?)?)));
-        reads.try_for_each(|(span, value)| sum.check(span, "the counter", value))
+        let reads: Vec<_> = part.iter().filter_map(|&(span, _, ret)| Some((span, (*ret?)?))).collect();
+        reads.iter().try_for_each(|&(span, value)| sum.check(span, "the counter", value))?;
+        sum.check_differences(&reads, "the counter")
     }
 }
 
@@ -95,6 +96,7 @@ impl Precheck for Set {
 impl Precheck for Bank {
     fn precheck(&self, part: &[Entry<'_, Self>]) -> Result<(), Refutation> {
         let mut first = None;
+        let (mut reads, mut changes) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
         for (span, balances) in part.iter().filter_map(|&(span, _, ret)| Some((span, ret?.as_ref()?))) {
             if balances.values().any(|&balance| balance < 0) {
                 return span.refuted("a balance is negative", []);
@@ -104,8 +106,20 @@ impl Precheck for Bank {
             if total != expected {
                 return span.refuted(format!("the total changed from {expected} to {total}"), [read]);
             }
+            for (account, &balance) in balances {
+                reads.entry(account).or_default().push((span, balance));
+            }
         }
-        Ok(())
+        for &(span, op, _) in part {
+            if let BankOp::Transfer { from, to, amount } = op {
+                changes.entry(from).or_default().push((span, amount.wrapping_neg()));
+                changes.entry(to).or_default().push((span, *amount));
+            }
+        }
+        reads.into_iter().try_for_each(|(account, reads)| {
+            let sum = Sum::new(changes.remove(account).into_iter().flatten());
+            sum.check_differences(&reads, &format!("the balance of {account}"))
+        })
     }
 }
 
