@@ -19,14 +19,14 @@ use crate::util::at_path;
 use crate::wal;
 
 /// Extensions of histories in a folder. A file that is named itself is read whatever its extension.
-const EXTENSIONS: [&str; 5] = ["edn", "json", "jsonl", "log", "txt"];
+const EXTENSIONS: [&str; 6] = ["edn", "json", "jsonl", "ndjson", "log", "txt"];
 
 /// A history, with what lies beside it in its folder.
 pub struct Loaded {
     pub recorded: Recorded,
     /// All requests in the members' write-ahead logs, in order.
     pub log: Option<Vec<Request>>,
-    /// Why the members' logs could not be read.
+    /// A defect of the input, such as a truncated line or unreadable WALs.
     pub remark: Option<String>,
     /// Why writes may be missing from the history.
     pub incomplete: Option<String>,
@@ -38,13 +38,16 @@ const JEPSEN_HISTORIES: [&str; 3] = ["history.edn", "history.txt", "jepsen.log"]
 /// Files that lie beside the history of a Jepsen run, and not in a folder of unrelated histories.
 const JEPSEN_FILES: [&str; 4] = ["results.edn", "test.jepsen", "test.fressian", "history.txt"];
 
+/// Jepsen's binary formats. A run without another history is reported as unread.
+const JEPSEN_BINARIES: [&str; 2] = ["test.jepsen", "test.fressian"];
+
 /// All histories in `paths`. Those of a folder are sorted by name.
 pub fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
     for path in paths {
         if path.is_dir() {
             let mut here = Vec::new();
-            find_below(path, &mut BTreeSet::new(), &mut here).map_err(at_path(path))?;
+            find_below(path, false, &mut BTreeSet::new(), &mut here).map_err(at_path(path))?;
             if here.is_empty() {
                 return Err(format!(
                     "{}: no file has one of the extensions {}",
@@ -62,7 +65,13 @@ pub fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
 }
 
 /// `seen` holds the canonical path of each folder, so that a link does not list its histories twice.
-fn find_below(folder: &Path, seen: &mut BTreeSet<PathBuf>, found: &mut Vec<PathBuf>) -> std::io::Result<()> {
+/// Within a Jepsen run only nested runs count: other files are node logs and results.
+fn find_below(
+    folder: &Path,
+    is_in_run: bool,
+    seen: &mut BTreeSet<PathBuf>,
+    found: &mut Vec<PathBuf>,
+) -> std::io::Result<()> {
     if !seen.insert(folder.canonicalize()?) {
         return Ok(());
     }
@@ -71,20 +80,32 @@ fn find_below(folder: &Path, seen: &mut BTreeSet<PathBuf>, found: &mut Vec<PathB
         found.push(folder.into());
         return Ok(());
     }
-    if let Some(history) = jepsen_history(folder) {
-        found.push(history);
-        return Ok(());
-    }
+    let (history, before) = (jepsen_history(folder), found.len());
+    let is_in_run = is_in_run || history.is_some();
+    found.extend(history);
     // Visit real folders before links to them.
     entries.sort_by_key(|path| path.is_symlink());
     for path in entries {
         if path.is_dir() {
-            find_below(&path, seen, found)?;
-        } else if path.extension().is_some_and(|end| EXTENSIONS.iter().any(|ending| end == *ending)) {
+            // `independent` repeats the run's history by key, and a link may lead out of the run.
+            if !(is_in_run && (path.ends_with("independent") || path.is_symlink())) {
+                find_below(&path, is_in_run, seen, found)?;
+            }
+        } else if !is_in_run && has_history_extension(&path) {
             found.push(path);
         }
     }
+    if found.len() == before {
+        found.extend(JEPSEN_BINARIES.iter().map(|name| folder.join(name)).find(|path| path.is_file()));
+    }
     Ok(())
+}
+
+/// A compressed history without a decompressed copy counts, so that it is reported as unread.
+fn has_history_extension(path: &Path) -> bool {
+    let has = |wanted: &str| path.extension().is_some_and(|end| end.eq_ignore_ascii_case(wanted));
+    let stem = path.with_extension("");
+    EXTENSIONS.into_iter().any(has) || has("gz") && !stem.exists() && has_history_extension(&stem)
 }
 
 /// The history of a Jepsen run, if `folder` is one.
@@ -96,6 +117,11 @@ fn jepsen_history(folder: &Path) -> Option<PathBuf> {
     let is_run = folder.join("jepsen.log").is_file()
         || JEPSEN_FILES.iter().any(|name| name != history && folder.join(name).is_file());
     is_run.then(|| folder.join(history))
+}
+
+/// Whether a result of [`find`] is the output of a test run, and so certainly a history.
+pub fn is_run(path: &Path) -> bool {
+    path.is_dir() || JEPSEN_HISTORIES.iter().chain(&JEPSEN_BINARIES).any(|name| path.ends_with(name))
 }
 
 fn sorted(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
@@ -119,8 +145,13 @@ pub fn read(path: &Path) -> Result<Loaded, String> {
     let file = File::open(path).map_err(|error| error.to_string())?;
     let mut file = BufReader::new(file);
     let incomplete = jsonl::incomplete(file.fill_buf().map_err(|error| error.to_string())?);
-    let recorded = formats::read_from(file).map_err(|error| error.to_string())?;
-    Ok(Loaded { recorded, log: None, remark: None, incomplete })
+    let (recorded, remark) = formats::read_with_remark(file).map_err(|error| {
+        if JEPSEN_BINARIES.iter().any(|name| path.ends_with(name)) {
+            return "Jepsen's binary formats are not supported; export the run's history.edn".into();
+        }
+        error.to_string()
+    })?;
+    Ok(Loaded { recorded, log: None, remark, incomplete })
 }
 
 fn report(folder: &Path) -> Result<Loaded, String> {

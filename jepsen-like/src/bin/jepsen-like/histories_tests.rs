@@ -78,3 +78,13 @@ fn an_export_without_all_writes_is_incomplete() {
     let of_etcd = Tree::new("of-etcd", &[("client-1/operations.json", &first.replace("nothing", "key"))]);
     assert_eq!(incomplete(of_etcd.0.path()), None);
 }
+
+#[test]
+fn no_history_is_skipped_silently() {
+    let listed = ["B.EDN", "b.ndjson", "c.edn.gz", "d/test.jepsen", "e/jepsen.log", "e/run/jepsen.log"];
+    let skipped = ["b.ndjson.gz", "c.tar.gz", "e/test.jepsen"];
+    let files: Vec<_> = listed.iter().chain(&skipped).map(|name| (*name, "x")).collect();
+    let tree = Tree::new("skipped", &files);
+    assert_eq!(tree.histories(""), listed);
+    assert!(read(&tree.0.path().join("d/test.jepsen")).is_err_and(|why| why.contains("binary")));
+}

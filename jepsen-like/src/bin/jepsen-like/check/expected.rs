@@ -49,7 +49,7 @@ impl Expected {
         )
     }
 
-    fn of(&self, file: &Path) -> Option<&'static str> {
+    pub fn of(&self, file: &Path) -> Option<&'static str> {
         let names: Vec<&str> = file.iter().filter_map(|name| name.to_str()).collect();
         let fits = |pattern: &str| {
             let wanted: Vec<&str> = pattern.split('/').collect();

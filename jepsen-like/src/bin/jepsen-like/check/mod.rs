@@ -19,7 +19,7 @@ use detcd_jepsen_like::{
         txn::{Consistency, Level},
         wgl,
     },
-    formats::{Recorded, jepsen::Recording},
+    formats::{self, Recorded, jepsen::Recording},
     history::{History, Outcome, Request},
     report,
     subject::{self, Basis, Chart, Subject},
@@ -143,13 +143,22 @@ enum NotChecked {
     Unread(String),
 }
 
+impl NotChecked {
+    fn into_verdict(self) -> Verdict {
+        Verdict::Unknown(match self {
+            Self::Empty => "it has no operations".into(),
+            Self::Unread(why) => why,
+        })
+    }
+}
+
 pub fn run(args: &CheckArgs) -> Result<ExitCode, String> {
     let read = |path: &PathBuf| {
-        let text = std::fs::read_to_string(path).map_err(at_path(path))?;
+        let text = formats::decode(std::fs::read(path).map_err(at_path(path))?);
         Expected::read(&text).map_err(at_path(path))
     };
     let mut expected = args.expect.as_ref().map(read).transpose()?;
-    let (mut illegal, mut without) = (0, 0);
+    let (mut illegal, mut without, mut unread) = (0, 0, 0);
     let mut drawn = Vec::new();
     let histories = histories::find(&args.paths)?;
     for path in &histories {
@@ -167,6 +176,9 @@ pub fn run(args: &CheckArgs) -> Result<ExitCode, String> {
                 println!("{}", expected.compare(path, "empty", Duration::ZERO));
             }
             (Some(expected), Err(NotChecked::Unread(why))) => {
+                // A directory may hold files that are not histories, such as a repository's package.json.
+                let is_history = args.paths.contains(path) || histories::is_run(path);
+                unread += usize::from(is_history && expected.of(path).is_none());
                 println!("{}: {why}", expected.compare(path, "unread", Duration::ZERO));
             }
             (None, _) if args.json => println!("{}", json(path, &checked)),
@@ -176,8 +188,8 @@ pub fn run(args: &CheckArgs) -> Result<ExitCode, String> {
             }
             (None, Err(NotChecked::Unread(why))) => println!("unread   {}: {why}", path.display()),
         }
-        if let (Some(_), Ok(checked)) = (&args.html, checked) {
-            drawn.push((path.display().to_string(), checked));
+        if args.html.is_some() {
+            drawn.push((path.display().to_string(), checked.map_err(NotChecked::into_verdict)));
         }
     }
     if histories.len() > 1 && !args.json {
@@ -193,23 +205,25 @@ pub fn run(args: &CheckArgs) -> Result<ExitCode, String> {
     if let Some(expected) = &expected {
         let (compared, different) = expected.counts();
         println!("{compared} verdicts compared, {different} different");
-        return Ok(ExitCode::from(u8::from(different > 0)));
+        if compared == 0 {
+            eprintln!("no line of the --expect file matches a history");
+        }
+        return Ok(exit_code::of(different, unread + usize::from(compared == 0)));
     }
     Ok(exit_code::of(illegal, without))
 }
 
-fn page(drawn: &[(String, Checked)]) -> String {
-    let sections = drawn.iter().map(|(title, checked)| report::Section {
-        title: title.clone(),
-        facts: format!(
-            "{}, {} operations: {}. {}",
-            checked.about,
-            checked.basis.operations(),
-            checked.basis,
-            checked.remark.as_deref().unwrap_or_default()
-        ),
-        verdict: &checked.verdict,
-        picture: report::Picture::Chart(&checked.chart),
+fn page(drawn: &[(String, Result<Checked, Verdict>)]) -> String {
+    let blank = Chart::default();
+    let sections = drawn.iter().map(|(title, checked)| {
+        let (facts, verdict, chart) = match checked {
+            Ok(Checked { about, basis, verdict, chart, remark, .. }) => {
+                let remark = remark.as_deref().unwrap_or_default();
+                (format!("{about}, {} operations: {basis}. {remark}", basis.operations()), verdict, chart)
+            }
+            Err(verdict) => ("not checked".into(), verdict, &blank),
+        };
+        report::Section { title: title.clone(), facts, verdict, picture: report::Picture::Chart(chart) }
     });
     report::page(&sections.collect::<Vec<_>>())
 }
@@ -243,6 +257,7 @@ fn check_file(args: &CheckArgs, path: &Path) -> Result<Checked, NotChecked> {
 fn check_loaded(args: &CheckArgs, path: &Path, loaded: Loaded) -> Result<Checked, NotChecked> {
     type Work = Box<dyn FnOnce(&wgl::Progress) -> Judged + Send>;
     let Loaded { recorded, log, remark, incomplete } = loaded;
+    let missing = incomplete.as_ref().map(|why| format!("the history is marked incomplete: {why}"));
     let (about, basis, work): (_, _, Work) = match recorded {
         Recorded::Etcd(history) if history.is_empty() => return Err(NotChecked::Empty),
         Recorded::Jepsen(recording) if recording.ops.is_empty() => return Err(NotChecked::Empty),
@@ -279,7 +294,7 @@ fn check_loaded(args: &CheckArgs, path: &Path, loaded: Loaded) -> Result<Checked
         basis,
         verdict: basis.qualify(verdict),
         chart,
-        remark: remark.or(limit.map(String::from)),
+        remark: [remark, missing, limit.map(String::from)].into_iter().flatten().reduce(|a, b| a + "; " + &b),
         took,
     })
 }

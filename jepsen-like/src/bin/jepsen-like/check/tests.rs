@@ -67,3 +67,25 @@ fn a_checker_without_a_clock_is_timed_out() {
     let result = progress::supervise(Path::new("file"), true, Some(Duration::ZERO), move |_| never.recv());
     assert_eq!(result, Err("out of time".into()));
 }
+
+#[test]
+fn unread_and_incomplete_histories_are_reported() {
+    let directory = detcd_test_cluster::TempDir::new("expect");
+    let [expect, html, ok, missing] =
+        ["expect", "html", "ok", "missing"].map(|name| directory.path().join(name).display().to_string());
+    let put = r#"{"client":1,"call":1,"ret":2,"request":{"put":{"key":"a"}},"outcome":{"ok":{"put":{"revision":2}}}}"#;
+    std::fs::write(&ok, format!("{{\"incomplete\":\"500 puts\"}}\n{put}")).unwrap();
+    for (rules, second, code) in [
+        ("\u{feff}legal ok", &ok, 0),
+        ("legal typo", &ok, 2),
+        ("legal ok", &missing, 2),
+        ("illegal ok", &missing, 1),
+        ("unread missing", &missing, 0),
+    ] {
+        std::fs::write(&expect, rules).unwrap();
+        let args = Command::parse_from(["check", "--expect", &expect, "--html", &html, &ok, second]).args;
+        assert_eq!(run(&args), Ok(ExitCode::from(code)), "{rules}");
+        let page = std::fs::read_to_string(&html).unwrap();
+        assert!(page.contains(second) && page.contains("500 puts"), "{rules}");
+    }
+}
