@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Runs the drivers of tests/applications/public under `jepsen-like serve`, and compares its findings with the harm that
-the drivers detect. Needs Go and pip. Uses etcd and jepsen-like from target/release, or from $BIN."""
+the drivers detect. Needs Go, pip and PostgreSQL. Uses etcd and jepsen-like from target/release, or from $BIN."""
 
 import argparse
 import collections
@@ -19,12 +19,14 @@ BIN = Path(os.environ.get("BIN", ROOT / "target/release")).resolve()
 SCRATCH = ROOT / "target/public-software"
 GO_DRIVER, PACKAGES = SCRATCH / "driver", SCRATCH / "packages"
 TOOZ = [sys.executable, SOURCES / "python/tooz_driver.py"]
+# Under root, Patroni runs as nobody, who cannot read a Python in root's home directory.
+SYSTEM_PYTHON = "/usr/bin/python3"
 
 DRIVERS = {
     "go-kit": [GO_DRIVER, "go-kit"],
     "go-zero": [GO_DRIVER, "go-zero"],
     "stm": [GO_DRIVER, "stm"],
-    "patroni": [sys.executable, SOURCES / "python/patroni_driver.py"],
+    "patroni": [SYSTEM_PYTHON if os.getuid() == 0 else sys.executable, SOURCES / "python/patroni_driver.py"],
     "tooz-lock": [*TOOZ, "lock"],
     "tooz-group": [*TOOZ, "group"],
     "tooz-rejoin": [*TOOZ, "rejoin"],
@@ -35,6 +37,7 @@ RULES = {
     "stale": "missed-events",
     "two holders": "two-owners",
     "wrong balance": "lost-update",
+    "stuck bootstrap": "no rule",
 }
 # Bugs that must be a mistake in at least one seed.
 KNOWN_BUGS = {"go-kit": ["unregistered", "stale"]}
@@ -87,7 +90,9 @@ def main() -> None:
     parser.add_argument("--jobs", type=int, default=10, help="parallel sessions, which are mostly idle (default: 10)")
     parser.add_argument("--only", nargs="+", choices=DRIVERS, default=DRIVERS, help="run only these drivers")
     options = parser.parse_args()
-    for program in ("go", BIN / "etcd", BIN / "jepsen-like"):
+    # Debian keeps the server programs of PostgreSQL off the PATH.
+    os.environ["PATH"] += "".join(f":{path}" for path in Path("/usr/lib/postgresql").glob("*/bin"))
+    for program in ("go", BIN / "etcd", BIN / "jepsen-like", *(["initdb"] if "patroni" in options.only else [])):
         if not shutil.which(program):
             parser.error(f"no program {program}")
     install()

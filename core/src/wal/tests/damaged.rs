@@ -206,3 +206,23 @@ fn a_misplaced_segment_header_does_not_prove_the_end() {
     files.0[0].1 = [vec![0xff; 4096], block].concat();
     assert_ne!(salvage(&files).end, crate::wal::WalEnd::Intact);
 }
+
+/// A member that starts on a truncated segment must be able to read its own appends at the next start.
+#[test]
+fn a_last_segment_cut_anywhere_is_refused_or_can_be_continued() {
+    let whole = wal_with_small_segments();
+    let (len, mut continued) = (whole.0.last().unwrap().1.len(), 0);
+    for cut in 0..len {
+        let mut files = whole.clone();
+        files.0.last_mut().unwrap().1.truncate(cut);
+        let Ok(wal) = files.read() else { continue };
+        files.0.last_mut().unwrap().1.truncate(wal.tail.valid_bytes as usize);
+        let (mut writer, next) =
+            (Writer::resume(&wal, LARGE_SEGMENT_BYTES), entry(wal.last_index() + 1, 1, 12));
+        writer.save(core::slice::from_ref(&next), None);
+        files.write(&mut writer);
+        assert_eq!(files.read().unwrap().entries.last(), Some(&next), "cut at {cut}");
+        continued += 1;
+    }
+    assert!((1..len).contains(&continued), "{continued} of {len}");
+}

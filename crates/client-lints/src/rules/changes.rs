@@ -84,6 +84,12 @@ impl<'r> Changes<'r> {
         versions[..versions.partition_point(|version| version.revision < revision)].last()
     }
 
+    /// The later versions of the same key.
+    pub fn after(&self, version: &Version<'_>) -> &[Version<'r>] {
+        let versions = self.of_key(version.key);
+        &versions[versions.partition_point(|other| other.revision <= version.revision)..]
+    }
+
     /// The changes of a span after the revision `after` and before `until`.
     pub fn between<'a>(
         &'a self,

@@ -39,7 +39,7 @@ pub fn check(record: &Record) -> Vec<Finding> {
     let (changes, holds) = (Changes::of(record, &lifetimes), holds::all(record, &lifetimes));
     let mut findings = locks::check(&changes, &holds);
     findings.extend(writes::check(record, &changes, &running));
-    findings.extend(watches::check(record, &changes, &running));
+    findings.extend(watches::check(record, &changes, &lifetimes, &running));
     findings.extend(leases::check(record, &changes, &lifetimes, &holds, &running));
     findings.extend(updates::check(record, &changes, &running));
     let taken = owners::check(record, &changes, &lifetimes, &holds, &running);

@@ -95,13 +95,16 @@ fn evicted(
 fn unfenced(record: &Record, lock: &[Hold<'_>], running: &RunningTime) -> Option<Finding> {
     let (former, lost, next) = lock.iter().filter(|hold| hold.is_sure).find_map(|former| {
         let (client, lost, until) = (former.call.client, former.lost?, former.released.and(former.until)?);
+        if running.between(client, former.from.max(lost), until) < RELEASE_DELAY {
+            return None;
+        }
         let next = lock.iter().find(|next| {
             let from = former.from.max(next.from);
             next.is_sure
                 && next.call.client != client
                 && next.succeeds(former)
                 && next.until.is_none_or(|until| from < until)
-                && running.between(client, from, until) >= RELEASE_DELAY
+                && from < until
         })?;
         Some((former, lost, next))
     })?;

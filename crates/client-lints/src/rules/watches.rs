@@ -4,13 +4,14 @@
 //! wrong, unless the key changes again soon or the process reads it again. A single read long after is something else, such
 //! as a test's last check.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::changes::{Changes, Version};
+use super::lifetime::Lifetime;
 use super::running::{RECOVERY, RunningTime};
 use super::{Rule, event, request, seconds};
 use crate::messages::span_text;
-use crate::record::{Call, Record, Request, SECOND, Span, Time, Watch, WatchEnd};
+use crate::record::{Call, Record, Request, SECOND, Span, Time, Watch, WatchEnd, shown};
 use crate::{Evidence, Finding, Level};
 
 pub const RULE: &str = "missed-events";
@@ -36,6 +37,24 @@ struct Watcher<'a, 'r> {
     unanswered_renewals: Vec<Time>,
     changes: &'a Changes<'r>,
     running: &'a RunningTime,
+    expiries: &'a [Expiry<'r>],
+}
+
+/// A key that went with its lease. The record has no revision for that, only bounds of its time.
+struct Expiry<'r> {
+    put: Version<'r>,
+    earliest: Time,
+    latest: Time,
+    /// Whether a response has shown it. Otherwise a new leader or an unanswered renewal may have extended the lease.
+    is_sure: bool,
+}
+
+/// A change that a process without a watch has missed.
+struct Missed {
+    /// Whether the process's copy stayed wrong for longer than a recovery takes.
+    lasts: bool,
+    text: String,
+    evidence: Evidence,
 }
 
 /// The source of what a process knew about a range before it began a watch.
@@ -44,9 +63,15 @@ enum Basis<'r> {
     Watch(&'r Watch),
 }
 
-pub fn check<'r>(record: &'r Record, changes: &Changes<'r>, running: &RunningTime) -> Vec<Finding> {
+pub fn check<'r>(
+    record: &'r Record,
+    changes: &Changes<'r>,
+    lifetimes: &BTreeMap<i64, Lifetime>,
+    running: &RunningTime,
+) -> Vec<Finding> {
     let clients: BTreeSet<usize> =
         record.watches.iter().map(|watch| record.owner(watch.connection)).collect();
+    let expiries = expiries(record, changes, lifetimes);
     let mut findings = Vec::new();
     for client in clients {
         let renewals = record.renewals.iter().rev().filter(|renewal| {
@@ -60,6 +85,7 @@ pub fn check<'r>(record: &'r Record, changes: &Changes<'r>, running: &RunningTim
             unanswered_renewals: renewals.take_while(|it| it.told.is_none()).map(|it| it.at).collect(),
             changes,
             running,
+            expiries: &expiries,
         };
         for watch in watcher.watches.iter().filter(|watch| !watch.is_filtered && watch.created.is_some()) {
             if !waits_for_lock(changes, &watch.span) {
@@ -125,50 +151,73 @@ impl<'r> Watcher<'_, 'r> {
         if self.watches.iter().any(is_followed) {
             return None;
         }
-        let unseen = || self.changes.between(&watch.span, watch.received, i64::MAX);
-        // If the process's own writes go on across the break, one thread writes and another thread follows.
-        let counts_own = unseen().next().is_some_and(|event| (watch.at..broken.at).contains(&event.call.at))
-            && unseen().filter(|event| event.call.at > broken.at).nth(1).is_some();
-        let mut missed = unseen().filter(|event| {
-            (counts_own || event.call.client != self.client)
-                && !self.is_soon(event.call.at.max(broken.at), self.present_until)
-                && !self.is_watched(event)
-                && !self.is_read_again(event, broken.at)
-        });
-        let first = missed.next()?;
         // The watcher of a single key usually waits for one event, and may give up.
         let is_cache = !watch.span.end.is_empty()
             && self.calls.iter().any(|call| call.at < broken.at && lists(call, &watch.span));
-        let mut news = [first].into_iter().chain(missed).filter(|event| self.is_news(event, watch.received));
-        let stale = is_cache.then(|| news.find(|event| self.stays_stale(watch, event, broken.at)));
-        let (level, end, event) = match stale.flatten() {
-            Some(event) => {
-                (Level::Mistake, "The process had listed the keys, and its copy stayed stale.", event)
-            }
-            None => (Level::Question, "Can it do without these events?", first),
+        let missed =
+            self.missed_write(watch, broken.at).into_iter().chain(self.missed_expiry(watch, broken.at));
+        let missed = missed.min_by_key(|missed| !missed.lasts)?;
+        let (level, end) = match is_cache && missed.lasts {
+            true => (Level::Mistake, "The process had listed the keys, and its copy stayed stale."),
+            false => (Level::Question, "Can it do without these events?"),
         };
         let text = format!(
-            "The watch of {} ended after revision {}, and the process went on for {} without it. It never heard of \
-             \"{}\". {end}",
+            "The watch of {} ended after revision {}, and the process went on for {} without it. It never heard of {}. \
+             {end}",
             span_text(&watch.span.key, &watch.span.end),
             watch.received,
             seconds(self.present_until - broken.at),
-            event.call.text
+            missed.text
         );
-        let (at, evidence) = (broken.at, vec![self.begin_of(watch), broken, request(event.call)]);
+        let (at, evidence) = (broken.at, vec![self.begin_of(watch), broken, missed.evidence]);
         Some(Rule(RULE, advice).found(level, &selected(&watch.span), at, text, evidence))
     }
 
-    fn stays_stale(&self, watch: &Watch, event: &Version<'_>, broken: Time) -> bool {
-        let mut later = self.changes.of_key(event.key).iter().filter(|later| later.revision > event.revision);
-        let restored = later.find(|later| !self.is_news(later, watch.received)).map(|later| later.call.at);
+    fn missed_write(&self, watch: &Watch, broken: Time) -> Option<Missed> {
+        let unseen = || self.changes.between(&watch.span, watch.received, i64::MAX);
+        // If the process's own writes go on across the break, one thread writes and another thread follows.
+        let counts_own = unseen().next().is_some_and(|event| (watch.at..broken).contains(&event.call.at))
+            && unseen().filter(|event| event.call.at > broken).nth(1).is_some();
+        let mut missed = unseen().filter(|event| {
+            (counts_own || event.call.client != self.client)
+                && !self.is_soon(event.call.at.max(broken), self.present_until)
+                && !self.is_watched(event)
+                && !self.is_read_again(event, broken)
+        });
+        let first = missed.next()?;
+        let mut news = [first].into_iter().chain(missed).filter(|event| self.is_news(event, watch.received));
+        let lasting = news.find(|event| {
+            let restored =
+                self.changes.after(event).iter().find(|later| !self.is_news(later, watch.received));
+            let healed = restored.map(|later| later.call.at).into_iter().chain(self.next_read(event)).min();
+            self.stays_stale(broken, event.call.ended(), healed)
+        });
+        let call = lasting.unwrap_or(first).call;
+        Some(Missed { lasts: lasting.is_some(), text: format!("\"{}\"", call.text), evidence: request(call) })
+    }
+
+    fn missed_expiry(&self, watch: &Watch, broken: Time) -> Option<Missed> {
+        let unseen = self.expiries.iter().filter(|Expiry { put, earliest, latest, .. }| {
+            let is_open = |other: &&Watch| other.end.as_ref().is_none_or(|(end, _)| end > earliest);
+            watch.span.contains(put.key)
+                && !self.is_soon(*latest, self.present_until)
+                && (put.revision <= watch.received || self.next_read(put).is_some())
+                && !self.watches.iter().any(|other| other.span.contains(put.key) && is_open(other))
+                && !self.calls.iter().any(|call| call.ended() >= *earliest && reads(call, put.key))
+        });
+        let missed = unseen.map(|Expiry { put, latest, is_sure, .. }| Missed {
+            lasts: *is_sure && self.stays_stale(broken, *latest, None),
+            text: format!("the expiry of {}", shown(put.key)),
+            evidence: event(*latest, put.call.client, format!("lease {:x} is over", put.lease())),
+        });
+        missed.min_by_key(|missed| !missed.lasts)
+    }
+
+    fn stays_stale(&self, broken: Time, changed: Time, healed: Option<Time>) -> bool {
         // The process may have been unable to reach any member since then.
         let cut_off = self.unanswered_renewals.iter().copied().rfind(|at| *at >= broken);
-        let until = [restored, cut_off, self.next_read(event)]
-            .into_iter()
-            .flatten()
-            .fold(self.present_until, Time::min);
-        self.ran(broken.max(event.call.ended()), until) >= RECOVERY
+        let until = healed.into_iter().chain(cut_off).fold(self.present_until, Time::min);
+        self.ran(broken.max(changed), until) >= RECOVERY
     }
 
     fn ran(&self, from: Time, until: Time) -> Time {
@@ -256,7 +305,7 @@ impl<'r> Watcher<'_, 'r> {
     }
 
     fn is_replaced_soon(&self, event: &Version<'_>, since: Time) -> bool {
-        let later = self.changes.of_key(event.key).iter().filter(|later| later.revision > event.revision);
+        let later = self.changes.after(event).iter();
         // A stall of the writer must not turn a question into a mistake.
         later
             .take_while(|later| self.running.between(later.call.client, since, later.call.at) < GRACE)
@@ -283,6 +332,26 @@ impl<'r> Watcher<'_, 'r> {
             || reads.iter().any(is_prompt)
             || reads.iter().filter(|call| call.received().is_some()).count() > 1
     }
+}
+
+/// The expiries of keys that a broken watch had covered, and that never came back.
+fn expiries<'r>(
+    record: &Record,
+    changes: &Changes<'r>,
+    lifetimes: &BTreeMap<i64, Lifetime>,
+) -> Vec<Expiry<'r>> {
+    let is_broken = |watch: &&Watch| watch.end.as_ref().is_some_and(|(_, end)| *end != WatchEnd::Closed);
+    let broken = Vec::from_iter(record.watches.iter().filter(is_broken));
+    let expiry = |put: &Version<'r>| {
+        let lifetime = lifetimes.get(&put.lease())?;
+        broken.iter().find(|watch| watch.span.contains(put.key))?;
+        let later = &record.calls[record.calls.partition_point(|call| call.at < lifetime.end)..];
+        let shown =
+            lifetime.told_ended.or_else(|| later.iter().find(|call| call.misses(put.key)).map(Call::ended));
+        let latest = shown.unwrap_or(lifetime.end);
+        Some(Expiry { put: *put, earliest: lifetime.earliest_end, latest, is_sure: shown.is_some() })
+    };
+    changes.keys().filter_map(|(_, versions)| expiry(versions.last()?)).collect()
 }
 
 /// Whether the call has told the process the state of the span.

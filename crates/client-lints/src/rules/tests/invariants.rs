@@ -107,14 +107,14 @@ fn a_plain_put_over_the_live_claim_of_another_process_is_a_question() {
 
 #[test]
 fn two_holders_of_a_lock_that_guards_no_keys_are_a_question() {
-    for (released, guards_key) in [(40, false), (31, false), (40, true)] {
+    for (released, guards_key) in [(40, false), (23, false), (40, true)] {
         let mut scene = Scene::default();
         scene.grant(1, 2);
         let key = scene.lock(2, 1, LEASE);
         if guards_key {
             scene.guarded(3, 1, "balance", "1");
         }
-        scene.lock(30, 2, 0x88);
+        scene.lock(22, 2, 0x88);
         scene.unlock(released, 1, key);
         scene.has(if released == 40 && !guards_key { &["two-owners?"] } else { &[] });
     }

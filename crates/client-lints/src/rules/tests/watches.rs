@@ -170,3 +170,25 @@ fn a_process_that_never_reconnects_is_judged_until_it_exits() {
         scene.has(expected);
     }
 }
+
+#[test]
+fn an_expiry_after_the_end_of_a_watch_leaves_the_copy_stale() {
+    let cases: [(u64, Option<usize>, &[&str]); 4] = [
+        (10, Some(2), &["missed-events"]),
+        (10, None, &["missed-events?"]),
+        (10, Some(1), &[]),
+        (30, Some(2), &[]),
+    ];
+    for (broken, reader, expected) in cases {
+        let mut scene = Scene::default();
+        scene.grant(1, 2);
+        scene.attach(2, 0, "config/a", LEASE);
+        scene.list(3, "config/");
+        scene.watch(4, 2).end = Some((at(broken), WatchEnd::Compacted(1)));
+        if let Some(reader) = reader {
+            scene.list(40, "config/");
+            scene.record.calls.last_mut().unwrap().client = reader;
+        }
+        scene.has(expected);
+    }
+}

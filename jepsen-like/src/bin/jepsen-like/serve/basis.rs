@@ -1,8 +1,9 @@
 //! The traffic that a verdict rests on, and whether it is enough for a verdict.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
-use detcd_client_lints::record::{Call, Delivered, Record, Request};
+use detcd_client_lints::record::{Call, Delivered, Record, Request, SECOND, Time};
 use serde::{Deserialize, Serialize};
 
 /// Parts of the errors after which a request may still take effect.
@@ -18,11 +19,17 @@ pub struct Basis {
     /// Requests about keys that the record lacks.
     pub not_judged: usize,
     pub faults: usize,
+    /// A stalled process can exit before the deadline of a rule, which hides a stale cache or a lost registration.
+    pub stalled_seconds: u64,
 }
 
 impl Basis {
     pub fn of(record: &Record, not_judged: usize) -> Basis {
-        Basis { not_judged, ..Basis::count(record, |_| true) }
+        Basis {
+            not_judged,
+            stalled_seconds: longest_stall(record) / SECOND,
+            ..Basis::count(record, |_| true)
+        }
     }
 
     fn count(record: &Record, includes: impl Fn(&&Call) -> bool) -> Basis {
@@ -59,16 +66,31 @@ impl Basis {
             unknown: self.unknown + other.unknown,
             not_judged: self.not_judged + other.not_judged,
             faults: self.faults + other.faults,
+            stalled_seconds: self.stalled_seconds + other.stalled_seconds,
         }
     }
 }
 
 impl fmt::Display for Basis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Basis { ok, failed, unknown, not_judged, faults } = self;
+        let Basis { ok, failed, unknown, not_judged, faults, stalled_seconds } = self;
         write!(f, "requests: {ok} ok, {failed} failed, {unknown} unknown, {not_judged} not judged; ")?;
-        write!(f, "faults injected: {faults}")
+        write!(f, "faults injected: {faults}")?;
+        if *stalled_seconds > 0 {
+            write!(f, "; stalled for {stalled_seconds} s")?;
+        }
+        Ok(())
     }
+}
+
+/// The most time that a process with watches or renewals has lost to stalls.
+fn longest_stall(record: &Record) -> Time {
+    let watchers = record.watches.iter().map(|watch| watch.connection);
+    let connections = watchers.chain(record.streams.iter().map(|stream| stream.connection));
+    let clients = BTreeSet::from_iter(connections.map(|connection| record.owner(connection)));
+    let total =
+        |client: usize| record.clients[client].stalls.iter().map(|stall| stall.end - stall.start).sum();
+    clients.into_iter().map(total).max().unwrap_or(0)
 }
 
 /// The reason why the absence of findings would prove nothing. The Python package matches "no request arrived".
