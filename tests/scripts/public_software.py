@@ -37,6 +37,7 @@ RULES = {
     "stale": "missed-events",
     "two holders": "two-owners",
     "wrong balance": "lost-update",
+    # Patroni makes the same requests as a program that creates a default value.
     "stuck bootstrap": "no rule",
 }
 # Bugs that must be a mistake in at least one seed.

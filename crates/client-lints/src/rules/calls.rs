@@ -1,6 +1,39 @@
-//! Predicates on how a request uses a key, shared by the rules.
+//! How requests use a key.
 
-use crate::record::{Call, Edit, Request};
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::record::{Call, Edit, Record, Request};
+
+/// Finds the reads and writes of a key without a scan of all calls.
+pub struct CallIndex<'r> {
+    calls: &'r [Call],
+    by_key: BTreeMap<&'r [u8], Vec<usize>>,
+    ranges: Vec<usize>,
+}
+
+impl<'r> CallIndex<'r> {
+    pub fn of(record: &'r Record) -> CallIndex<'r> {
+        let mut index = CallIndex { calls: &record.calls, by_key: BTreeMap::new(), ranges: Vec::new() };
+        for (number, call) in record.calls.iter().enumerate() {
+            let read = if let Request::Read { span, .. } = &call.request { Some(span) } else { None };
+            for span in call.edits().iter().map(|edit| &edit.span).chain(read) {
+                match span.end.is_empty() {
+                    true => index.by_key.entry(&span.key).or_default().push(number),
+                    false => index.ranges.push(number),
+                }
+            }
+        }
+        index
+    }
+
+    /// In the order of the requests.
+    pub fn about(&self, key: &[u8]) -> Vec<&'r Call> {
+        let ranges =
+            self.ranges.iter().filter(|&&it| self.calls[it].reads(key) || self.calls[it].deletes(key));
+        let numbers = BTreeSet::from_iter(self.by_key.get(key).into_iter().flatten().chain(ranges));
+        numbers.into_iter().map(|&number| &self.calls[number]).collect()
+    }
+}
 
 impl Call {
     /// The intended changes, whether or not they took effect.
@@ -13,6 +46,15 @@ impl Call {
 
     pub(super) fn puts(&self, key: &[u8]) -> bool {
         self.edits().iter().any(|edit| edit.put.is_some() && edit.span.key == key)
+    }
+
+    /// Whether it tries to take a lock whose keys have this prefix.
+    pub(super) fn competes_for(&self, prefix: &[u8]) -> bool {
+        match &self.request {
+            Request::Acquire { name, .. } => prefix.strip_suffix(b"/") == Some(name),
+            Request::Write(write) => write.absent.iter().any(|key| key.starts_with(prefix)),
+            _ => false,
+        }
     }
 
     pub(super) fn deletes(&self, key: &[u8]) -> bool {

@@ -19,7 +19,7 @@ pub struct Hold<'r> {
     pub is_sure: bool,
     /// True for the read side of a read-write lock.
     is_shared: bool,
-    revision: i64,
+    pub revision: i64,
     /// The request that got the lock while this hold was neither released nor expired.
     pub second_holder: Option<&'r Call>,
     pub from: Time,

@@ -7,17 +7,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::calls::CallIndex;
 use super::changes::{Changes, Version};
 use super::holds::Hold;
 use super::lifetime::Lifetime;
 use super::running::{RECOVERY, RunningTime};
 use super::{Rule, event, request, seconds};
-use crate::record::{Call, Record, Request, SECOND, Time, shown};
+use crate::record::{Call, Edit, Record, Request, SECOND, Time, shown};
 use crate::{Finding, Level};
 
 pub const RULE: &str = "lease-ran-out";
 const ADVICE: &str = "Renew the lease every third of its TTL, and watch for the end of the renewals: a broken \
     stream, an answer with TTL 0, or no answer for as long as the TTL. Then take a new lease and write its keys again.";
+
+const RETRY: &str =
+    "Retry the put until it succeeds, with a new lease if the first lease has ended, and renew the lease.";
 
 /// A key that is gone for less running time is not worth a question.
 const GRACE: Time = 4 * SECOND;
@@ -25,9 +29,13 @@ const GRACE: Time = 4 * SECOND;
 /// This many renewals after a response with TTL 0 are more than a bounded retry.
 const IGNORED: usize = 5;
 
+/// A lease gets one finding, and each of its keys costs a scan of the record.
+const KEYS_MAX: usize = 100;
+
 /// A lease that expired although a process was renewing it.
 struct Expiry<'r> {
     record: &'r Record,
+    changes: &'r Changes<'r>,
     lease: i64,
     lifetime: &'r Lifetime,
     client: usize,
@@ -52,8 +60,8 @@ pub fn check(
     for (lease, puts) in last_puts {
         let Some(lifetime) = lifetimes.get(&lease).filter(|it| !it.is_revoked_by(it.end)) else { continue };
         let Some((client, at, reason)) = reason(record, lease, lifetime) else { continue };
-        let expiry = Expiry { record, lease, lifetime, client };
-        let found = puts.into_iter().filter_map(|put| expiry.judge(put, running));
+        let expiry = Expiry { record, changes, lease, lifetime, client };
+        let found = puts.into_iter().take(KEYS_MAX).filter_map(|put| expiry.judge(put, running));
         if let Some(mut finding) = found.min_by_key(|finding| finding.level) {
             finding.evidence.push(event(at, client, reason.to_owned()));
             findings.push(finding);
@@ -62,9 +70,40 @@ pub fn check(
     findings
 }
 
+/// Finds a put with a lease that failed and was never retried, although its process deregisters long after.
+pub fn failed_registrations(
+    record: &Record,
+    calls: &CallIndex<'_>,
+    lifetimes: &BTreeMap<i64, Lifetime>,
+    running: &RunningTime,
+) -> Vec<Finding> {
+    let judge = |failed: &Call| {
+        let [Edit { span, put: Some(put) }] = failed.edits() else { return None };
+        let (key, lifetime) = (&span.key, lifetimes.get(&put.lease)?);
+        let uses = calls.about(key);
+        let is_kept = failed.applied().is_some() && lifetime.is_renewed_after(failed.at);
+        if is_kept || failed.competes_for(key) || uses.iter().filter(|call| call.puts(key)).count() > 1 {
+            return None;
+        }
+        let delete = uses.into_iter().find(|call| call.at > failed.at && call.deletes(key))?;
+        let since = if failed.applied().is_some() { lifetime.end } else { failed.at };
+        let is_own = delete.client == failed.client && delete.edits().iter().any(|edit| edit.span == *span);
+        (is_own && running.between(failed.client, since, delete.at) >= GRACE).then(|| {
+            let text = format!(
+                "The put of {} failed and was never retried. The process went on for {} before it deleted the key. Can it \
+                 do without the key?",
+                shown(key),
+                seconds(delete.at - failed.at)
+            );
+            Rule(RULE, RETRY).found(Level::Question, key, failed.at, text, vec![request(failed), request(delete)])
+        })
+    };
+    record.calls.iter().filter(|call| call.received().is_none()).filter_map(judge).collect()
+}
+
 impl Expiry<'_> {
     fn judge(&self, put: &Version<'_>, running: &RunningTime) -> Option<Finding> {
-        let Expiry { record, lease, lifetime, client } = *self;
+        let Expiry { record, lease, lifetime, client, .. } = *self;
         let (key, end) = (put.key, lifetime.end);
         let later = || record.calls.iter().filter(|call| call.at > put.call.at);
         if later().any(|call| self.replaces(call, put)) {
@@ -84,21 +123,31 @@ impl Expiry<'_> {
             absence().filter(|call| call.client == client && matches!(call.request, Request::Grant { .. }))
         };
         let grant = grants().next_back();
-        let is_recovering = grant.is_some_and(|grant| !self.is_for_other_value(grant, put));
         let deregistration = later().find(|call| {
             let deletes = call.deletes(key) && call.edits().iter().any(|edit| edit.span.key == key);
             call.client == client && (deletes || call.request == Request::Revoke { lease })
         });
+        let is_renamed = absence().any(|call| call.client == client && self.adds_sibling(call, key));
+        if is_renamed
+            && deregistration.is_none_or(|call| running.between(client, noticed, call.at) < RECOVERY)
+        {
+            return None;
+        }
         // A late deregistration shows that the process still counted on the key. Without it, the process may be draining.
         let (left, allowed) =
             deregistration.map_or((until, 2 * RECOVERY), |call| (call.at.min(until), RECOVERY));
-        let is_unaware =
-            !is_recovering && !put.is_claim() && running.between(client, noticed, left) >= allowed;
+        // A process that turns to other keys may have noticed the loss and changed its role.
+        let mut prompt = absence().take_while(|call| running.between(client, noticed, call.at) < GRACE);
+        let has_reacted = prompt.any(|call| {
+            call.client == client && call.edits().iter().any(|edit| self.is_new(&edit.span.key, call))
+        });
+        let is_unaware = !has_reacted
+            && grant.is_none()
+            && !put.is_claim()
+            && running.between(client, noticed, left) >= allowed;
         // Faults may have delayed the put that follows a new grant. Once a new lease is unused, more grants excuse nothing.
-        let unused =
-            grants().find(|grant| grant.received().is_some() && !self.is_for_other_value(grant, put));
-        let last_attempt =
-            unused.or(grant).filter(|_| is_recovering).map_or(noticed, |grant| grant.ended().max(noticed));
+        let attempt = grants().find(|grant| grant.received().is_some()).or(grant);
+        let last_attempt = attempt.map_or(noticed, |grant| grant.ended().max(noticed));
         let ignored = self.ignored_refusals();
         let (level, verdict) = if ignored >= IGNORED && grant.is_none() {
             (
@@ -153,11 +202,19 @@ impl Expiry<'_> {
         })
     }
 
-    /// Whether a new lease serves another registration, and not the lost registration under a new name.
-    fn is_for_other_value(&self, grant: &Call, lost: &Version<'_>) -> bool {
-        let Some((_, granted)) = grant.received() else { return false };
-        let mut puts = self.record.calls.iter().flat_map(Call::edits).filter_map(|edit| edit.put.as_ref());
-        puts.find(|put| put.lease == granted.lease).is_some_and(|put| Some(&put.value) != lost.value())
+    /// Whether the call registers a new key in the directory of the lost key, as a new incarnation does.
+    fn adds_sibling(&self, call: &Call, lost: &[u8]) -> bool {
+        let directory = &lost[..lost.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1)];
+        call.edits().iter().any(|Edit { span, put }| {
+            put.as_ref().is_some_and(|put| ![0, self.lease].contains(&put.lease))
+                && span.key.starts_with(directory)
+                && self.is_new(&span.key, call)
+        })
+    }
+
+    /// Whether the process has not written the key before this call.
+    fn is_new(&self, key: &[u8], call: &Call) -> bool {
+        !self.changes.of_key(key).iter().any(|it| it.call.client == call.client && it.call.at < call.at)
     }
 
     /// Counts renewals that were each sent after the previous refusal had arrived. Renewals in flight prove nothing.

@@ -11,6 +11,7 @@ mod holds;
 mod leases;
 mod lifetime;
 mod locks;
+mod overlaps;
 mod owners;
 mod running;
 #[cfg(test)]
@@ -24,6 +25,7 @@ mod writes;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::calls::CallIndex;
 use self::changes::Changes;
 use self::running::RunningTime;
 use crate::record::{Call, Record, Time};
@@ -37,12 +39,15 @@ pub const RULES: [&str; 6] =
 pub fn check(record: &Record) -> Vec<Finding> {
     let (lifetimes, running) = (lifetime::all(record), RunningTime::of(record));
     let (changes, holds) = (Changes::of(record, &lifetimes), holds::all(record, &lifetimes));
+    let calls = CallIndex::of(record);
     let mut findings = locks::check(&changes, &holds);
+    findings.extend(leases::failed_registrations(record, &calls, &lifetimes, &running));
     findings.extend(writes::check(record, &changes, &running));
     findings.extend(watches::check(record, &changes, &lifetimes, &running));
     findings.extend(leases::check(record, &changes, &lifetimes, &holds, &running));
     findings.extend(updates::check(record, &changes, &running));
-    let taken = owners::check(record, &changes, &lifetimes, &holds, &running);
+    let mut taken = owners::check(record, &calls, &changes, &lifetimes);
+    taken.extend(overlaps::check(record, &changes, &holds, &running));
     // The request that took a key from its owner may also look like a retry or a lost update.
     let explained: BTreeSet<_> = taken.iter().map(|finding| (finding.at, &finding.key)).collect();
     findings.retain(|finding| {

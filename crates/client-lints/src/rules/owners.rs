@@ -6,31 +6,23 @@
 
 use std::collections::BTreeMap;
 
+use super::calls::CallIndex;
 use super::changes::{Changes, Version};
-use super::holds::Hold;
 use super::lifetime::Lifetime;
-use super::running::RunningTime;
 use super::{Rule, request};
-use crate::record::{Call, Record, SECOND, Time, shown};
+use crate::record::{Call, Record, shown};
 use crate::{Finding, Level};
 
 pub const RULE: &str = "two-owners";
-const ADVICE: &str = "Create the key in a transaction that requires it to be absent. Remove it by revoking your lease, \
+pub const ADVICE: &str = "Create the key in a transaction that requires it to be absent. Remove it by revoking your lease, \
     or in a transaction that compares its creation revision with yours. After an error or a pause, the key may belong \
     to another process.";
 
-const UNFENCED: &str = "No lock with a lease can stop a holder that is paused or cut off. Pass the creation revision of \
-    the lock's key to the resource, and let the resource refuse requests with an older revision.";
-
-/// A former holder that releases its lock within this running time has not used it.
-const RELEASE_DELAY: Time = SECOND / 4;
-
 pub fn check(
     record: &Record,
+    calls: &CallIndex<'_>,
     changes: &Changes<'_>,
     lifetimes: &BTreeMap<i64, Lifetime>,
-    holds: &[Hold<'_>],
-    running: &RunningTime,
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (key, versions) in changes.keys() {
@@ -38,10 +30,13 @@ pub fn check(
         for (index, pair) in versions.windows(2).enumerate() {
             let (owned, taken) = (&pair[0], &pair[1]);
             let is_owned = owned.lease() != 0 || owned.is_claim();
-            if !is_owned || taken.write.is_guarded || taken.call.client == owned.call.client {
+            // Within a process, only another lease shows another owner.
+            let is_rival =
+                taken.call.client != owned.call.client || ![0, owned.lease()].contains(&taken.lease());
+            if !is_owned || taken.write.is_guarded || !is_rival {
                 continue;
             }
-            if let Some(finding) = evicted(record, &versions[index..], lifetimes) {
+            if let Some(finding) = evicted(record, calls, &versions[index..], lifetimes) {
                 findings.push(finding);
                 continue;
             }
@@ -49,22 +44,20 @@ pub fn check(
             if taken.put.is_none() && versions.len() == 2 {
                 continue;
             }
-            let usage = usage.get_or_insert_with(|| Usage::of(record, key));
+            let usage = usage.get_or_insert_with(|| Usage::of(calls.about(key), key));
             findings.extend(match taken.put {
                 None => usage.deleted(owned, taken, versions.get(index + 2), lifetimes),
                 Some(_) => usage.overwritten(owned, taken, lifetimes),
             });
         }
     }
-    findings.extend(holds.iter().filter_map(overlap));
-    let locks = holds.chunk_by(|left, right| left.name == right.name);
-    findings.extend(locks.filter_map(|lock| unfenced(record, lock, running)));
     findings
 }
 
 /// Finds a registration that is deleted unseen and for good, while its owner goes on renewing the lease.
 fn evicted(
     record: &Record,
+    calls: &CallIndex<'_>,
     versions: &[Version<'_>],
     lifetimes: &BTreeMap<i64, Lifetime>,
 ) -> Option<Finding> {
@@ -73,7 +66,8 @@ fn evicted(
         return None;
     }
     let (key, client) = (owned.key, delete.call.client);
-    let mut own = record.calls.iter().filter(|call| call.client == client && call.at < delete.call.at);
+    let mut own =
+        calls.about(key).into_iter().filter(|call| call.client == client && call.at < delete.call.at);
     if own.any(|call| call.reads(key) && call.seen() >= Some(owned.revision))
         || record
             .watches
@@ -91,67 +85,24 @@ fn evicted(
     Some(Rule(RULE, ADVICE).found(Level::Question, key, delete.call.at, text, evidence))
 }
 
-/// Finds a holder that carries on beside its successor, if the lock guards something that the record does not show.
-fn unfenced(record: &Record, lock: &[Hold<'_>], running: &RunningTime) -> Option<Finding> {
-    let (former, lost, next) = lock.iter().filter(|hold| hold.is_sure).find_map(|former| {
-        let (client, lost, until) = (former.call.client, former.lost?, former.released.and(former.until)?);
-        if running.between(client, former.from.max(lost), until) < RELEASE_DELAY {
-            return None;
-        }
-        let next = lock.iter().find(|next| {
-            let from = former.from.max(next.from);
-            next.is_sure
-                && next.call.client != client
-                && next.succeeds(former)
-                && next.until.is_none_or(|until| from < until)
-                && from < until
-        })?;
-        Some((former, lost, next))
-    })?;
-    let guards_keys = record.calls.iter().any(|call| {
-        call.edits().iter().any(|edit| !edit.span.key.starts_with(&former.name))
-            && lock.iter().any(|hold| hold.is_believed_by(call))
-    });
-    if guards_keys {
-        return None;
-    }
-    let text = format!(
-        "The lock {} ended with its lease, and another process took it before the first holder released it. Its holders \
-         write no keys. Is the resource outside etcd safe with two holders?",
-        shown(&former.name)
-    );
-    let evidence = vec![request(former.call), former.expiry(lost), request(next.call)];
-    Some(Rule(RULE, UNFENCED).found(Level::Question, &former.name, next.from, text, evidence))
-}
-
-/// Reports two holders whatever removed the first holder's key, such as a range delete or the Lock service.
-fn overlap(hold: &Hold<'_>) -> Option<Finding> {
-    let second = hold.second_holder?;
-    let text = format!(
-        "The lock {} got a second holder, though the first had neither released it nor lost its lease. Was the lock \
-         broken on purpose?",
-        shown(&hold.name)
-    );
-    let evidence = vec![request(hold.call), request(second)];
-    Some(Rule(RULE, ADVICE).found(Level::Question, &hold.name, second.ended(), text, evidence))
-}
-
 /// The requests about one key.
 struct Usage<'r> {
     key: &'r [u8],
     calls: Vec<&'r Call>,
     /// Whether processes compete for the key, and delete it only after their own attempt to create it.
     is_lock: bool,
+    /// Whether only winners delete the key, and do so before they claim it again. A flag or a cache entry is used freely.
+    is_disciplined: bool,
 }
 
 impl<'r> Usage<'r> {
-    fn of(record: &'r Record, key: &'r [u8]) -> Usage<'r> {
-        let is_relevant = |call: &&Call| call.reads(key) || call.puts(key) || call.deletes(key);
-        let calls: Vec<&Call> = record.calls.iter().filter(is_relevant).collect();
+    fn of(calls: Vec<&'r Call>, key: &'r [u8]) -> Usage<'r> {
         let (mut may_unlock, mut is_contended, mut is_paired) = (BTreeMap::new(), false, true);
-        let last_put = calls.iter().rposition(|call| call.puts(key)).unwrap_or(0);
         // Deletes before the first put and after the last put are setup and cleanup.
-        for call in calls.iter().take(last_put + 1).skip_while(|call| !call.puts(key)) {
+        let is_put = |call: &&Call| call.puts(key);
+        let used = calls.iter().position(is_put).unwrap_or(0)
+            ..calls.iter().rposition(is_put).map_or(0, |last| last + 1);
+        for call in &calls[used.clone()] {
             if call.puts(key) {
                 is_contended |= call.answer.as_ref().is_some_and(|answer| !answer.succeeded);
                 may_unlock.insert(call.client, true);
@@ -159,7 +110,8 @@ impl<'r> Usage<'r> {
                 is_paired &= may_unlock.insert(call.client, call.received().is_none()) == Some(true);
             }
         }
-        Usage { key, calls, is_lock: is_contended && is_paired }
+        let is_disciplined = is_disciplined(&calls[used], key);
+        Usage { key, calls, is_lock: is_contended && is_paired, is_disciplined }
     }
 
     /// The earlier requests of the same process, newest first.
@@ -192,8 +144,10 @@ impl<'r> Usage<'r> {
         });
         let second = second.filter(|next| is_lock && self.is_known(owned) && self.is_known(next));
         let (level, end) = match (second, has_seen) {
-            (Some(_), false) => (Level::Mistake, "The lock was taken again, and had two holders."),
-            (Some(_), true) => (Level::Question, "The lock then had two holders. Was it broken on purpose?"),
+            (Some(_), false) if self.is_disciplined => {
+                (Level::Mistake, "The lock was taken again, and had two holders.")
+            }
+            (Some(_), _) => (Level::Question, "The lock then had two holders. Was it broken on purpose?"),
             (None, false) => (Level::Question, "May it delete the key of another process?"),
             (None, true) => return None,
         };
@@ -225,16 +179,43 @@ impl<'r> Usage<'r> {
         if !is_alive || put.lease() == 0 || put.lease() == owned.lease() {
             return None;
         }
-        let check = self.before(put.call).next().filter(|call| call.misses(self.key));
-        if check.map_or(!owned.is_claim(), |check| check.seen() >= Some(owned.revision)) {
+        let is_outdated = |check: &&Call| check.misses(self.key) && check.seen() < Some(owned.revision);
+        let check = if put.call.client == owned.call.client {
+            // Each of two threads has found the key absent.
+            let recent = self.before(put.call).filter(|call| !std::ptr::eq(*call, owned.call));
+            let mut checks = recent.take_while(|call| call.reads(self.key)).filter(is_outdated);
+            Some(checks.nth(1).filter(|_| owned.is_confirmed())?)
+        } else {
+            self.before(put.call).next().filter(|call| call.misses(self.key))
+        };
+        if !check.as_ref().map_or(owned.is_claim(), is_outdated) {
             return None;
         }
         let text = format!(
-            "A process put {} with its own lease, while the key belonged to the lease of another process. May both \
+            "A process put {} with its own lease, while the key belonged to another lease. May two owners \
              believe that they own it?",
             shown(self.key)
         );
         let evidence = check.into_iter().chain([owned.call, put.call]).map(request).collect();
         Some(Rule(RULE, ADVICE).found(Level::Question, self.key, put.call.at, text, evidence))
     }
+}
+
+fn is_disciplined(calls: &[&Call], key: &[u8]) -> bool {
+    // The clients that may hold the key, and whether they know it.
+    let mut winners = BTreeMap::new();
+    calls.iter().all(|call| {
+        let (before, result) = (winners.get(&call.client).copied(), call.received());
+        if call.puts(key) {
+            if result.is_none_or(|(_, answer)| answer.succeeded) {
+                winners.insert(call.client, result.is_some());
+            }
+            return before != Some(true);
+        }
+        if !call.deletes(key) {
+            return true;
+        }
+        if result.is_some() { winners.remove(&call.client) } else { winners.insert(call.client, false) }
+            .is_some()
+    })
 }

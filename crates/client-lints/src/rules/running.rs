@@ -1,6 +1,7 @@
 //! The clock of the rules: the time in which a process could have acted. Wall-clock time also passes while a loaded
 //! machine stalls the process or the members.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use crate::record::{Record, Request, SECOND, Time};
@@ -23,9 +24,14 @@ impl RunningTime {
     pub fn of(record: &Record) -> RunningTime {
         let mut spans: Vec<_> = record.clients.iter().map(|client| client.stalls.clone()).collect();
         let mut next_request = vec![Time::MAX; spans.len()];
+        let closed = record.connections.iter().filter_map(|it| Some((it.client, it.end?)));
+        let closed = BTreeSet::from_iter(closed);
         for call in record.calls.iter().rev() {
-            // The record lacks the time at which a caller gave up.
-            let end = call.told.as_ref().map_or(next_request[call.client], |(at, _)| *at);
+            // The record lacks the time at which a caller gave up. Its next request or disconnect stands in.
+            let next = next_request[call.client].max(call.at);
+            let given_up =
+                || closed.range((call.client, call.at)..(call.client, next)).next().map_or(next, |it| it.1);
+            let end = call.told.as_ref().map_or_else(given_up, |(at, _)| *at);
             // The wait for a lock depends on its holder, not on the machine.
             if !matches!(call.request, Request::Acquire { .. }) {
                 spans[call.client].push(call.at + USUAL_LATENCY..end);

@@ -1,6 +1,6 @@
 //! Harm to keys, whichever library caused it: two holders, a lost registration, a stale cache.
 
-use super::scene::{LEASE, Scene, at, bytes, everything_below, put};
+use super::scene::{LEASE, Scene, at, bytes, everything_below, lose, put};
 use crate::record::{Answer, Delivered, Edit, Request, Span, WatchEnd, Write};
 use crate::{causes, check};
 
@@ -24,9 +24,8 @@ fn an_unlock_that_removes_the_lock_of_another_process_is_a_mistake() {
     for is_stolen in [false, true] {
         let mut scene = Scene::default();
         scene.write(1, 0, claim());
-        scene.call(2, 1, Request::Write(claim()), Answer::default()).answer.as_mut().unwrap().succeeded =
-            false;
-        super::scene::lose(scene.write(3, 0, delete("lock")));
+        refused(&mut scene, 2, 1);
+        lose(scene.write(3, 0, delete("lock")));
         scene.write(4, 1, claim());
         scene.write(5, usize::from(!is_stolen), delete("lock"));
         scene.write(6, 2, claim());
@@ -99,7 +98,7 @@ fn a_plain_put_over_the_live_claim_of_another_process_is_a_question() {
     for (tenths, expected) in [(10, &["two-owners?"][..]), (50, &[])] {
         let mut scene = Scene::default();
         scene.grant(1, 2);
-        scene.write(2, 1, Write { edits: vec![put("lock", "held", LEASE)], ..claim() });
+        scene.write(2, 1, leased_claim(LEASE));
         scene.attach(tenths, 2, "lock", 0x88);
         scene.has(expected);
     }
@@ -204,4 +203,76 @@ fn one_cause_is_one_question() {
     }
     let keys = Vec::from_iter(causes::merge(check(&scene.record)).into_iter().map(|finding| finding.key));
     assert_eq!(keys, ["users/*", "stock"]);
+}
+
+fn refused(scene: &mut Scene, tenths: u64, client: usize) {
+    scene
+        .call(tenths, client, Request::Write(claim()), Answer::default())
+        .answer
+        .as_mut()
+        .unwrap()
+        .succeeded = false;
+}
+
+fn leased_claim(lease: i64) -> Write {
+    Write { edits: vec![put("lock", "held", lease)], ..claim() }
+}
+
+#[test]
+fn a_flag_that_losers_clear_too_is_only_a_question() {
+    let mut scene = Scene::default();
+    scene.write(1, 0, claim());
+    refused(&mut scene, 2, 1);
+    scene.write(3, 0, delete("lock"));
+    scene.write(4, 2, claim());
+    scene.write(5, 1, delete("lock"));
+    scene.write(6, 0, claim());
+    scene.has(&["two-owners?"]);
+}
+
+#[test]
+fn a_mailbox_that_a_consumer_empties_is_no_lock() {
+    let mut scene = Scene::default();
+    scene.grant(1, 60);
+    scene.write(2, 1, leased_claim(LEASE));
+    scene.write(3, 0, Write { is_guarded: true, ..delete("lock") });
+    scene.write(4, 2, leased_claim(0x88));
+    scene.has(&[]);
+}
+
+#[test]
+fn a_write_to_the_holders_key_after_a_failed_attempt_is_a_question() {
+    for (key, expected) in [("plan", &["two-owners?"][..]), ("status", &[])] {
+        let mut scene = Scene::default();
+        scene.write(1, 1, leased_claim(LEASE));
+        refused(&mut scene, 2, 2);
+        scene.put(3, 2, key, "b");
+        scene.put(4, 1, "plan", "a");
+        scene.write(5, 1, delete("lock"));
+        scene.has(expected);
+    }
+}
+
+#[test]
+fn two_threads_that_both_find_a_key_absent_and_put_it_are_a_question() {
+    for (checks, expected) in [(2, &["two-owners?"][..]), (1, &[])] {
+        let mut scene = Scene::default();
+        scene.grant(1, 60);
+        (0..checks).for_each(|_| scene.list(2, "lock"));
+        scene.attach(3, 1, "lock", LEASE);
+        scene.attach(4, 1, "lock", 0x88);
+        scene.has(expected);
+    }
+}
+
+#[test]
+fn a_failed_registration_that_is_never_retried_is_a_question() {
+    for (deleted, expected) in [(100, &["lease-ran-out?"][..]), (30, &[])] {
+        let mut scene = Scene::default();
+        scene.grant(1, 2);
+        scene.attach(2, 1, "services/a", LEASE);
+        lose(scene.record.calls.last_mut().unwrap());
+        scene.call(deleted, 1, Request::Write(delete("services/a")), Answer::default());
+        scene.has(expected);
+    }
 }

@@ -21,10 +21,13 @@ fn a_registration_that_ends_with_its_lease_is_a_question_unless_it_is_made_again
 }
 
 #[test]
-fn a_key_that_ends_with_its_leases_id_need_not_come_back() {
-    for (key, expected) in
-        [("services/77", &[][..]), ("services/119", &[]), ("services/a", &["lease-ran-out?"])]
-    {
+fn a_registration_may_come_back_under_a_new_name() {
+    for (key, expected) in [
+        ("services/77", &[][..]),
+        ("services/119", &[]),
+        ("services/a-1", &[]),
+        ("nodes/a", &["lease-ran-out?"]),
+    ] {
         let mut scene = Scene::default();
         scene.grant(1, 2);
         scene.write(2, 1, Write { edits: vec![put(key, "up", LEASE)], ..Write::default() });
@@ -97,4 +100,18 @@ fn a_late_grant_does_not_excuse_an_unused_lease() {
     scene.put(200, 1, "other", "1");
     scene.record.end = at(200);
     scene.has(&["lease-ran-out?"]);
+}
+
+#[test]
+fn a_process_that_turns_to_other_keys_after_the_expiry_may_be_draining() {
+    for (key, expected) in [("work", "lease-ran-out"), ("draining", "lease-ran-out?")] {
+        let mut scene = Scene::default();
+        scene.grant(1, 2);
+        scene.attach(2, 1, "services/a", LEASE);
+        scene.put(3, 1, "work", "1");
+        scene.renew(30, 0, 0);
+        scene.put(31, 1, key, "2");
+        scene.list(40, "services/");
+        scene.has(&[expected]);
+    }
 }

@@ -1,7 +1,7 @@
 //! Lists and watches. Client 1 watches.
 
-use super::scene::{LEASE, Scene, at};
-use crate::record::{Delivered, WatchEnd};
+use super::scene::{LEASE, Scene, at, bytes, lose};
+use crate::record::{Delivered, Span, WatchEnd};
 
 /// A list at revision 1, a change, and a watch from `start`.
 fn listed(start: i64) -> Scene {
@@ -191,4 +191,58 @@ fn an_expiry_after_the_end_of_a_watch_leaves_the_copy_stale() {
         }
         scene.has(expected);
     }
+}
+
+#[test]
+fn a_process_that_reads_instead_or_disconnects_is_only_asked() {
+    let reactions: [fn(&mut Scene); 3] = [
+        |scene| scene.get(100, 1, "config/a", "1"),
+        |scene| scene.list(6, "config/"),
+        |scene| scene.record.close(1, at(6), false),
+    ];
+    for react in reactions {
+        let mut scene = ended(WatchEnd::Compacted(2), true);
+        scene.record.clients[1].alive_until = at(200);
+        react(&mut scene);
+        scene.put(101, 0, "config/c", "1");
+        scene.has(&["missed-events?"]);
+    }
+}
+
+#[test]
+fn a_failed_list_that_is_never_retried_makes_up_for_nothing() {
+    let mut scene = ended(WatchEnd::Compacted(2), true);
+    scene.list(6, "config/");
+    lose(scene.record.calls.last_mut().unwrap());
+    scene.has(&["missed-events?"]);
+}
+
+#[test]
+fn asking_for_a_compacted_revision_again_is_no_recovery() {
+    let mut scene = ended(WatchEnd::Compacted(3), true);
+    for tenths in 6..200 {
+        scene.watch(tenths, 2).end = (tenths < 199).then_some((at(tenths), WatchEnd::Compacted(3)));
+    }
+    scene.has(&["missed-events"]);
+}
+
+#[test]
+fn an_expiry_between_a_list_and_its_watch_is_a_question() {
+    for (start, expected) in [(2, &[][..]), (3, &["missed-events?"])] {
+        let mut scene = Scene::default();
+        scene.grant(1, 2);
+        scene.attach(2, 0, "config/a", LEASE);
+        scene.list(3, "config/");
+        scene.watch(30, start);
+        scene.list(190, "config/");
+        scene.has(expected);
+    }
+}
+
+#[test]
+fn a_dead_watch_of_a_leaders_address_is_a_question() {
+    let mut scene = ended(WatchEnd::Compacted(2), false);
+    scene.record.watches[0].span = Span::of(&bytes("leader"));
+    scene.attach(6, 0, "leader", LEASE);
+    scene.has(&["missed-events?"]);
 }
