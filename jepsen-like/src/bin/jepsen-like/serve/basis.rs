@@ -140,6 +140,9 @@ mod tests {
             [1, 2, 2_000].map(|unread| why_too_little(&record, unread).is_some()),
             [false, true, true]
         );
-        assert_eq!(Basis::of(&record, 7), Basis { ok: 3, failed: 1, unknown: 2, not_judged: 7, faults: 0 });
+        assert_eq!(
+            Basis::of(&record, 7),
+            Basis { ok: 3, failed: 1, unknown: 2, not_judged: 7, ..Basis::default() }
+        );
     }
 }
