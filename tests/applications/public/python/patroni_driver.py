@@ -100,9 +100,9 @@ class Node:
 
 
 def run(nodes):
-    primaries, end = [], time.monotonic() + 3 * SECONDS
-    for second in itertools.takewhile(lambda _: time.monotonic() < end, itertools.count(1)):
-        if second % 25 == 0 and not any(node.data.exists() for node in nodes):
+    primaries, polls, end = [], itertools.count(1), time.monotonic() + 3 * SECONDS
+    while time.monotonic() < end:
+        if next(polls) % 25 == 0 and not any(node.data.exists() for node in nodes):
             unblock_bootstrap()
         for node in nodes:
             node.keep_running()
