@@ -26,6 +26,12 @@ impl<'r> CallIndex<'r> {
         index
     }
 
+    /// The calls that name a single key with this prefix.
+    pub fn with_prefix(&self, prefix: &'r [u8]) -> impl Iterator<Item = &'r Call> {
+        let keys = self.by_key.range(prefix..).take_while(move |(key, _)| key.starts_with(prefix));
+        keys.flat_map(|(_, numbers)| numbers).map(|&number| &self.calls[number])
+    }
+
     /// In the order of the requests.
     pub fn about(&self, key: &[u8]) -> Vec<&'r Call> {
         let ranges =

@@ -29,20 +29,27 @@ const GRACE: Time = 4 * SECOND;
 /// This many renewals after a response with TTL 0 are more than a bounded retry.
 const IGNORED: usize = 5;
 
-/// A lease gets one finding, and each of its keys costs a scan of the record.
-const KEYS_MAX: usize = 100;
-
-/// A lease that expired although a process was renewing it.
+/// A lease that expired although a process was renewing it. Holds what all its keys have in common, so that a key
+/// costs no scan of the record.
 struct Expiry<'r> {
     record: &'r Record,
-    changes: &'r Changes<'r>,
+    calls: &'r CallIndex<'r>,
     lease: i64,
     lifetime: &'r Lifetime,
     client: usize,
+    ignored_refusals: usize,
+    /// The process's revocations of the lease.
+    revocations: Vec<&'r Call>,
+    /// What the process did once the lease could have ended: its grants, its first writes of keys, and those first
+    /// writes with another lease.
+    grants: Vec<&'r Call>,
+    first_writes: Vec<&'r Call>,
+    registrations: BTreeSet<(&'r [u8], Time)>,
 }
 
 pub fn check(
     record: &Record,
+    calls: &CallIndex<'_>,
     changes: &Changes<'_>,
     lifetimes: &BTreeMap<i64, Lifetime>,
     holds: &[Hold<'_>],
@@ -60,8 +67,8 @@ pub fn check(
     for (lease, puts) in last_puts {
         let Some(lifetime) = lifetimes.get(&lease).filter(|it| !it.is_revoked_by(it.end)) else { continue };
         let Some((client, at, reason)) = reason(record, lease, lifetime) else { continue };
-        let expiry = Expiry { record, changes, lease, lifetime, client };
-        let found = puts.into_iter().take(KEYS_MAX).filter_map(|put| expiry.judge(put, running));
+        let expiry = Expiry::new(record, calls, changes, (lease, lifetime), client);
+        let found = puts.into_iter().filter_map(|put| expiry.judge(put, running));
         if let Some(mut finding) = found.min_by_key(|finding| finding.level) {
             finding.evidence.push(event(at, client, reason.to_owned()));
             findings.push(finding);
@@ -101,34 +108,76 @@ pub fn failed_registrations(
     record.calls.iter().filter(|call| call.received().is_none()).filter_map(judge).collect()
 }
 
-impl Expiry<'_> {
+impl<'r> Expiry<'r> {
+    fn new(
+        record: &'r Record,
+        calls: &'r CallIndex<'r>,
+        changes: &Changes<'_>,
+        (lease, lifetime): (i64, &'r Lifetime),
+        client: usize,
+    ) -> Expiry<'r> {
+        let own = record.calls.iter().filter(|call| call.client == client);
+        let revocations = own.clone().filter(|call| call.request == Request::Revoke { lease }).collect();
+        let (mut grants, mut first_writes, mut registrations) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for call in own.filter(|call| call.at >= lifetime.earliest_end) {
+            grants.extend(matches!(call.request, Request::Grant { .. }).then_some(call));
+            for Edit { span, put } in call.edits() {
+                if !changes
+                    .of_key(&span.key)
+                    .iter()
+                    .any(|it| it.call.client == client && it.call.at < call.at)
+                {
+                    first_writes.push(call);
+                    let has_other_lease = put.as_ref().is_some_and(|put| ![0, lease].contains(&put.lease));
+                    registrations.extend(has_other_lease.then_some((&span.key[..], call.at)));
+                }
+            }
+        }
+        let ignored_refusals = ignored_refusals(record, lease, lifetime);
+        Expiry {
+            record,
+            calls,
+            lease,
+            lifetime,
+            client,
+            ignored_refusals,
+            revocations,
+            grants,
+            first_writes,
+            registrations,
+        }
+    }
+
     fn judge(&self, put: &Version<'_>, running: &RunningTime) -> Option<Finding> {
         let Expiry { record, lease, lifetime, client, .. } = *self;
         let (key, end) = (put.key, lifetime.end);
-        let later = || record.calls.iter().filter(|call| call.at > put.call.at);
-        if later().any(|call| self.replaces(call, put)) {
+        let (uses, is_later) = (self.calls.about(key), |call: &&Call| call.at > put.call.at);
+        let later = || uses.iter().copied().filter(is_later);
+        let with_stem = self.stem(key).into_iter().flat_map(|stem| self.calls.with_prefix(stem));
+        if later().chain(with_stem.filter(is_later)).any(|call| self.replaces(call, put)) {
             return None;
         }
         // A process that has deregistered or left needs its key no more.
         let delete = later().find(|call| call.deletes(key));
         let until = delete.map_or(Time::MAX, |call| call.at).min(record.present_until(client));
-        let absence = || later().filter(|call| (lifetime.earliest_end..until).contains(&call.at));
-        let missed = absence().find(|call| call.misses(key));
+        let absence = lifetime.earliest_end.max(put.call.at + 1)..until;
+        let is_in_absence = |call: &&Call| absence.contains(&call.at);
+        let missed = later().filter(is_in_absence).find(|call| call.misses(key));
         // A key that was created like a lock counts as a registration only if it is looked up.
         if until < end || put.is_claim() && (missed.is_none() || self.stem(key).is_some()) {
             return None;
         }
         let noticed = lifetime.told_ended.map_or(end, |told| told.max(end));
-        let grants = || {
-            absence().filter(|call| call.client == client && matches!(call.request, Request::Grant { .. }))
-        };
+        let grants = || self.grants.iter().copied().filter(is_in_absence);
         let grant = grants().next_back();
-        let deregistration = later().find(|call| {
-            let deletes = call.deletes(key) && call.edits().iter().any(|edit| edit.span.key == key);
-            call.client == client && (deletes || call.request == Request::Revoke { lease })
+        let own_delete = later().find(|call| {
+            call.client == client && call.deletes(key) && call.edits().iter().any(|edit| edit.span.key == key)
         });
-        let is_renamed = absence().any(|call| call.client == client && self.adds_sibling(call, key));
-        if is_renamed
+        let deregistration = own_delete
+            .into_iter()
+            .chain(self.revocations.iter().copied().find(is_later))
+            .min_by_key(|call| call.at);
+        if self.sibling_times(key).any(|at| absence.contains(&at))
             && deregistration.is_none_or(|call| running.between(client, noticed, call.at) < RECOVERY)
         {
             return None;
@@ -137,10 +186,8 @@ impl Expiry<'_> {
         let (left, allowed) =
             deregistration.map_or((until, 2 * RECOVERY), |call| (call.at.min(until), RECOVERY));
         // A process that turns to other keys may have noticed the loss and changed its role.
-        let mut prompt = absence().take_while(|call| running.between(client, noticed, call.at) < GRACE);
-        let has_reacted = prompt.any(|call| {
-            call.client == client && call.edits().iter().any(|edit| self.is_new(&edit.span.key, call))
-        });
+        let reaction = self.first_writes.iter().copied().find(is_in_absence);
+        let has_reacted = reaction.is_some_and(|call| running.between(client, noticed, call.at) < GRACE);
         let is_unaware = !has_reacted
             && grant.is_none()
             && !put.is_claim()
@@ -148,7 +195,7 @@ impl Expiry<'_> {
         // Faults may have delayed the put that follows a new grant. Once a new lease is unused, more grants excuse nothing.
         let attempt = grants().find(|grant| grant.received().is_some()).or(grant);
         let last_attempt = attempt.map_or(noticed, |grant| grant.ended().max(noticed));
-        let ignored = self.ignored_refusals();
+        let ignored = self.ignored_refusals;
         let (level, verdict) = if ignored >= IGNORED && grant.is_none() {
             (
                 Level::Mistake,
@@ -202,35 +249,27 @@ impl Expiry<'_> {
         })
     }
 
-    /// Whether the call registers a new key in the directory of the lost key, as a new incarnation does.
-    fn adds_sibling(&self, call: &Call, lost: &[u8]) -> bool {
+    /// When the process registered new keys in the directory of the lost key, as a new incarnation does.
+    fn sibling_times(&self, lost: &'r [u8]) -> impl Iterator<Item = Time> {
         let directory = &lost[..lost.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1)];
-        call.edits().iter().any(|Edit { span, put }| {
-            put.as_ref().is_some_and(|put| ![0, self.lease].contains(&put.lease))
-                && span.key.starts_with(directory)
-                && self.is_new(&span.key, call)
-        })
+        let from_directory = self.registrations.range((directory, 0)..);
+        from_directory.take_while(move |(key, _)| key.starts_with(directory)).map(|(_, at)| *at)
     }
+}
 
-    /// Whether the process has not written the key before this call.
-    fn is_new(&self, key: &[u8], call: &Call) -> bool {
-        !self.changes.of_key(key).iter().any(|it| it.call.client == call.client && it.call.at < call.at)
-    }
-
-    /// Counts renewals that were each sent after the previous refusal had arrived. Renewals in flight prove nothing.
-    fn ignored_refusals(&self) -> usize {
-        let Some(mut refused) = self.lifetime.told_ended else { return 0 };
-        let mut count = 0;
-        for renewal in self.record.renewals.iter().filter(|renewal| renewal.lease == self.lease) {
-            if let Some((at, ..=0)) = renewal.told
-                && renewal.at > refused
-            {
-                refused = at;
-                count += 1;
-            }
+/// Counts renewals that were each sent after the previous refusal had arrived. Renewals in flight prove nothing.
+fn ignored_refusals(record: &Record, lease: i64, lifetime: &Lifetime) -> usize {
+    let Some(mut refused) = lifetime.told_ended else { return 0 };
+    let mut count = 0;
+    for renewal in record.renewals.iter().filter(|renewal| renewal.lease == lease) {
+        if let Some((at, ..=0)) = renewal.told
+            && renewal.at > refused
+        {
+            refused = at;
+            count += 1;
         }
-        count
     }
+    count
 }
 
 /// The process that renewed the lease, and when and why its renewals failed. `None` if it did not count on the lease.

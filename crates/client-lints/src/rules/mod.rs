@@ -44,7 +44,7 @@ pub fn check(record: &Record) -> Vec<Finding> {
     findings.extend(leases::failed_registrations(record, &calls, &lifetimes, &running));
     findings.extend(writes::check(record, &changes, &running));
     findings.extend(watches::check(record, &changes, &lifetimes, &running));
-    findings.extend(leases::check(record, &changes, &lifetimes, &holds, &running));
+    findings.extend(leases::check(record, &calls, &changes, &lifetimes, &holds, &running));
     findings.extend(updates::check(record, &changes, &running));
     let mut taken = owners::check(record, &calls, &changes, &lifetimes);
     taken.extend(overlaps::check(record, &changes, &holds, &running));

@@ -19,10 +19,11 @@ pub const RULE: &str = "lost-update";
 const ADVICE: &str = "Put the value in a transaction that compares the key's modification revision with the one that you \
     read. If the comparison fails, read again and repeat the change.";
 
-/// A put is made from one of so many latest reads of its process, within this running time.
+/// A put is made from one of its process's latest reads of the key, within this running time. With more candidates,
+/// unrelated reads would fit by chance. docs/testing/applications.md states both limits.
 const READS_MAX: usize = 64;
 const AGE_MAX: Time = 60 * SECOND;
-/// A key is a counter if so many puts, and all, add the same to the value that was read.
+/// A key is a counter if it has at least this many puts, and all add the same to the value that was read.
 const HABIT: usize = 3;
 
 struct Read<'r> {

@@ -115,3 +115,17 @@ fn a_process_that_turns_to_other_keys_after_the_expiry_may_be_draining() {
         scene.has(&[expected]);
     }
 }
+
+#[test]
+fn every_key_of_a_lease_is_judged() {
+    for other_keys in [0, 100, 20_000] {
+        let mut scene = Scene::default();
+        scene.grant(1, 2);
+        (0..other_keys).for_each(|number| scene.attach(2, 1, &format!("metadata/{number}"), LEASE));
+        scene.attach(2, 1, "services/web", LEASE);
+        scene.renew(8, 0, 2);
+        scene.renew(40, 0, 0);
+        scene.list(300, "services/");
+        scene.has(&["lease-ran-out"]);
+    }
+}
