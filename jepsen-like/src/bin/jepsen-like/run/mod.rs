@@ -244,9 +244,10 @@ async fn run_cluster(args: &RunArgs) -> Result<ExitCode, String> {
     progress.abort();
     print_at(context.recorder.now(), "the members are stopped; checking the history");
     let (history, keep, out) = (context.recorder.take(), args.keep, folder.clone());
+    let workloads = workloads.to_vec();
     // Checkers may take minutes. On a thread of their own they do not delay the handling of an interrupt.
     let checked = tokio::task::spawn_blocking(move || {
-        let info = results::RunInfo { folder: &out, facts, faults, data, broken };
+        let info = results::RunInfo { folder: &out, facts, workloads, faults, data, broken };
         results::report(info, &history, &observations, keep)
     });
     let code = checked.await.map_err(|error| format!("a checker: {error}"))??;

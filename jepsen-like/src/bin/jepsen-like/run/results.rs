@@ -16,6 +16,7 @@ use detcd_jepsen_like::{
 use super::checkers::{Observations, Watcher};
 use super::console::print;
 use super::recorder::WATCH_CLIENT;
+use super::workload::Workload;
 use crate::exit_code;
 use crate::util::at_path;
 
@@ -31,6 +32,7 @@ pub struct RunInfo<'r> {
     pub folder: &'r Path,
     /// One line that describes the run.
     pub facts: String,
+    pub workloads: Vec<Workload>,
     pub faults: Vec<Fault>,
     /// The members' data directories.
     pub data: Vec<PathBuf>,
@@ -46,6 +48,28 @@ struct Checked {
     chart: Chart,
 }
 
+const NO_EVIDENCE: &str =
+    "no verdict, because the run has nothing to judge; run longer, or with fewer faults";
+
+impl Checked {
+    fn without_evidence(rule: &'static str, facts: String) -> Checked {
+        Checked { rule, facts, verdict: Verdict::Unknown(NO_EVIDENCE.to_owned()), chart: Chart::default() }
+    }
+
+    /// Whether the verdict counts for a run of these workloads. A rule that none of them exercises leaves no run open.
+    fn counts_for(&self, workloads: &[Workload]) -> bool {
+        let workload = match self.rule {
+            "lists" => Workload::Append,
+            "sets" => Workload::Set,
+            "watches" => Workload::Watch,
+            "leases" => Workload::Lease,
+            "locks" => Workload::Lock,
+            _ => return true,
+        };
+        workloads.contains(&workload) || !matches!(&self.verdict, Verdict::Unknown(why) if why == NO_EVIDENCE)
+    }
+}
+
 /// Checks the history, writes all files, and prints the verdicts.
 pub fn report(
     info: RunInfo<'_>,
@@ -53,7 +77,7 @@ pub fn report(
     observations: &Observations,
     keep: bool,
 ) -> Result<ExitCode, String> {
-    let RunInfo { folder, facts, faults, data, broken } = info;
+    let RunInfo { folder, facts, workloads, faults, data, broken } = info;
     let write = |name: &str, bytes: &[u8]| {
         let path = folder.join(name);
         std::fs::write(&path, bytes).map_err(at_path(&path))
@@ -69,12 +93,16 @@ pub fn report(
 
     let mut all = vec![linear(history)];
     let lists = observations.lists.text();
-    if !lists.is_empty() {
+    if lists.is_empty() {
+        all.push(Checked::without_evidence("lists", "0 operations".to_owned()));
+    } else {
         write("lists.edn", lists.as_bytes())?;
         all.push(jepsen("lists", &lists, Subject::Transactions(check::txn::Level::StrictSerializable))?);
     }
     let sets = observations.sets.all();
-    if !sets.is_empty() {
+    if sets.is_empty() {
+        all.push(Checked::without_evidence("sets", "0 sets".to_owned()));
+    } else {
         std::fs::create_dir_all(folder.join("sets")).map_err(|error| error.to_string())?;
         let mut checked = Vec::new();
         for set in &sets {
@@ -90,6 +118,7 @@ pub fn report(
         all.push(worst);
     }
     all.extend(rules(history, observations, broken.as_deref()));
+    let unexercised = Vec::from_iter(all.extract_if(.., |one| !one.counts_for(&workloads)));
 
     let wrong = all.iter().filter(|one| one.verdict.violation().is_some()).count();
     let open = all.iter().filter(|one| matches!(one.verdict, Verdict::Unknown(_))).count();
@@ -130,6 +159,9 @@ pub fn report(
             }
         }
     }
+    for Checked { rule, .. } in unexercised {
+        println!("  not judged: {rule}, which no chosen workload uses");
+    }
     if wrong + open == 0 && !keep {
         for folder in data.iter().filter(|folder| folder.exists()) {
             std::fs::remove_dir_all(folder).map_err(at_path(folder))?;
@@ -161,11 +193,13 @@ fn jepsen(rule: &'static str, text: &str, subject: Subject) -> Result<Checked, S
 /// The rules for watches, leases, locks and members.
 fn rules(history: &History, observations: &Observations, broken: Option<&str>) -> Vec<Checked> {
     let mut lock_facts = format!("{} locks granted by the service", observations.grants.count());
-    let mut disagree = None;
+    let (mut disagree, mut locks_judged) = (None, 0);
     match observations.watches.made() {
         Ok(made) => {
             observations.note("watches", observations.watches.check(&made, history));
-            match observations.grants.check(&made) {
+            let checked = observations.grants.check(&made);
+            locks_judged = checked.as_ref().map_or(0, |upto| observations.grants.count_upto(*upto));
+            match checked {
                 Ok(upto) if made.last_key_value().is_some_and(|(last, _)| upto < *last) => {
                     lock_facts.push_str(&format!(", checked up to revision {upto}; the next one is unknown"));
                 }
@@ -182,17 +216,18 @@ fn rules(history: &History, observations: &Observations, broken: Option<&str>) -
     let watchers = observations.watches.each(Watcher::is_over).into_iter().filter(|over| !over).count();
     let findings = observations.findings();
     let rules = [
-        ("watches", format!("{watchers} watchers, {events} events")),
-        ("leases", format!("{promised} granted, {ended} seen to expire")),
-        ("locks", lock_facts),
-        ("members", "each answers, and all hold the same data".to_owned()),
+        ("watches", format!("{watchers} watchers, {events} events"), events > 0),
+        ("leases", format!("{promised} granted, {ended} seen to expire"), promised > 0),
+        ("locks", lock_facts, locks_judged > 0),
+        ("members", "each answers, and all hold the same data".to_owned(), true),
     ];
-    let checked = |(rule, facts): (&'static str, String)| {
+    let checked = |(rule, facts, has_evidence): (&'static str, String, bool)| {
         let texts: Vec<&str> =
             findings.iter().filter(|found| found.rule == rule).map(|found| found.text.as_str()).collect();
         // Without all checks there is no positive verdict.
         let open = if rule == "locks" { disagree } else { broken };
         let verdict = match (texts.len(), open) {
+            (0, None) if !has_evidence => return Checked::without_evidence(rule, facts),
             (0, None) => Verdict::Ok { stats: check::Stats::default() },
             (0, Some(why)) => Verdict::Unknown(why.to_owned()),
             (len, _) => Verdict::Illegal(Violation {
@@ -244,5 +279,21 @@ fn label(op: &Operation) -> String {
         Outcome::Ok(response) => format!("{asked} @{}", response.revision()),
         Outcome::Failed(_) => format!("{asked} refused"),
         Outcome::Unknown(_) => format!("{asked} ?"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_without_evidence_has_no_verdict() {
+        let all = rules(&History::default(), &Observations::default(), None);
+        let open = |workloads: &[Workload]| {
+            let open = all.iter().filter(|one| one.counts_for(workloads) && !one.verdict.is_ok());
+            Vec::from_iter(open.map(|one| one.rule))
+        };
+        assert_eq!(open(&[Workload::Watch, Workload::Lease, Workload::Lock]), ["watches", "leases", "locks"]);
+        assert!(open(&[Workload::Register]).is_empty());
     }
 }

@@ -43,6 +43,7 @@ fn a_run_that_stops_early_is_never_legal() {
         let info = RunInfo {
             folder: &folder,
             facts: String::new(),
+            workloads: vec![super::Workload::Register],
             faults: Vec::new(),
             data: Vec::new(),
             broken: broken.map(str::to_owned),

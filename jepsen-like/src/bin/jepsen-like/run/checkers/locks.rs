@@ -30,6 +30,10 @@ impl Grants {
         self.0.locked().len()
     }
 
+    pub fn count_upto(&self, revision: i64) -> usize {
+        self.0.locked().iter().filter(|granted| granted.to <= revision).count()
+    }
+
     /// Checks all grants up to the first revision that no watcher saw. Returns the last revision before it.
     pub fn check(&self, made: &Made) -> Result<i64, String> {
         let granted = self.0.locked();
