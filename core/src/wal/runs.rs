@@ -52,6 +52,8 @@ impl Record {
 pub struct RecordRun {
     /// The records in write order. Never empty.
     pub records: Vec<Record>,
+    /// The first record follows a hole, so no checksum covers its payload.
+    pub is_first_unverified: bool,
     /// The owner metadata, if the run contains a segment header whose CRC is plausible for that segment's sequence
     /// number.
     pub header: Option<Metadata>,
@@ -227,6 +229,7 @@ impl SegmentScanner<'_> {
             let first = content
                 .filter(|_| is_intact)
                 .map(|it| self.make_record(header.offset, header.next_offset(), header.crc, it));
+            self.runs[run].is_first_unverified = first.is_some();
             self.runs[run].records.extend(first);
             self.runs[run].preceding_run = *preceding_run;
         }

@@ -9,7 +9,7 @@ use super::{
     torn_write,
 };
 use crate::{SeededBug, SeededBugs};
-use alloc::vec::Vec;
+use alloc::{collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
 use core::ops::{Range, RangeInclusive};
 use detcd_proto::{etcdserverpb::Metadata, raftpb::Entry};
@@ -35,6 +35,8 @@ pub struct SalvageAnalysis {
     /// The highest index that is known to be committed.
     pub commit: u64,
     pub kept_entries: Vec<Entry>,
+    /// The indices of kept entries that may be corrupt: their checksum continues that of a destroyed record.
+    pub unverified_indices: BTreeSet<u64>,
     pub lost_ranges: Vec<RangeInclusive<u64>>,
     pub superseded: Vec<SupersededEntries>,
     pub unused_runs: Vec<UnusedRun>,
@@ -206,7 +208,13 @@ impl<'a> ScannedWal<'a> {
             }
         }
         learner_limits.sort_by_key(|limit| limit.upto);
+        let unverified = used.iter().filter(|run| run.is_first_unverified).filter_map(|run| {
+            let RecordContent::Entry(entry) = &run.first().content else { return None };
+            let at = kept_entries.binary_search_by_key(&entry.index, |kept| kept.index).ok()?;
+            (kept_entries[at] == *entry).then_some(entry.index)
+        });
         SalvageAnalysis {
+            unverified_indices: unverified.collect(),
             owner: self.owner,
             checkpoint_index: self.base.start.index,
             commit,

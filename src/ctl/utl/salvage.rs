@@ -101,7 +101,7 @@ impl SalvageArgs {
             text += "The checkpoint has a wrong checksum: some values may be corrupt\n";
         }
         text.extend(report(&account, applied_count).into_iter().map(|line| line + "\n"));
-        Ok((text, is_suspect || account.has_loss()))
+        Ok((text, is_suspect || account.has_loss() || !account.unverified_indices.is_empty()))
     }
 
     /// The usable checkpoint with the highest index. `db` is one of them.
@@ -162,6 +162,12 @@ fn report(account: &SalvageAnalysis, applied: usize) -> Vec<String> {
             let range = run.first().zip(run.last()).map(|(first, last)| first.index..=last.index);
             lines.extend(range.map(|range| format!("{label}: {}", indices(&range))));
         }
+    }
+    for entry in applied.iter().filter(|entry| account.unverified_indices.contains(&entry.index)) {
+        lines.push(format!(
+            "Unverified: log index {} follows damage, so its checksum cannot be checked",
+            entry.index
+        ));
     }
     for SupersededEntries { indices: range, term } in &account.superseded {
         lines.push(format!("Superseded by a later leader: {} of term {term}", indices(range)));

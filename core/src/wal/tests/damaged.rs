@@ -226,3 +226,22 @@ fn a_last_segment_cut_anywhere_is_refused_or_can_be_continued() {
     }
     assert!((1..len).contains(&continued), "{continued} of {len}");
 }
+
+#[test]
+fn a_corrupt_entry_after_a_hole_is_kept_only_as_unverified() {
+    let (intact, mut reported) = (wal_with_twenty_entries(), 0);
+    assert!(salvage(&intact).unverified_indices.is_empty());
+    for flipped in 1024..1200 {
+        for hole_end in (1024..flipped).step_by(8) {
+            let mut files = intact.clone();
+            files.0[0].1[512..hole_end].fill(0);
+            files.0[0].1[flipped] ^= 0x40;
+            let found = salvage(&files);
+            for kept in found.kept_entries.iter().filter(|kept| **kept != entry(kept.index, 1, 40)) {
+                assert_eq!(Vec::from_iter(&found.unverified_indices), [&kept.index], "byte {flipped}");
+                reported += 1;
+            }
+        }
+    }
+    assert!(reported > 0);
+}

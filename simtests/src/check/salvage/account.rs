@@ -27,7 +27,10 @@ pub fn summary(account: &SalvageAnalysis) -> String {
 pub fn is_unharmed(found: &SalvageAnalysis, intact: &SalvageAnalysis) -> bool {
     let [one, other] =
         [found, intact].map(|it| (it.owner, it.commit, &it.kept_entries, &it.lost_ranges, &it.superseded));
-    one == other && found.end == WalEnd::Intact && found.damages.is_empty()
+    one == other
+        && found.end == WalEnd::Intact
+        && found.damages.is_empty()
+        && found.unverified_indices.is_empty()
 }
 
 /// Records of unknown origin count as a possible loss unless they contradict the log or add nothing to it.

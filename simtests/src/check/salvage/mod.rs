@@ -40,7 +40,7 @@ use detcd_core::{
     checkpoint::{LoadedState, SalvageOptions, salvage, snap},
     wal::{CheckpointPosition, ReplayedWal, SalvageAnalysis},
 };
-use detcd_proto::{Message as _, raftpb::Entry, walpb};
+use detcd_proto::{Message as _, raftpb::Entry};
 use detcd_runtime_sim::{Slot, disk::DiskContents, transcript::StableHasher};
 
 /// One run in this many damages copies of a WAL.
@@ -73,7 +73,8 @@ pub fn check(cluster: &Cluster, logs: &WrittenLogs, seed: u64) -> Option<String>
     })
 }
 
-/// Each committed entry that salvage keeps is the one that the member wrote, and every other index is reported.
+/// Each committed entry that salvage keeps is the one that the member wrote, or is reported as unverified. Every other
+/// index is reported too.
 fn check_disk(
     disk: &DiskContents,
     member: Slot,
@@ -82,16 +83,16 @@ fn check_disk(
 ) -> Result<u64, String> {
     let images = disk.list(CHECKPOINTS).into_iter().filter_map(|name| snap::parse_image_name(&name));
     let loaded = images.max().and_then(|index| load(disk, index));
-    let segments = segments(disk);
-    let Some(account) = run(loaded, &segments, bugs)? else { return Ok(0) };
+    let Some(account) = run(loaded, &segments(disk), bugs)? else { return Ok(0) };
     let last = oracle::check_ranges(&account)?;
     if last < account.commit {
         return Err(format!("salvage does not account for the committed index {}", account.commit));
     }
     for entry in account.kept_entries.iter().filter(|entry| entry.index <= account.commit) {
+        let is_reported = account.unverified_indices.contains(&entry.index);
         if logs
             .entry(member, entry.index)
-            .is_some_and(|written| written != *entry && !is_undetectable_flip(&written, entry, &segments))
+            .is_some_and(|written| written != *entry && !(is_reported && differ_by_one_bit(&written, entry)))
         {
             return Err(format!(
                 "salvage keeps an entry at the committed index {} that was replaced",
@@ -102,22 +103,10 @@ fn check_disk(
     Ok(1)
 }
 
-/// Whether one bit has flipped in the first record after a hole. Its CRC continues that of a destroyed record, so nothing
-/// can verify it (docs/reference/formats/wal.md).
-fn is_undetectable_flip(written: &Entry, kept: &Entry, segments: &Segments) -> bool {
+fn differ_by_one_bit(written: &Entry, kept: &Entry) -> bool {
     let (written, kept) = (written.encode_to_vec(), kept.encode_to_vec());
     let flips: u32 = written.iter().zip(&kept).map(|(one, other)| (one ^ other).count_ones()).sum();
-    let follows_hole = |bytes: &[u8]| {
-        let frame_at = |at: usize| {
-            let end = at + 8 + u32::from_le_bytes(*bytes[at..].first_chunk()?) as usize;
-            Some((at..end.next_multiple_of(8), walpb::Record::decode(bytes.get(at + 8..end)?).ok()?.data?))
-        };
-        let frames: Vec<_> = (0..bytes.len()).step_by(8).filter_map(frame_at).collect();
-        frames
-            .iter()
-            .any(|(frame, data)| *data == kept && frames.iter().all(|(other, _)| other.end != frame.start))
-    };
-    written.len() == kept.len() && flips == 1 && segments.iter().any(|(_, bytes)| follows_hole(bytes))
+    written.len() == kept.len() && flips == 1
 }
 
 /// Returns the number of copies.
