@@ -166,6 +166,7 @@ fn large_inputs_leave_every_listener_small() {
     }
     for (path, body, code) in [
         ("/v3/kv/range", key(3 * MIB / 2), "200"),
+        ("/v3/kv/range", key(13 * MIB), "429"),
         ("/v3/kv/txn", operations(10_000), "400"),
         ("/v3/kv/txn", operations(MIB), "429"),
         ("/v3/auth/authenticate", format!("{{\"name\":\"{}\"}}", "n".repeat(3 * MIB / 2)), "400"),
@@ -185,17 +186,10 @@ fn large_inputs_leave_every_listener_small() {
             assert_eq!(outcome(address, &headers(4 * MIB)), "too_many_continuations", "{name}");
         }
     }
-    let assert_below = |process: &Member, bound: usize| {
+    for process in [&member, &proxy] {
         let bytes = memory_max(process);
-        assert!(bytes < bound, "{} MiB; its log: {}", bytes / MIB, process.log_text());
-    };
-    assert_below(&member, MEMORY_MAX);
-    assert_below(&proxy, MEMORY_MAX);
-    // An oversized body is buffered up to the limit. The buffer grows by doubling, and the allocator keeps the outgrown
-    // blocks for a while, so a caller costs up to three times its body.
-    let oversized = http("POST", "/v3/kv/range", 0, &key(13 * MIB));
-    assert_eq!(String::from_utf8_lossy(&from_all(&member.client, &oversized)), "HTTP/1.1 429");
-    assert_below(&member, MEMORY_MAX + CALLERS * 3 * oversized.len());
+        assert!(bytes < MEMORY_MAX, "{} MiB; its log: {}", bytes / MIB, process.log_text());
+    }
     member.wait_healthy();
     proxy.wait_healthy();
 }

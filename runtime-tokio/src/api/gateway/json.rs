@@ -57,9 +57,16 @@ pub struct JsonLimits {
     pub values_max: usize,
 }
 
+/// A large object is kept in blocks of about this size. A single buffer would double repeatedly, and the allocator keeps
+/// the outgrown buffers for a while.
+const BLOCK_BYTES: usize = 64 << 10;
+
 /// Splits a byte stream into its JSON objects.
 #[derive(Debug, Default)]
 pub struct ObjectSplitter {
+    /// The scanned start of the current object, which `buffer` continues.
+    blocks: Vec<Box<[u8]>>,
+    block_bytes: usize,
     buffer: Vec<u8>,
     /// The number of JSON values seen so far in the current object.
     value_count: usize,
@@ -81,12 +88,18 @@ impl ObjectSplitter {
 
     /// Whether the buffered bytes exceed the limits for one object.
     pub fn exceeds_limits(&self, max: JsonLimits) -> bool {
-        self.buffer.len() > max.bytes_max || self.value_count > max.values_max
+        self.block_bytes + self.buffer.len() > max.bytes_max || self.value_count > max.values_max
     }
 
     /// The buffered bytes, valid JSON or not.
     pub fn into_buffer(self) -> Vec<u8> {
-        self.buffer
+        if self.blocks.is_empty() {
+            return self.buffer;
+        }
+        let mut whole = Vec::with_capacity(self.block_bytes + self.buffer.len());
+        self.blocks.into_iter().for_each(|block| whole.extend_from_slice(&block));
+        whole.extend(self.buffer);
+        whole
     }
 
     /// Returns the next complete object within the limits `max`. Tracks only braces and strings; does not validate the
@@ -126,11 +139,16 @@ impl ObjectSplitter {
             }
             if self.depth == 0 {
                 let rest = self.buffer.split_off(self.bytes_scanned);
-                (self.bytes_scanned, self.value_count) = (0, 0);
-                return Ok(Some(mem::replace(&mut self.buffer, rest)));
+                let next = ObjectSplitter { buffer: rest, ..ObjectSplitter::default() };
+                return Ok(Some(mem::replace(self, next).into_buffer()));
             }
         }
-        if self.bytes_scanned > max.bytes_max { Err(InvalidObject) } else { Ok(None) }
+        if self.buffer.len() >= BLOCK_BYTES {
+            self.blocks.extend(self.buffer.chunks(BLOCK_BYTES).map(Box::from));
+            self.block_bytes += mem::take(&mut self.bytes_scanned);
+            self.buffer.clear();
+        }
+        if self.exceeds_limits(max) { Err(InvalidObject) } else { Ok(None) }
     }
 }
 
