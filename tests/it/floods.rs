@@ -146,8 +146,6 @@ async fn a_cluster_outlasts_ten_thousand_idle_connections() {
     write(&channels[flooded], "after", "the election").await;
     assert!(status(&channels[flooded]).await.raft_term > statuses[flooded].raft_term);
     // The restarted member receives messages only on streams that it opens through the flooded port.
-    // On a busy machine, a debug build needs more than the default 5 s to work through the listen backlog.
-    members[leader].flag("--raft-read-timeout=40s");
     members[leader].start_healthy();
     members[other].kill();
     write(&channels[flooded], "after", "the restart").await;

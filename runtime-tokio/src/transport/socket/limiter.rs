@@ -53,6 +53,8 @@ struct LimiterState {
     /// The end of each evictable connection's grace period, by connection ID. Used to find its key in `evictable`.
     deadlines: BTreeMap<u64, Instant>,
     warned_at: Option<Instant>,
+    /// When a connection last found no free slot.
+    full_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -124,7 +126,7 @@ impl ConnectionLimiter {
         }
     }
 
-    /// Takes a free slot, or else evicts at most one connection and returns the delay before the next attempt.
+    /// Takes a free slot, or else evicts and returns the delay before the next attempt.
     fn try_take(self: &Arc<Self>, source: Option<IpAddr>) -> Result<ConnectionSlot, Duration> {
         let (mut state, now) = (self.lock(), Instant::now());
         if state.used_slots < self.capacity {
@@ -151,21 +153,31 @@ impl ConnectionLimiter {
                 "reached the connection limit that the file descriptor limit permits; new connections wait"
             );
         }
-        match state.evictable.first_key_value() {
-            Some((&(deadline, id), holder)) if deadline <= now => {
-                holder.is_evicted.store(true, SeqCst);
-                holder.waker.wake();
-                state.remove_evictable(id);
-                Err(IDLE_GRACE_PERIOD)
-            }
+        // An eviction takes a round trip to another thread. One at a time, a backlog would outlast the peers' timeouts.
+        let has_backlog = self.port != PortKind::Client && state.was_full_within(BUSY_GRACE_PERIOD);
+        state.full_at = Some(now);
+        let Some((&(deadline, _), _)) = state.evictable.first_key_value() else {
+            return Err(BUSY_GRACE_PERIOD);
+        };
+        if deadline > now {
             // A request can end at any time, which shortens the grace period of its connection.
-            Some((&(deadline, _), _)) => Err((deadline - now).min(IDLE_GRACE_PERIOD)),
-            None => Err(BUSY_GRACE_PERIOD),
+            return Err((deadline - now).min(IDLE_GRACE_PERIOD));
         }
+        let expired = state.evictable.range(..=(now, u64::MAX)).map(|(_, holder)| holder.clone());
+        for holder in Vec::from_iter(expired.take(if has_backlog { self.capacity } else { 1 })) {
+            holder.is_evicted.store(true, SeqCst);
+            holder.waker.wake();
+            state.remove_evictable(holder.id);
+        }
+        Err(IDLE_GRACE_PERIOD)
     }
 }
 
 impl LimiterState {
+    fn was_full_within(&self, period: Duration) -> bool {
+        self.full_at.is_some_and(|at| at.elapsed() < period)
+    }
+
     fn add_evictable(&mut self, holder: &Arc<SlotHolder>, deadline: Instant) {
         self.deadlines.insert(holder.id, deadline);
         self.evictable.insert((deadline, holder.id), holder.clone());
@@ -186,8 +198,9 @@ impl SlotHolder {
         let (state, capacity) = (self.limiter.lock(), self.limiter.capacity);
         let busy = state.evictable.range((Instant::now() + IDLE_GRACE_PERIOD, 0)..);
         let mut from_same_host = busy.filter(|(_, other)| other.source == self.source);
-        let is_over_host_share =
-            state.used_slots >= capacity && from_same_host.nth((capacity / 2).saturating_sub(1)).is_some();
+        // During a flood, evictions free slots for moments.
+        let is_full = state.used_slots >= capacity || state.was_full_within(BUSY_GRACE_PERIOD);
+        let is_over_host_share = is_full && from_same_host.nth((capacity / 2).saturating_sub(1)).is_some();
         if is_over_host_share { IDLE_GRACE_PERIOD } else { BUSY_GRACE_PERIOD }
     }
 

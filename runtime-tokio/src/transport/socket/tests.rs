@@ -9,12 +9,11 @@ use crate::peer::{
     Dialer,
     client::{Connection, ConnectionPools},
 };
-use futures_util::FutureExt as _;
 use socket2::{Domain, SockRef, Socket, Type};
 use std::{fs, os::fd::AsFd, time::Duration};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
-    time::{sleep, timeout},
+    time::timeout,
 };
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -294,8 +293,9 @@ async fn peer_calls_share_a_bounded_pool_that_raft_links_bypass() {
     };
     futures_util::future::join_all((0..1000).map(|_| call())).await;
     let _accepted = [listener.accept().await, listener.accept().await];
-    sleep(Duration::from_millis(10)).await;
-    assert!(listener.accept().now_or_never().is_none(), "a third connection");
+    // The backlog is in order, so a third connection of the pool would come before this one.
+    connect(address).await.write_u8(b'!').await.unwrap();
+    assert_eq!(timeout(TEST_TIMEOUT, listener.accept().await.read_u8()).await.unwrap().unwrap(), b'!');
 
     let busy =
         [Connection::open(&url, &dialer).await.unwrap(), Connection::open(&url, &dialer).await.unwrap()];
