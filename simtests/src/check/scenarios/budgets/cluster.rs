@@ -24,6 +24,8 @@ struct WithinLimits {
     /// For each member, whether it booted on a full disk and has not purged it yet. Unlike a real file system, the
     /// simulated disk brings removed files back after a power loss even if their space was reused.
     is_overdrawn: Vec<bool>,
+    /// For each member, its applied index when an incoming snapshot last found no room.
+    refused_snapshot_at: Vec<Option<u64>>,
 }
 
 impl Observer for WithinLimits {
@@ -48,13 +50,18 @@ impl Observer for WithinLimits {
         let is_excused = self.is_overdrawn[member];
         self.is_overdrawn[member] = is_excused && is_full(world, member);
         let space = &mut world.disk_mut(member).space;
-        // An incoming snapshot does not announce its size, and can arrive before a purge. The leader sends it again.
-        let overflowed = space.overflowed.take().filter(|name| !name.contains("tmp.received."));
-        if let Some(name) = overflowed.filter(|_| space.foreign == 0 && !is_excused) {
-            world.report_violation(
-                CHECKER,
-                format!("member {member} has filled its disk, and cannot write {name}"),
-            );
+        if let Some(name) = space.overflowed.take().filter(|_| space.foreign == 0 && !is_excused) {
+            // A snapshot does not announce its size, and can arrive before a purge. The resend must fit.
+            let applied =
+                self.nodes.running(world, member).map_or(0, |node| node.latest().raft_status.applied);
+            if name.contains("tmp.received.")
+                && self.refused_snapshot_at[member].replace(applied) < Some(applied)
+            {
+                world.count("budgets: a snapshot that must be sent again");
+            } else {
+                let text = format!("member {member} has filled its disk, and cannot write {name}");
+                world.report_violation(CHECKER, text);
+            }
         }
         let counted = self
             .nodes
@@ -73,6 +80,7 @@ impl Cluster {
                 nodes: stage.nodes.clone(),
                 draw,
                 is_overdrawn: vec![false; draw.members],
+                refused_snapshot_at: vec![None; draw.members],
             });
             (0..draw.members).for_each(|slot| world.disk_mut(slot).space.size = Some(draw.disk));
         });
