@@ -76,13 +76,17 @@ async fn calls_are_audited_traced_and_timed() {
         ..Default::default()
     });
     request.metadata_mut().insert("traceparent", format!("00-{trace}-{span}-01").parse().unwrap());
+    let mut grant = tonic::Request::new(detcd_proto::etcdserverpb::LeaseGrantRequest { ttl: 60, id: 0 });
+    *grant.metadata_mut() = request.metadata().clone();
     member.kv().range(request).await.unwrap();
+    let mut leases = detcd_runtime_tokio::api::grpc::clients::LeaseClient::new(member.channel());
+    let lease = leases.lease_grant(grant).await.unwrap().into_inner().id;
 
     member.terminate();
     let lines = std::fs::read_to_string(&audit).unwrap();
     assert!(!lines.contains("secret") && !lines.contains("c2VjcmV0"), "{lines}");
     let lines: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    let [put, v2, range] = &lines[..] else { panic!("{lines:?}") };
+    let [put, v2, range, _grant] = &lines[..] else { panic!("{lines:?}") };
     assert_eq!([&v2["method"], &v2["key"], &v2["result"]], ["PUT /v2/keys", "/b", "201"]);
     assert_eq!(
         (&put["method"], &put["key"], &put["result"], &put["revision"], &put["client"]),
@@ -91,7 +95,10 @@ async fn calls_are_audited_traced_and_timed() {
     assert!(range["client"].as_str().unwrap().starts_with("127.0.0.1:") && range["duration_ms"].is_f64());
 
     // The member has sent its last spans before it ended.
-    let export = exports.try_recv().unwrap();
+    let export = Vec::from_iter(std::iter::from_fn(|| exports.try_recv().ok()).flatten());
+    let mut id = Vec::new();
+    prost::encoding::encode_varint(lease.cast_unsigned(), &mut id);
+    assert!(contains(&export, &id), "the span of a grant has the ID that the member chose");
     let parts = ["shop", "here", "etcdserverpb.KV/Range", "range_begin", "read", "encoded"];
     for part in parts {
         assert!(contains(&export, part.as_bytes()), "{part}");

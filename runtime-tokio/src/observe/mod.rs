@@ -37,8 +37,8 @@ use std::{
 
 /// How long the audit log and the tracer each get to drain their queue at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
-/// A response's `ResponseHeader` lies within this many leading bytes.
-const RESPONSE_PREFIX_BYTES: usize = 64;
+/// A response's `ResponseHeader`, and a whole `LeaseGrantResponse`, lie within this many leading bytes.
+const RESPONSE_PREFIX_BYTES: usize = 128;
 
 #[derive(Default)]
 pub struct Observers {
@@ -163,6 +163,7 @@ impl ObservedCall {
             wall.saturating_sub(u64::try_from(age_nanos).unwrap_or(u64::MAX))
         };
         let request = self.request().unwrap_or_default();
+        let response = self.response_prefix.get().map(|frame| message_start(frame)).unwrap_or_default();
         if let Some(audit) = &self.observers.audit {
             let user = self.user();
             audit.write(&audit::AuditLine {
@@ -171,7 +172,7 @@ impl ObservedCall {
                 user: user.as_deref(),
                 bytes_in: Some(self.received_bytes.load(Ordering::Relaxed)),
                 bytes_out: Some(outcome.sent_bytes),
-                revision: self.response_prefix.get().and_then(|reply| revision(reply)),
+                revision: revision(&response),
                 result: Some(outcome.code),
                 duration_ms: Some(now.saturating_duration_since(outcome.started_at).as_micros() as f64 / 1e3),
                 ..audit::AuditLine::from_request(outcome.method, &request)
@@ -184,6 +185,7 @@ impl ObservedCall {
                 handler_finished: self.handler_finished.get().copied(),
                 server: self.server.map(|ServerAddress(address)| address),
                 request,
+                response: &response,
             };
             tracer.end(context, &call, wall);
         }
@@ -211,9 +213,20 @@ impl ObservedCall {
     }
 }
 
-/// The revision in the header of a response, which is its first field. `None` for a compressed response.
-fn revision(reply: &[u8]) -> Option<i64> {
-    let message = reply.strip_prefix(&[0])?.get(FRAME_HEADER_BYTES - 1..)?;
+/// The decompressed start of the message in a truncated gRPC frame.
+fn message_start(frame: &[u8]) -> Vec<u8> {
+    let message = frame.get(FRAME_HEADER_BYTES..).unwrap_or_default();
+    if frame.first() == Some(&0) {
+        return message.to_vec();
+    }
+    let mut start = Vec::new();
+    // A truncated stream fails after the bytes that it has.
+    flate2::read::GzDecoder::new(message).take(RESPONSE_PREFIX_BYTES as u64).read_to_end(&mut start).ok();
+    start
+}
+
+/// The revision in the header of a response, which is its first field.
+fn revision(message: &[u8]) -> Option<i64> {
     let header = ResponseHeader::decode(first_field(message)?).ok()?;
     Some(header.revision).filter(|revision| *revision > 0)
 }

@@ -5,13 +5,14 @@ use detcd_core::command::check;
 use detcd_proto::{
     Message as _,
     etcdserverpb::{
-        CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
-        RangeRequest, RequestOp, TxnRequest, request_op::Request,
+        CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest,
+        PutRequest, RangeRequest, RequestOp, TxnRequest, request_op::Request,
     },
 };
 
 /// The name and attributes of a call's operation span, or `None` if it has no such span. `path` is `service/method`.
-pub fn span_for_request(path: &str, request: Bytes) -> Option<(&'static str, Vec<KeyValue>)> {
+/// `response` is the start of the response message, or empty.
+pub fn span_for_call(path: &str, request: Bytes, response: &[u8]) -> Option<(&'static str, Vec<KeyValue>)> {
     Some(match path {
         "etcdserverpb.KV/Range" => {
             let request = RangeRequest::decode(request).ok()?;
@@ -36,12 +37,10 @@ pub fn span_for_request(path: &str, request: Bytes) -> Option<(&'static str, Vec
         }
         "etcdserverpb.Lease/LeaseGrant" => {
             let request = LeaseGrantRequest::decode(request).ok()?;
-            let mut attributes = vec![attribute("ttl", request.ttl)];
+            let granted = LeaseGrantResponse::decode(response).unwrap_or_default();
             // An ID of 0 means that the server chooses the lease ID.
-            if request.id != 0 {
-                attributes.push(attribute("id", request.id));
-            }
-            ("lease_grant", attributes)
+            let id = if request.id == 0 { granted.id } else { request.id };
+            ("lease_grant", vec![attribute("id", id), attribute("ttl", request.ttl)])
         }
         "etcdserverpb.Lease/LeaseRevoke" => {
             ("lease_revoke", vec![attribute("id", LeaseRevokeRequest::decode(request).ok()?.id)])

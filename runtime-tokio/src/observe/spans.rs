@@ -58,6 +58,8 @@ pub struct CompletedCall<'a> {
     pub server: Option<SocketAddr>,
     /// The encoded request; empty for client-streaming calls.
     pub request: Bytes,
+    /// The start of the first response message; empty if there is none.
+    pub response: &'a [u8],
 }
 
 impl Tracer {
@@ -127,7 +129,7 @@ impl Tracer {
         let server_span =
             add(&context.parent, &path, SpanKind::Server, started_at, call.ended_at, attributes);
         if let Some((handler_finished, steps)) = call.handler_finished {
-            let operation_span = match operation::span_for_request(&path, call.request.clone()) {
+            let operation_span = match operation::span_for_call(&path, call.request.clone(), call.response) {
                 Some((name, attributes)) => {
                     add(&server_span, name, SpanKind::Internal, started_at, handler_finished, attributes)
                 }
