@@ -39,6 +39,8 @@ limits! {
     requests_waiting: 1 << 16, at least 4;
     /// The maximum number of committed but unapplied entries. Beyond it, requests are rejected, as in etcd.
     apply_gap: 5000, at least 1;
+    /// The multiple of `apply_gap` beyond which lease revocations are rejected. The gate `PriorityRequest` makes it 2.
+    revocation_gaps: 1, at least 1;
     /// The maximum number of pending membership changes. Beyond it, the oldest is evicted.
     member_changes_waiting: 256, at least 1;
 

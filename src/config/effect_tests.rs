@@ -111,3 +111,40 @@ fn every_flag_without_effect_is_accepted_and_named() {
     let read = Values::parse(FLAGS, &args.map(str::to_owned)).unwrap();
     assert_eq!(without_effect(&read).count(), args.len());
 }
+
+#[test]
+fn gates_switch_lease_checkpoints_and_the_priority_of_revocations() {
+    let effects = |gates: &str| {
+        let config = settings(&[&format!("--feature-gates={gates}")]).core_config(None).unwrap();
+        (config.lease_checkpoint_interval, config.limits.revocation_gaps)
+    };
+    assert_eq!(effects(""), (Span::secs(300), 1));
+    assert_eq!(effects("LeaseCheckpoint=false,PriorityRequest=true"), (Span(u64::MAX), 2));
+    assert_eq!(effects("AllAlpha=false"), (Span(u64::MAX), 1));
+}
+
+#[test]
+fn repeated_flags_merge_as_in_etcd() {
+    let twice = |flag: &str, values: [&str; 2]| {
+        let [earlier, later] = values.map(|value| format!("--{flag}={value}"));
+        Settings::from_args(&[&earlier, &later]).unwrap()
+    };
+    for (values, expected) in [
+        (["InitialCorruptCheck=0", "CompactHashCheck=0"], [false, false]),
+        (["InitialCorruptCheck=0", "InitialCorruptCheck=1"], [true, true]),
+        (["InitialCorruptCheck=0", ""], [false, true]),
+        (["AllAlpha=0", "CompactHashCheck=1"], [false, true]),
+        (["AllAlpha=0", "AllAlpha=1"], [false, false]),
+    ] {
+        let gates = twice("feature-gates", values).gates;
+        assert_eq!(["InitialCorruptCheck", "CompactHashCheck"].map(|name| gates.is_on(name)), expected);
+    }
+    let both = "http://127.0.0.1:1,http://127.0.0.1:2";
+    for (later, expected) in
+        [("", both), ("http://127.0.0.1:2", both), ("http://127.0.0.1:3", "http://127.0.0.1:3")]
+    {
+        assert_eq!(twice("listen-peer-urls", [both, later]).listen_peer_urls.join(","), expected);
+        assert_eq!(twice("listen-metrics-urls", [both, later]).listen_metrics_urls.join(","), expected);
+    }
+    assert_eq!(twice("host-whitelist", ["a,b", "a"]).access.hosts, ["a"]);
+}

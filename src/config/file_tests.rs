@@ -58,7 +58,7 @@ client-transport-security:
     assert_eq!(settings.transport.client_ping_interval_min.as_secs(), 600);
     assert_eq!(settings.corrupt_check_interval.as_secs(), 600);
     assert_eq!(settings.access.origins, ["http://a:1", "http://b:1"]);
-    assert!(!settings.gates.compact_hash_check);
+    assert!(!settings.gates.is_on("CompactHashCheck"));
     assert_eq!(settings.advertise_client_urls, ["http://localhost:2379"], "as in etcd with a file");
     let (client, peer) = (&settings.tls.client, &settings.tls.peer);
     assert_eq!((client.key_file.as_str(), peer.key_file.as_str()), ("other.pem", "k.pem"));

@@ -128,6 +128,10 @@ impl Values {
                     _ => format!("invalid value {value:?} for flag -{name}: {why}"),
                 })
             })?;
+            let value = match values.given.remove(flag.name) {
+                Some(earlier) => repeated(flag.kind, earlier, value),
+                None => value,
+            };
             values.given.insert(flag.name, value);
         }
         values.rest.extend(args.cloned());
@@ -240,6 +244,17 @@ pub struct Environment {
 pub enum EnvironmentError {
     Shadowed(Shadowed),
     Value(String),
+}
+
+/// The value of a flag that is given twice, as in etcd. Both values are valid.
+fn repeated(kind: Kind, earlier: String, later: String) -> String {
+    let is_among_earlier = || crate::urls::parse(&earlier).is_ok_and(|urls| urls.contains(&later));
+    match kind {
+        Kind::Gates => Gates::parse(&earlier).expect("the value was validated").followed_by(&later),
+        Kind::SomeOf(_) => format!("{earlier},{later}"),
+        Kind::Urls | Kind::UrlsOr(_) if later.is_empty() || is_among_earlier() => earlier,
+        _ => later,
+    }
 }
 
 fn span(text: &str) -> Result<Duration, String> {

@@ -1,74 +1,75 @@
-//! `--feature-gates`.
+//! `--feature-gates`. The member and `etcd_server_feature_enabled` read the same values.
 use std::collections::BTreeMap;
 
-/// The gates with an effect in detcd.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gates {
-    pub initial_corrupt_check: bool,
-    pub compact_hash_check: bool,
-    pub learner_reads: bool,
-    pub sets_member_local_addr: bool,
-}
+const ALPHA: &str = "ALPHA";
+const BETA: &str = "BETA";
 
-/// etcd's gates. Gates with a value are fixed to it in detcd; none of them changes a response to a client.
-const GATES: [(&str, Option<bool>); 9] = [
-    ("CompactHashCheck", None),
-    ("FastLeaseKeepAlive", Some(true)),
-    ("InitialCorruptCheck", None),
-    ("LeaseCheckpoint", Some(true)),
-    ("LeaseCheckpointPersist", Some(true)),
-    ("PriorityRequest", Some(false)),
-    ("SetMemberLocalAddr", None),
-    ("StopGRPCServiceOnDefrag", Some(false)),
-    ("TxnModeWriteWithSharedBuffer", Some(true)),
+/// etcd's gates: name, stage, and detcd's default. docs/reference/differences.md has their effects.
+const GATES: [(&str, &str, bool); 11] = [
+    ("AllAlpha", ALPHA, false),
+    ("AllBeta", BETA, false),
+    ("CompactHashCheck", ALPHA, true),
+    ("FastLeaseKeepAlive", BETA, true),
+    ("InitialCorruptCheck", ALPHA, true),
+    ("LeaseCheckpoint", ALPHA, true),
+    ("LeaseCheckpointPersist", ALPHA, true),
+    ("PriorityRequest", ALPHA, false),
+    ("SetMemberLocalAddr", ALPHA, false),
+    ("StopGRPCServiceOnDefrag", ALPHA, false),
+    ("TxnModeWriteWithSharedBuffer", BETA, true),
 ];
 
-/// A gate that etcd lacks. Only its own name sets it: `AllAlpha` in an existing unit file must not change what learners do.
-const LEARNER_READS: &str = "LearnerReads";
+/// A gate that etcd lacks. The metric has it only if it is set.
+const LEARNER_READS: (&str, &str, bool) = ("LearnerReads", ALPHA, false);
 
-/// Gates that set all others of their stage, unless these are set by name. Both corruption checks are alpha.
-const ALL: [&str; 2] = ["AllAlpha", "AllBeta"];
+/// `AllAlpha` in an existing unit file must change neither the source address nor what learners do.
+const ONLY_BY_NAME: [&str; 2] = ["SetMemberLocalAddr", LEARNER_READS.0];
 
-impl Gates {
-    /// Parses `name=bool,…`.
-    pub fn parse(text: &str) -> Result<Gates, String> {
-        let given = read(text)?;
-        let is_on = |name: &str| *given.get(name).or(given.get("AllAlpha")).unwrap_or(&true);
-        Ok(Gates {
-            initial_corrupt_check: is_on("InitialCorruptCheck"),
-            compact_hash_check: is_on("CompactHashCheck"),
-            learner_reads: given.get(LEARNER_READS) == Some(&true),
-            // `AllAlpha` in an existing unit file must not change the source address.
-            sets_member_local_addr: given.get("SetMemberLocalAddr") == Some(&true),
-        })
-    }
+/// The gates that are set, by name or by their stage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gates(BTreeMap<&'static str, bool>);
 
-    /// Returns the gates set against their fixed value, with that value.
-    pub fn without_effect(text: &str) -> Vec<(&'static str, bool)> {
-        let given = read(text).unwrap_or_default();
-        let differs = |&(name, fixed): &(&'static str, Option<bool>)| {
-            let fixed = fixed?;
-            given.get(name).is_some_and(|is_on| *is_on != fixed).then_some((name, fixed))
-        };
-        GATES.iter().filter_map(differs).collect()
-    }
+fn known() -> impl Iterator<Item = (&'static str, &'static str, bool)> {
+    GATES.into_iter().chain([LEARNER_READS])
 }
 
-/// Parses the pairs. The last value of a repeated name counts.
-fn read(text: &str) -> Result<BTreeMap<&str, bool>, String> {
-    let mut given = BTreeMap::new();
-    for word in text.split(',').filter(|word| !word.trim().is_empty()) {
-        let (name, value) =
-            word.split_once('=').ok_or_else(|| format!("missing bool value for {}", word.trim()))?;
-        let (name, value) = (name.trim(), value.trim());
-        let is_on = crate::go::parse_bool(value)
-            .map_err(|why| format!("invalid value of {name}={value}, err: {why}"))?;
-        if GATES.iter().all(|(known, _)| *known != name) && !ALL.contains(&name) && name != LEARNER_READS {
-            return Err(format!("unrecognized feature gate: {name}"));
+impl Gates {
+    /// Parses `name=bool,…`. The last value of a repeated name counts.
+    pub fn parse(text: &str) -> Result<Gates, String> {
+        let mut given = BTreeMap::new();
+        for word in text.split(',').filter(|word| !word.trim().is_empty()) {
+            let (name, value) =
+                word.split_once('=').ok_or_else(|| format!("missing bool value for {}", word.trim()))?;
+            let (name, value) = (name.trim(), value.trim());
+            let is_on = crate::go::parse_bool(value)
+                .map_err(|why| format!("invalid value of {name}={value}, err: {why}"))?;
+            let gate = known().find(|gate| gate.0 == name);
+            given.insert(gate.ok_or_else(|| format!("unrecognized feature gate: {name}"))?.0, is_on);
         }
-        given.insert(name, is_on);
+        for (name, stage, _) in known().filter(|gate| !ONLY_BY_NAME.contains(&gate.0)) {
+            if let Some(&is_on) = given.get(if stage == ALPHA { "AllAlpha" } else { "AllBeta" }) {
+                given.entry(name).or_insert(is_on);
+            }
+        }
+        Ok(Gates(given))
     }
-    Ok(given)
+
+    /// One flag value with the effect of these gates and a later flag.
+    pub fn followed_by(&self, later: &str) -> String {
+        String::from_iter(self.0.iter().map(|(name, is_on)| format!("{name}={is_on},"))) + later
+    }
+
+    pub fn is_on(&self, name: &str) -> bool {
+        let (.., default) = known().find(|gate| gate.0 == name).expect("the gate is in the table");
+        let has_checkpoints = || name != "LeaseCheckpointPersist" || self.is_on("LeaseCheckpoint");
+        self.0.get(name).copied().unwrap_or_else(|| default && has_checkpoints())
+    }
+
+    /// Name, stage and state of each gate, for the metric.
+    pub fn states(&self) -> Vec<(&'static str, &'static str, bool)> {
+        let shown = known().filter(|gate| *gate != LEARNER_READS || self.0.contains_key(gate.0));
+        shown.map(|(name, stage, _)| (name, stage, self.is_on(name))).collect()
+    }
 }
 
 #[cfg(test)]
@@ -77,7 +78,7 @@ mod tests {
 
     fn parsed(text: &str) -> (bool, bool) {
         let gates = Gates::parse(text).unwrap();
-        (gates.initial_corrupt_check, gates.compact_hash_check)
+        (gates.is_on("InitialCorruptCheck"), gates.is_on("CompactHashCheck"))
     }
 
     #[test]
@@ -95,22 +96,20 @@ mod tests {
     fn learners_serve_reads_only_if_that_is_asked_for_by_name() {
         let texts =
             ["", "AllAlpha=true,AllBeta=true", "LearnerReads=false", "LearnerReads=true,AllAlpha=false"];
-        assert_eq!(texts.map(|text| Gates::parse(text).unwrap().learner_reads), [false, false, false, true]);
+        assert_eq!(
+            texts.map(|text| Gates::parse(text).unwrap().is_on("LearnerReads")),
+            [false, false, false, true]
+        );
     }
 
     #[test]
-    fn every_gate_of_etcd_can_be_set_either_way() {
-        for (name, _) in GATES {
-            for value in ["true", "false"] {
-                let text = format!("{name}={value}");
-                assert!(Gates::parse(&text).is_ok(), "{text}");
+    fn every_gate_is_reported_as_it_is_set() {
+        for (name, stage, _) in known() {
+            for value in [true, false] {
+                let states = Gates::parse(&format!("{name}={value}")).unwrap().states();
+                assert!(states.contains(&(name, stage, value)), "{name}={value}");
             }
         }
-        assert_eq!(
-            Gates::without_effect("FastLeaseKeepAlive=false,LeaseCheckpoint=true,CompactHashCheck=0"),
-            [("FastLeaseKeepAlive", true)]
-        );
-        assert_eq!(Gates::without_effect("AllAlpha=true,AllBeta=false"), []);
     }
 
     #[test]

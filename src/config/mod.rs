@@ -333,14 +333,14 @@ impl Settings {
             snapshot_catchup_entries: given(self.snapshot_catchup_entries)
                 .unwrap_or(usual.snapshot_catchup_entries),
             promote_learners: self.promote_learners,
-            learner_reads: self.gates.learner_reads,
+            learner_reads: self.gates.is_on("LearnerReads"),
             force_new_cluster: self.force_new_cluster,
             watch_progress_interval: span(self.watch_progress_interval)
                 .unwrap_or(usual.watch_progress_interval),
-            initial_corrupt_check: self.gates.initial_corrupt_check,
+            initial_corrupt_check: self.gates.is_on("InitialCorruptCheck"),
             corrupt_check_interval: span(self.corrupt_check_interval),
             compact_hash_check_interval: span(self.compact_hash_check_interval)
-                .filter(|_| self.gates.compact_hash_check),
+                .filter(|_| self.gates.is_on("CompactHashCheck")),
             downgrade_check_interval: self
                 .downgrade_check_interval
                 .map_or(usual.downgrade_check_interval, span),
@@ -350,6 +350,15 @@ impl Settings {
                 .filter(|given| *given > 0)
                 .unwrap_or(usual.compaction_batch),
             compaction_pause: span(self.compaction_sleep).unwrap_or(Span::ZERO),
+            lease_checkpoint_interval: match self.gates.is_on("LeaseCheckpoint") {
+                true => usual.lease_checkpoint_interval,
+                // No lease outlasts this interval.
+                false => Span(u64::MAX),
+            },
+            limits: detcd_core::Limits {
+                revocation_gaps: if self.gates.is_on("PriorityRequest") { 2 } else { 1 },
+                ..usual.limits
+            },
             bugs: seeded()?,
             ..usual
         })

@@ -54,7 +54,7 @@ impl Host for Machine {
 
 /// With the feature gate `SetMemberLocalAddr`, the first advertised peer address that other machines can reach.
 pub fn source_address(settings: &Settings) -> Option<IpAddr> {
-    if !settings.gates.sets_member_local_addr {
+    if !settings.gates.is_on("SetMemberLocalAddr") {
         return None;
     }
     let hosts = settings.advertise_peer_urls.iter().filter_map(|url| urls::split(urls::authority(url)));

@@ -7,7 +7,7 @@ pub mod pods;
 pub mod run;
 
 use crate::{
-    config::{self, Environment, EnvironmentError, FLAGS, Gates, Settings, UsageError, Values, file::File},
+    config::{self, Environment, EnvironmentError, FLAGS, Settings, UsageError, Values, file::File},
     logging,
     process::{Signals, end_by, memory, notify::Notifier, raise_open_files_limit},
     proxy,
@@ -93,8 +93,8 @@ pub fn main(args: &[String]) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    for (gate, fixed) in Gates::without_effect(values.text("feature-gates")) {
-        tracing::warn!("feature-gate" = gate, always = fixed, "this feature gate has a fixed value");
+    if settings.gates.is_on("LeaseCheckpointPersist") && !settings.gates.is_on("LeaseCheckpoint") {
+        tracing::warn!("LeaseCheckpointPersist has no effect while the feature gate LeaseCheckpoint is off");
     }
     for flag in config::without_effect(values) {
         match config::deprecation(flag.name) {

@@ -206,7 +206,8 @@ pub async fn start(
     if let Some(observers) = &observers {
         services = services.with_observers(observers.clone());
     }
-    let metrics = Metrics::new(&services, net.clone(), reloads.clone()).map_err(|error| error.to_string())?;
+    let metrics = Metrics::new(&services, net.clone(), reloads.clone(), settings.gates.states())
+        .map_err(|error| error.to_string())?;
     let metrics = Arc::new(metrics);
     let v2 = settings.enable_v2.then(|| v2::Api::start(node.clone(), net.clone(), reactors.first()));
     let handler = |kind| {
@@ -341,6 +342,7 @@ async fn open(folder: &Path, notifier: &Notifier) -> Result<DataDir, String> {
     let disk = match soon {
         Ok(disk) => disk,
         Err(_) => {
+            tracing::info!(path = %folder.display(), "waiting for another process to release the data directory");
             notifier.status("Waiting for another process to release the data directory").await;
             opened.await
         }

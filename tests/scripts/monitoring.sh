@@ -12,7 +12,7 @@ source "$(dirname "$0")/common.sh"
 (($# == 2)) || usage
 skip() {
   [[ -z ${DETCD_REQUIRE_TOOLS+set} ]] || die "$1"
-  echo "skipped: $1" >&2
+  echo "skipped: $1" | tee -a "${DETCD_SKIP_LOG:-/dev/null}" >&2
   exit 0
 }
 tests=$(dirname "$this")/../monitoring

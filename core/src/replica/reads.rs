@@ -78,7 +78,7 @@ impl Reads {
     }
 
     pub fn start_round(&mut self, ctx: u64, now: Moment) {
-        debug_assert!(self.should_start_round(), "one round at a time");
+        assert!(self.should_start_round(), "one round at a time");
         let readers = core::mem::take(&mut self.queued);
         self.round = Some(ReadIndexRound { contexts: alloc::vec![ctx], requested_at: now, readers });
     }

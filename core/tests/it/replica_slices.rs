@@ -1,6 +1,6 @@
 //! A large entry is applied over several turns, becomes visible atomically, and blocks neither Raft nor lease renewals.
 use crate::one_member::ReplicaHarness;
-use detcd_core::{Input, Reply, SeededBugs, Span, Ticket};
+use detcd_core::{ClientError, Input, Limits, Reply, SeededBugs, Span, Ticket};
 use detcd_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
     TxnRequest, compare::TargetUnion,
@@ -13,8 +13,12 @@ const LEASE_WITH_KEYS: i64 = 1;
 const EMPTY_LEASE: i64 = 2;
 
 fn member_with_leased_keys() -> ReplicaHarness {
+    member_with_limits(Limits::default())
+}
+
+fn member_with_limits(limits: Limits) -> ReplicaHarness {
     let mut node = ReplicaHarness::boot_with_config(1, SeededBugs::NONE, |config| {
-        config.limits.apply_slice_records = RECORDS_PER_TURN
+        config.limits = Limits { apply_slice_records: RECORDS_PER_TURN, ..limits }
     });
     for id in [LEASE_WITH_KEYS, EMPTY_LEASE] {
         let lease_grant = Some(LeaseGrantRequest { id, ttl: 5 });
@@ -153,5 +157,19 @@ fn a_renewal_waits_for_a_committed_revocation_of_its_lease() {
             node.turn(Vec::new());
         }
         assert!(matches!(node.replies.last(), Some(Reply::KeepAlive(response)) if response.ttl == 0));
+    }
+}
+
+#[test]
+fn only_a_revocation_with_priority_passes_the_apply_gap() {
+    for (revocation_gaps, request, errors) in [
+        (1, revoke(EMPTY_LEASE), &[ClientError::TooManyRequests][..]),
+        (2, put("c", 0), &[ClientError::TooManyRequests]),
+        (2, revoke(EMPTY_LEASE), &[]),
+    ] {
+        let mut node = member_with_limits(Limits { apply_gap: 2, revocation_gaps, ..Limits::default() });
+        node.start_applying([delete_all(), put("a", 0), put("b", 0)]);
+        node.start_applying([request]);
+        assert_eq!(node.errors, errors);
     }
 }

@@ -2,7 +2,7 @@
 use super::family::{Labels, MetricFamilies};
 use crate::{Tokio, peer::Net};
 use detcd_core::{
-    Config, MemberId, StateUpdate, quota,
+    MemberId, StateUpdate, quota,
     state::counters::{LEASE_TTL_BUCKETS, OPERATIONS},
     version,
 };
@@ -13,21 +13,17 @@ use detcd_driver::{
 use detcd_proto::etcdserverpb::AlarmType;
 use std::collections::BTreeMap;
 
-/// etcd's feature gates: name, stage and state.
-fn feature_gates(config: &Config) -> [(&'static str, &'static str, bool); 11] {
-    [
-        ("AllAlpha", "ALPHA", false),
-        ("AllBeta", "BETA", false),
-        ("CompactHashCheck", "ALPHA", config.compact_hash_check_interval.is_some()),
-        ("FastLeaseKeepAlive", "BETA", true),
-        ("InitialCorruptCheck", "ALPHA", config.initial_corrupt_check),
-        ("LeaseCheckpoint", "ALPHA", true),
-        ("LeaseCheckpointPersist", "ALPHA", true),
-        ("PriorityRequest", "ALPHA", false),
-        ("SetMemberLocalAddr", "ALPHA", false),
-        ("StopGRPCServiceOnDefrag", "ALPHA", false),
-        ("TxnModeWriteWithSharedBuffer", "BETA", true),
-    ]
+/// A feature gate's name, stage and state.
+pub type FeatureGate = (&'static str, &'static str, bool);
+
+pub fn add_feature_gates(families: &mut MetricFamilies, gates: &[FeatureGate]) {
+    let gates =
+        Vec::from_iter(gates.iter().map(|&(name, stage, is_on)| ([("name", name), ("stage", stage)], is_on)));
+    families.gauges(
+        "etcd_server_feature_enabled",
+        "1 if the feature is enabled.",
+        gates.iter().map(|(labels, is_on)| (&labels[..], bool_to_f64(*is_on))),
+    );
 }
 
 pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
@@ -150,13 +146,6 @@ fn raft_status(families: &mut MetricFamilies, node: &Node<Tokio>, update: &State
         [(&[("server_go_version", "none (Rust)")][..], 1.0)],
     );
     families.gauges("etcd_server_id", "1 for this member's ID.", [(&[("server_id", &*id)][..], 1.0)]);
-    let gates = feature_gates(node.config())
-        .map(|(name, stage, is_on)| ([("name", name), ("stage", stage)], bool_to_f64(is_on)));
-    families.gauges(
-        "etcd_server_feature_enabled",
-        "1 if the feature is enabled.",
-        gates.iter().map(|(labels, value)| (&labels[..], *value)),
-    );
     let versions = meters.cluster_versions.merge_current(view.cluster_version.as_deref().cloned());
     let versions: Vec<_> = versions
         .iter()

@@ -41,6 +41,7 @@ pub struct Metrics {
     /// The process's start time, in Unix seconds.
     start_time_secs: f64,
     certificates: Vec<Arc<dyn Reload>>,
+    gates: Vec<member::FeatureGate>,
 }
 
 impl Metrics {
@@ -49,6 +50,7 @@ impl Metrics {
         services: &Services,
         net: Net,
         certificates: Vec<Arc<dyn Reload>>,
+        gates: Vec<member::FeatureGate>,
     ) -> Result<Metrics, prometheus::Error> {
         let registry = Registry::new();
         services.call_metrics().register(&registry)?;
@@ -90,6 +92,7 @@ impl Metrics {
             health_check_result,
             start_time_secs,
             certificates,
+            gates,
         })
     }
 
@@ -124,6 +127,7 @@ impl Metrics {
     fn families(&self) -> Vec<MetricFamily> {
         let mut families = MetricFamilies::default();
         member::add(&mut families, &self.node);
+        member::add_feature_gates(&mut families, &self.gates);
         member::add_peer_metrics(&mut families, &self.node, &self.net);
         snapshots::add(&mut families, self.node.meters());
         archive::add(&mut families, &self.node);

@@ -100,6 +100,8 @@ pub const OF_VERSION_14: &[Drawn] = &[
     ("write_window_us", 50, 100),
 ];
 
+pub const OF_VERSION_15: &[Drawn] = &[("revocation_gaps", 2, 2)];
+
 pub fn draw_basic(plan: &mut Plan) {
     draw_in_order(plan, PACING, &[0, 1, 3]);
 }

@@ -128,6 +128,7 @@ const STEPS: &[Step] = &[
     step(13, Every, |plan, _| size::thin_checkpoints(plan)),
     step(14, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_14)),
     step(14, Every, |plan, _| plan.accounts_calls = true),
+    step(15, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_15)),
 ];
 
 /// The plan of a seed in this version of a profile.

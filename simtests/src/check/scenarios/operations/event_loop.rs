@@ -62,7 +62,7 @@ async fn start_and_stop(rig: &Rig, rng: &mut Rng) -> Check {
     writer.save(&entries, Some(&HardState { term: 2, vote: 0, commit: entries.len() as u64 }));
     let wal = writer.take_write().map(|(name, bytes)| (format!("{FOLDER}/{name}"), bytes.to_vec()));
     rig.enter(|world| world.replace_files(0, wal.into_iter().collect()));
-    let started = detcd_driver::start(rig.bare_runtime().await, config).await;
+    let started = detcd_runtime_sim::Nodes::start_unlisted(rig.bare_runtime().await, config).await;
     ensure_eq(format_args!("a start with flaw {flaw} succeeds"), started.is_ok(), entries.is_empty())?;
     if let Ok(node) = started { stop(rig, &node).await } else { Ok(()) }
 }
