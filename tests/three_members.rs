@@ -73,10 +73,15 @@ async fn acknowledged_writes_survive_the_loss_of_the_leader_and_of_all_members()
     check(&members, &acked).await;
     println!("all members killed: {} acknowledged writes found on all members", acked_all.count());
 
-    // A shutdown is fast for the leader too, and for the last member, which has no transfer target.
-    let begun = Instant::now();
+    // No shutdown waits out the request timeout: neither the leader's, nor that of the last member, which has no
+    // transfer target.
     for member in &mut members {
+        let before = member.log_text().len();
         member.terminate();
+        let log = member.log_text().split_off(before);
+        assert!(
+            log.contains("leadership transfer") && !log.contains("waited out the request timeout"),
+            "{log}"
+        );
     }
-    assert!(begun.elapsed() < Duration::from_secs(7), "it took {:?}", begun.elapsed());
 }

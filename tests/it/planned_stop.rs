@@ -105,6 +105,8 @@ fn stop_under_load(size: usize) {
     let mut errors = BTreeMap::<String, (usize, usize)>::new();
     for stop in 0..stops {
         let at = leader(&members, &runtime);
+        let revision = || runtime.block_on(members[at].status()).unwrap().header.unwrap().revision;
+        let loaded = revision() + 10 * CLIENTS as i64;
         let json: Vec<_> = (0..CLIENTS)
             .map(|client| {
                 let address = members[at].client.clone();
@@ -114,7 +116,10 @@ fn stop_under_load(size: usize) {
         let grpc: Vec<_> = (CLIENTS..2 * CLIENTS)
             .map(|client| runtime.spawn(write_grpc(members[at].kv(), stop, client)))
             .collect();
-        thread::sleep(Duration::from_millis(300));
+        while revision() < loaded {
+            assert!(!grpc.iter().all(|client| client.is_finished()), "the load has ended before the stop");
+            thread::sleep(Duration::from_millis(10));
+        }
         members[at].terminate();
         let json: Vec<_> = json.into_iter().filter_map(|client| client.join().unwrap()).collect();
         let grpc: Vec<_> = grpc.into_iter().filter_map(|client| runtime.block_on(client).unwrap()).collect();

@@ -100,12 +100,8 @@ fn a_signal_ends_a_start_that_blocks() {
     // Reading this key blocks until another process writes it.
     member.flag(&format!("--auth-token=jwt,sign-method=RS256,pub-key={0},priv-key={0}", pipe.display()));
     member.start();
-    while !member.log_text().contains("configuring client listeners")
-        || !folder.path().join("m0.etcd").exists()
-    {
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    std::thread::sleep(Duration::from_millis(100));
+    // Returns when the member has opened the other end.
+    let _writer = std::fs::File::options().write(true).open(&pipe).unwrap();
     member.signal(Signal::INT).unwrap();
     assert_eq!(member.wait_ended().signal(), Some(2));
 }

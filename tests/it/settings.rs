@@ -4,7 +4,6 @@ use std::{
     io::{BufRead as _, BufReader},
     os::unix::process::ExitStatusExt as _,
     process::{Command, Stdio},
-    time::Duration,
 };
 
 /// With a file, flags and variables do not count.
@@ -86,11 +85,12 @@ fn a_second_process_waits_for_the_data_directory() {
     let (mut first, mut second, mut third) = (alone(&folder), alone(&folder), alone(&folder));
     first.start_healthy();
     assert!(first.etcdctl(&["put", "a", "1"]).status.success());
-    second.start();
-    third.start();
-    std::thread::sleep(Duration::from_millis(500));
-    // All processes write to the same log file.
-    assert_eq!(first.log_text().matches("ready to serve client requests").count(), 1);
+    for (waiting, log) in [(&mut second, "second.log"), (&mut third, "third.log")] {
+        waiting.log = folder.path().join(log);
+        waiting.start();
+        waiting.wait_for_line("waiting for another process to release the data directory");
+        assert!(!waiting.log_text().contains("ready to serve client requests"));
+    }
     // A waiting process can be stopped.
     third.terminate();
     first.terminate();

@@ -37,7 +37,7 @@ fn the_client_socket_exists_while_the_member_runs() {
     let mut other = alone(&folder);
     other.flag(&format!("--listen-client-urls=http://{},unix://{}", other.client, clients.display()));
     other.start();
-    std::thread::sleep(std::time::Duration::from_millis(500));
+    other.wait_for_line("waiting for another process to release the data directory");
     other.kill();
     assert_eq!(etcdctl(&clients, &["get", "a"]), "a\nb\n");
 

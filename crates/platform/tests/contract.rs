@@ -100,14 +100,13 @@ macro_rules! suite {
             fn a_child_is_signalled_when_its_parent_is_killed() {
                 let Some(mut parent) = subprocess(":") else {
                     let mut child = Command::new("/bin/sh");
-                    let script = "trap 'echo signalled; exit' TERM; echo ready; for i in $(seq 600); do sleep .1; done";
+                    let script = "trap 'echo signalled; exit' TERM; sleep .5; echo ready; for i in $(seq 600); do sleep .1; done";
                     signal_on_parent_death(child.args(["-c", script]), Signal::TERM);
                     panic!("the child exited before its parent: {:?}", child.status());
                 };
                 let mut parent = parent.stdout(Stdio::piped()).spawn().unwrap();
                 let mut lines = BufReader::new(parent.stdout.take().unwrap()).lines().map(Result::unwrap);
                 assert!(lines.any(|line| line.ends_with("ready")));
-                thread::sleep(Duration::from_millis(500));
                 assert_eq!(parent.try_wait().unwrap(), None);
                 parent.kill().unwrap();
                 parent.wait().unwrap();

@@ -24,6 +24,9 @@ pub async fn shut_down<R: Runtime>(node: &Node<R>, connections: &mut impl Connec
     node.close_watch_streams();
     let has_drained =
         with_timeout(rt, node.config().request_timeout(), connections.wait_until_drained()).await.is_some();
+    if !has_drained {
+        node.warn_of_slow_stop("connections");
+    }
     node.stop().await;
     if !has_drained {
         with_timeout(rt, FINAL_FLUSH_TIMEOUT, connections.wait_until_drained()).await;

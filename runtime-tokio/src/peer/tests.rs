@@ -16,10 +16,7 @@ use detcd_proto::{
 };
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt as _;
-use std::{
-    net::SocketAddr,
-    time::{Duration, Instant},
-};
+use std::{net::SocketAddr, time::Duration};
 use tokio::{net::TcpListener, runtime::Handle, time::timeout};
 
 pub const CLUSTER: ClusterId = ClusterId(0xc1);
@@ -265,11 +262,10 @@ async fn messages_are_posted_without_a_stream_and_dropped_without_a_peer() {
 
     let silent = member(3, listen().await.local_addr().unwrap());
     one.net.set_peers(&[silent], &[]);
-    let started_at = Instant::now();
+    // No other task runs on this thread during the loop, so a send that waited for the peer would never return.
     for _ in 0..10_000 {
         one.net.send(message(MessageType::MsgApp, 1, 3, 1));
     }
-    assert!(started_at.elapsed() < Duration::from_secs(5), "sending never waits");
     while !matches!(next_arrival(&one.net).await, PeerEvent::Lost(MemberId(3))) {}
     one.net.shutdown();
 }
