@@ -2,7 +2,7 @@
 use crate::{
     runtime::Sim,
     slot::Slot,
-    world::{World, WorldHandle},
+    world::{Pending, World, WorldHandle},
 };
 use detcd_core::{Config, Member, MemberId, Span, StateUpdate};
 use detcd_driver::{Connections, Node, Runtime as _, shut_down};
@@ -64,9 +64,19 @@ impl Nodes {
         Nodes(Arc::new(Mutex::new((0..machines).map(|_| None).collect())))
     }
 
+    /// Starts a member that the world does not manage. Boxed, so that the caller's crate need not compile the member.
+    pub fn start_unlisted(sim: Sim, config: Config) -> Pending<Result<Node<Sim>, detcd_driver::Fault>> {
+        Box::pin(detcd_driver::start(sim, config))
+    }
+
     /// Sets how members start. `config` is called at every boot.
     pub fn boot_with(&self, world: &mut World, config: impl Fn(Slot) -> Config + Send + Sync + 'static) {
-        let (nodes, config) = (self.clone(), Arc::new(config));
+        self.boot_with_shared(world, Arc::new(config));
+    }
+
+    /// Not generic, so that the member is compiled here, and not again for each caller.
+    fn boot_with_shared(&self, world: &mut World, config: Arc<dyn Fn(Slot) -> Config + Send + Sync>) {
+        let nodes = self.clone();
         world.set_boot(Arc::new(move |sim| {
             let (nodes, config) = (nodes.clone(), config.clone());
             Box::pin(async move {

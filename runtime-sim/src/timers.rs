@@ -14,7 +14,7 @@ const PLACE_BITS: u32 = 24;
 
 impl Key {
     fn new(at: u64, number: u64, place: usize) -> Key {
-        debug_assert!(place >> PLACE_BITS == 0 && number >> (u64::BITS - PLACE_BITS) == 0);
+        assert!(place >> PLACE_BITS == 0 && number >> (u64::BITS - PLACE_BITS) == 0);
         Key(u128::from(at) << 64 | u128::from(number << PLACE_BITS | place as u64))
     }
 

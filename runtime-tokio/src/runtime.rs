@@ -2,6 +2,7 @@
 use crate::{
     disk::DataDir,
     peer::Net,
+    process::BoxedFuture,
     process::{
         clock::{self, Clock},
         handoff::Handoff,
@@ -128,11 +129,12 @@ impl Runtime for Tokio {
     }
 
     fn spawn(&self, _name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.reactors.next_reactor().spawn(task);
+        // With one type of task, tokio's code for tasks is compiled once.
+        self.0.reactors.next_reactor().spawn(Box::pin(task) as BoxedFuture<()>);
     }
 
     fn spawn_consensus(&self, _name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.0.reactors.consensus().spawn(task);
+        self.0.reactors.consensus().spawn(Box::pin(task) as BoxedFuture<()>);
     }
 
     fn spawn_turns(&self, task: impl Future<Output = ()> + Send + 'static) {

@@ -13,7 +13,10 @@ use crate::{
     },
 };
 use detcd_proto::Message;
-use detcd_runtime_tokio::{api::grpc::front::relay_response, protocol::codec::Codec};
+use detcd_runtime_tokio::{
+    api::grpc::front::relay_response,
+    protocol::codec::{Codec, ErasedCodec, decode_response, erase},
+};
 use http_body_util::{BodyExt as _, Full, Limited};
 use std::{
     error::Error as _,
@@ -209,8 +212,8 @@ impl Upstream {
         Q: Message + Clone + Send + Sync + 'static,
         A: Message + Default + Send + Sync + 'static,
     {
-        let call = |mut client: Grpc<Channel>, request, path| async move {
-            client.unary(request, path, Codec::<Q, A>::default()).await
+        let call = |mut client: Grpc<Channel>, request: Request<Q>, path| async move {
+            decode_response(client.unary(request.map(erase), path, ErasedCodec).await?)
         };
         self.call(path, request, call).await
     }

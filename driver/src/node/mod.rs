@@ -179,7 +179,12 @@ impl<R: Runtime> Node<R> {
         if !refuses_proposed {
             let timeout = rt.sleep_until(rt.now() + self.config().request_timeout());
             // A removed member does not wait for its requests: its peers no longer respond to it.
-            self.inner.removed_from_cluster.run_until_open(pending.drained().run_until_open(timeout)).await;
+            let drained = pending.drained();
+            let waited =
+                self.inner.removed_from_cluster.run_until_open(drained.run_until_open(timeout)).await;
+            if waited.flatten().is_some() {
+                self.warn_of_slow_stop("requests");
+            }
         }
         self.inner.archiver.iter().for_each(|archiver| archiver.close());
         self.transfer_leadership_at_stop().await;
@@ -195,6 +200,11 @@ impl<R: Runtime> Node<R> {
         if let Some((view, position)) = states.pop() {
             backend_file::write_at_shutdown(rt, &self.inner.config, view, position).await;
         }
+    }
+
+    pub(crate) fn warn_of_slow_stop(&self, unfinished: &str) {
+        let line = Line::new("shutdown waited out the request timeout").with_text("unfinished", unfinished);
+        self.inner.rt.log(Level::Warn, line);
     }
 
     async fn transfer_leadership_at_stop(&self) {

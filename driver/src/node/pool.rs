@@ -12,6 +12,7 @@ use crate::{
     sync::latch::Latch,
 };
 use detcd_core::{ClientError, Limits, SeededBug, Span};
+use futures_util::{FutureExt as _, future::BoxFuture};
 use std::{
     future::{Future, poll_fn},
     pin::{Pin, pin},
@@ -85,9 +86,26 @@ impl<R: Runtime> Node<R> {
 
     pub(crate) async fn offload_with<T: Send + 'static>(
         &self,
-        JobOptions { is_brief, is_admitted }: JobOptions,
+        options: JobOptions,
         job: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, ClientError> {
+        let output = Arc::new(Mutex::new(None));
+        let job_output = output.clone();
+        let job = job.map(move |done| {
+            *job_output.lock().expect("nothing panics while it holds this lock") = Some(done)
+        });
+        self.run_job(options, Box::pin(job)).await?;
+        let done = output.lock().expect("nothing panics while it holds this lock").take();
+        // The output is missing only if the runtime dropped the job while shutting down.
+        done.ok_or(ClientError::Timeout)
+    }
+
+    /// Takes a boxed job, so that it is compiled once for all jobs.
+    async fn run_job(
+        &self,
+        JobOptions { is_brief, is_admitted }: JobOptions,
+        job: BoxFuture<'static, ()>,
+    ) -> Result<(), ClientError> {
         let slots = if is_brief { &self.inner.pool.brief_job_slots } else { &self.inner.pool.long_job_slots };
         let waiting_max = if is_admitted { usize::MAX } else { self.config().limits.pool_jobs_waiting };
         if !is_brief {
@@ -98,8 +116,7 @@ impl<R: Runtime> Node<R> {
         let (cancelled, job_ended) = (Latch::default(), Latch::default());
         let outlives_caller = self.config().bugs.has(SeededBug::ReadOutlivesCaller);
         let _cancel = (!outlives_caller).then(|| OpenOnDrop(cancelled.clone()));
-        let output = Arc::new(Mutex::new(None));
-        let (job_output, ended) = (output.clone(), OpenOnDrop(job_ended.clone()));
+        let ended = OpenOnDrop(job_ended.clone());
         self.inner.rt.spawn_worker("pool-job", async move {
             let _held = (claim, ended);
             let mut job = pin!(job);
@@ -108,13 +125,10 @@ impl<R: Runtime> Node<R> {
                 Some(payer) => payer.poll_slice(&mut turn, job.as_mut(), cx),
                 None => job.as_mut().poll(cx),
             });
-            let done = cancelled.run_until_open(unless_cancelled).await;
-            *job_output.lock().expect("nothing panics while it holds this lock") = done;
+            cancelled.run_until_open(unless_cancelled).await;
         });
         job_ended.wait().await;
-        let done = output.lock().expect("nothing panics while it holds this lock").take();
-        // The output is missing only if the runtime dropped the job while shutting down.
-        done.ok_or(ClientError::Timeout)
+        Ok(())
     }
 
     fn job_bid(&self) -> Bid {

@@ -240,7 +240,7 @@ impl DiskContents {
             write.apply(&mut content.durable);
         }
         content.promised = None;
-        debug_assert!(content.has_dropped_pages || content.durable == content.cached);
+        assert!(content.has_dropped_pages || content.durable == content.cached);
     }
 
     /// Whether the file has unsynced data.

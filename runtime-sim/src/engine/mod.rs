@@ -19,8 +19,7 @@ pub use self::{
     queue::{perform as perform_queued, perform_tasks},
 };
 
-use crate::slot::Slot;
-use std::future::Future;
+use crate::{slot::Slot, world::Pending};
 
 /// Whether [`perform`] uses madsim, as in a checkout, whose .cargo/config.toml sets `--cfg madsim`. Without it, it is
 /// [`perform_tasks`]. The same seed is another run there.
@@ -74,10 +73,10 @@ impl Engine {
     }
 
     /// Starts a task of a member, or of the harness: a client, a nemesis.
-    pub fn spawn(&self, member: Option<Slot>, name: &str, task: impl Future<Output = ()> + Send + 'static) {
+    pub fn spawn(&self, member: Option<Slot>, name: &str, task: Pending<()>) {
         match self {
             Engine::Madsim(nodes) => nodes.spawn(member, task),
-            Engine::Queue(queue) => queue.spawn(member, name, Box::pin(task)),
+            Engine::Queue(queue) => queue.spawn(member, name, task),
         }
     }
 

@@ -70,7 +70,7 @@ impl WorldHandle {
         };
         let handle = WorldHandle { world: Arc::new(Mutex::new(world)), engine };
         match &handle.engine {
-            Engine::Madsim(_) => handle.engine.spawn(None, "clockwork", handle.clone().clockwork()),
+            Engine::Madsim(_) => handle.engine.spawn(None, "clockwork", Box::pin(handle.clone().clockwork())),
             Engine::Queue(queue) => {
                 queue.attach(Arc::new(QueuedWorld { handle: handle.clone(), has_deferred }));
             }
@@ -116,7 +116,7 @@ impl WorldHandle {
 
     /// Starts a task that belongs to no member: a client, a nemesis.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.engine.spawn(None, "harness", task);
+        self.engine.spawn(None, "harness", Box::pin(task));
     }
 
     /// Starts a task in the current life of a member, as an arriving request would. False if the member is down.
@@ -148,7 +148,7 @@ impl WorldHandle {
             self.enter(|world| world.adopt(life, task));
         }
         let (handle, life, member) = (self.clone(), life.clone(), life.member);
-        self.engine.spawn(Some(member), name, Guarded { handle, life, task, future });
+        self.engine.spawn(Some(member), name, Box::pin(Guarded { handle, life, task, future }));
     }
 
     /// Fires timers and does what was deferred, for as long as the run lasts.

@@ -45,7 +45,7 @@ use std::{
 };
 use threads::Threads;
 
-type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Starts a member's process; the life is the one that begins.
 pub(crate) type Boot = Arc<dyn Fn(WorldHandle, Arc<Life>) -> Pending<Result<(), Fault>> + Send + Sync>;

@@ -116,6 +116,10 @@ pub fn spawn_dedicated(
     name: &'static str,
     task: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
+    spawn_boxed(name, Box::pin(task))
+}
+
+fn spawn_boxed(name: &'static str, task: crate::BoxedFuture<()>) -> io::Result<()> {
     let runtime = Builder::new_current_thread().enable_time().build()?;
     runtime.spawn(trim_memory_periodically());
     thread::Builder::new().name(name.to_string()).spawn(move || runtime.block_on(task))?;

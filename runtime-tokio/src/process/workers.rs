@@ -2,12 +2,14 @@
 //!
 //! All workers share one FIFO run queue, and a job that yields goes to its end. So a worker that waits for a page fault
 //! holds up only the job that it polls. With tokio's work stealing, the jobs in that worker's local queue would wait too.
-use crate::process::{log::fatal, threads};
+use crate::{
+    BoxedFuture,
+    process::{log::fatal, threads},
+};
 use bytes::Bytes;
 use detcd_driver::Fault;
 use std::{
     collections::VecDeque,
-    pin::Pin,
     sync::{
         Arc, Mutex, MutexGuard, Once, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -34,7 +36,7 @@ static NON_YIELDING_PERMITS: Semaphore = Semaphore::const_new(WORKER_COUNT - 1);
 
 struct Job {
     /// The job's future; `None` once it has finished.
-    task: Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>,
+    task: Mutex<Option<BoxedFuture<()>>>,
     is_queued: AtomicBool,
 }
 
@@ -75,13 +77,17 @@ async fn work() {
 
 /// Runs a task on the workers, which start on first use.
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
+    spawn_boxed(Box::pin(task));
+}
+
+fn spawn_boxed(task: BoxedFuture<()>) {
     static STARTED: Once = Once::new();
     STARTED.call_once(|| {
         if let Err(error) = (0..WORKER_COUNT).try_for_each(|_| threads::spawn_dedicated("worker", work())) {
             fatal(&Fault(format!("cannot start the thread worker: {error}")));
         }
     });
-    Arc::new(Job { task: Mutex::new(Some(Box::pin(task))), is_queued: AtomicBool::new(false) }).wake();
+    Arc::new(Job { task: Mutex::new(Some(task)), is_queued: AtomicBool::new(false) }).wake();
 }
 
 /// Runs a job on the workers. Dropping the returned future cancels the job at its next yield; a worker drops it.

@@ -1,9 +1,10 @@
 //! The gRPC codec. It allocates the needed size once, whereas tonic's codec reserves 8 KiB twice per call and
 //! repeatedly copies large responses as they grow.
+use bytes::{Buf as _, Bytes};
 use prost::Message;
 use std::marker::PhantomData;
 use tonic::{
-    Status,
+    Response, Status,
     codec::{BufferSettings, DecodeBuf, EncodeBuf},
 };
 
@@ -52,8 +53,7 @@ impl<T: Message> tonic::codec::Encoder for Encoder<T> {
     type Error = Status;
 
     fn encode(&mut self, item: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.reserve(item.encoded_len());
-        item.encode(buffer).expect("a growing buffer has room");
+        item.encode_into(buffer);
         Ok(())
     }
 
@@ -69,7 +69,80 @@ impl<U: Message + Default> tonic::codec::Decoder for Decoder<U> {
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        U::decode(buffer).map(Some).map_err(|error| Status::internal(error.to_string()))
+        decode(buffer.copy_to_bytes(buffer.remaining())).map(Some)
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffer_settings()
+    }
+}
+
+pub fn decode<U: Message + Default>(message: Bytes) -> Result<U, Status> {
+    U::decode(message).map_err(|error| Status::internal(error.to_string()))
+}
+
+pub fn decode_response<U: Message + Default>(response: Response<Bytes>) -> Result<Response<U>, Status> {
+    let (metadata, message, extensions) = response.into_parts();
+    Ok(Response::from_parts(metadata, decode(message)?, extensions))
+}
+
+/// A message to send. Unlike [`Message`], it can be encoded as a trait object.
+pub trait Outgoing: Send + Sync {
+    fn encode_into(&self, buffer: &mut EncodeBuf<'_>);
+}
+
+impl<T: Message> Outgoing for T {
+    fn encode_into(&self, buffer: &mut EncodeBuf<'_>) {
+        buffer.reserve(self.encoded_len());
+        self.encode_raw(buffer);
+    }
+}
+
+pub type AnyMessage = Box<dyn Outgoing>;
+
+pub fn erase(message: impl Message + 'static) -> AnyMessage {
+    Box::new(message)
+}
+
+/// Encodes any message, and leaves decoding to the caller. With it, tonic's code for unary calls is compiled once, and
+/// not for each method.
+pub struct ErasedCodec;
+
+impl tonic::codec::Codec for ErasedCodec {
+    type Encode = AnyMessage;
+    type Decode = Bytes;
+    type Encoder = ErasedCodec;
+    type Decoder = ErasedCodec;
+
+    fn encoder(&mut self) -> ErasedCodec {
+        ErasedCodec
+    }
+
+    fn decoder(&mut self) -> ErasedCodec {
+        ErasedCodec
+    }
+}
+
+impl tonic::codec::Encoder for ErasedCodec {
+    type Item = AnyMessage;
+    type Error = Status;
+
+    fn encode(&mut self, item: AnyMessage, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        (*item).encode_into(buffer);
+        Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        buffer_settings()
+    }
+}
+
+impl tonic::codec::Decoder for ErasedCodec {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
     }
 
     fn buffer_settings(&self) -> BufferSettings {

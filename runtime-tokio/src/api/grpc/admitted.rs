@@ -76,35 +76,35 @@ fn box_response<'a>(response: impl Future<Output = http::Response<Body>> + Send 
     Box::pin(response.map(|response| Ok(CallResponse::Response(response))))
 }
 
+/// tonic would encode a response on this thread. So it gets an empty message, with the real frame in an extension.
+fn attach_frame(frame: Bytes) -> Response<()> {
+    let mut response = Response::new(());
+    response.extensions_mut().insert(frame);
+    response
+}
+
+fn detach_frame(response: BoxFuture<'_, http::Response<Body>>) -> BoxedCallFuture<'_> {
+    Box::pin(response.map(|mut response| {
+        Ok(response.extensions_mut().remove().map_or(CallResponse::Response(response), CallResponse::Message))
+    }))
+}
+
 impl<'a> AdmittedCall<'a> {
     pub fn path(&self) -> &str {
         self.request_parts.uri.path()
     }
 
     /// Serves a call with one request and one response.
-    pub fn unary<Q, A, F>(
-        self,
-        handler: impl Fn(&'a Api, Request<Q>) -> F + Copy + Send + Sync + 'a,
-    ) -> BoxedCallFuture<'a>
+    pub fn unary<Q, A, F>(self, handler: impl Fn(&'a Api, Request<Q>) -> F + Send + 'a) -> BoxedCallFuture<'a>
     where
         Q: Message + Default + 'static,
         A: Message + 'static,
         F: Future<Output = Result<A, Status>> + Send + 'a,
     {
         let api = self.api;
-        // tonic would encode the response on this thread. Give it an empty message, and pass the real frame in a
-        // response extension.
-        let handler = move |request| async move {
-            let mut response = Response::new(());
-            response.extensions_mut().insert(unary_encoding::frame(handler(api, request).await?).await?);
-            Ok(response)
-        };
-        Box::pin(front::unary(self.into_bounded_request(), handler).map(|mut response| {
-            Ok(response
-                .extensions_mut()
-                .remove()
-                .map_or(CallResponse::Response(response), CallResponse::Message))
-        }))
+        let handler =
+            move |request| handler(api, request).and_then(unary_encoding::frame).map_ok(attach_frame);
+        detach_frame(front::unary(self.into_bounded_request(), handler))
     }
 
     /// Serves a call with one request and a stream of responses.

@@ -1,5 +1,5 @@
 //! Clients of the gRPC services, for `etcdctl`, discovery and tests.
-use crate::protocol::codec::Codec;
+use crate::protocol::codec::{Codec, ErasedCodec, decode_response, erase};
 use bytes::Bytes;
 use detcd_proto::{detcdpb::*, etcdserverpb::*, healthpb::*, v3electionpb::*, v3lockpb::*};
 use http::uri::PathAndQuery;
@@ -49,7 +49,7 @@ macro_rules! clients {
                 ) -> Result<Response<response_type!($kind $response)>, Status> {
                     ready(&mut self.0).await?;
                     let path = PathAndQuery::from_static(concat!("/", $service, "/", $method));
-                    self.0.$kind(into_request!($kind request), path, Codec::default()).await
+                    call!($kind self.0, request, path)
                 })*
             }
         )*
@@ -66,12 +66,15 @@ macro_rules! request_type {
     ($kind:ident $message:ident) => { impl IntoRequest<$message> };
 }
 
-macro_rules! into_request {
-    (streaming $request:ident) => {
-        $request.into_streaming_request()
+macro_rules! call {
+    (unary $client:expr, $request:ident, $path:ident) => {
+        decode_response($client.unary($request.into_request().map(erase), $path, ErasedCodec).await?)
     };
-    ($kind:ident $request:ident) => {
-        $request.into_request()
+    (server_streaming $client:expr, $request:ident, $path:ident) => {
+        $client.server_streaming($request.into_request(), $path, Codec::default()).await
+    };
+    (streaming $client:expr, $request:ident, $path:ident) => {
+        $client.streaming($request.into_streaming_request(), $path, Codec::default()).await
     };
 }
 

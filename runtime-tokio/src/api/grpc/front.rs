@@ -6,8 +6,12 @@ use super::{
     deadline, headers,
     limit::{self, LimitedBody},
 };
-use crate::protocol::{codec::Codec, frames::FrameScanner};
+use crate::protocol::{
+    codec::{AnyMessage, Codec, ErasedCodec, decode, erase},
+    frames::FrameScanner,
+};
 use bytes::Bytes;
+use futures_util::{TryFutureExt as _, future::BoxFuture};
 use http::{HeaderMap, Response};
 use hyper::body::Frame;
 use prost::Message;
@@ -23,7 +27,7 @@ use tonic::{
     body::Body,
     codec::{CompressionEncoding, Streaming},
     codegen::{Service, tokio_stream::Stream},
-    server::Grpc,
+    server::{Grpc, UnaryService},
 };
 
 pub struct GrpcFrontend {
@@ -113,14 +117,12 @@ where
 
 /// Configures tonic for one call. Responses are compressed only if the request is: many clients accept gzip without
 /// wanting its cost.
-fn server<Q, A>(BoundedRequest { request, bytes_max }: &BoundedRequest) -> Grpc<Codec<A, Q>>
-where
-    Q: Message + Default + Send + 'static,
-    A: Message + Send + 'static,
-{
-    let server = Grpc::new(Codec::default())
-        .max_decoding_message_size(*bytes_max)
-        .accept_compressed(CompressionEncoding::Gzip);
+fn server<C: tonic::codec::Codec>(
+    codec: C,
+    BoundedRequest { request, bytes_max }: &BoundedRequest,
+) -> Grpc<C> {
+    let server =
+        Grpc::new(codec).max_decoding_message_size(*bytes_max).accept_compressed(CompressionEncoding::Gzip);
     match request.headers().get("grpc-encoding") {
         Some(encoding) if encoding == "gzip" => server.send_compressed(CompressionEncoding::Gzip),
         _ => server,
@@ -128,17 +130,42 @@ where
 }
 
 /// Serves a call with one request and one response.
-pub async fn unary<Q, A, F>(
+pub fn unary<'a, Q, A, F>(
     request: impl Into<BoundedRequest>,
-    handler: impl FnMut(Request<Q>) -> F,
-) -> Response<Body>
+    handler: impl Fn(Request<Q>) -> F + Send + 'a,
+) -> BoxFuture<'a, Response<Body>>
 where
-    Q: Message + Default + Send + 'static,
-    A: Message + Send + Sync + 'static,
-    F: Future<Output = Result<tonic::Response<A>, Status>>,
+    Q: Message + Default + 'static,
+    A: Message + 'static,
+    F: Future<Output = Result<tonic::Response<A>, Status>> + Send + 'a,
 {
-    let bounded = request.into();
-    server::<Q, A>(&bounded).unary(Handler(handler), bounded.request).await
+    let handler: ErasedHandler<'a> = Box::new(move |request| {
+        let (metadata, extensions, message) = request.into_parts();
+        let response = handler(Request::from_parts(metadata, extensions, decode(message)?));
+        Ok(Box::pin(response.map_ok(|response| response.map(erase))))
+    });
+    erased_unary(request.into(), handler)
+}
+
+type ErasedResponse<'a> = BoxFuture<'a, Result<tonic::Response<AnyMessage>, Status>>;
+type ErasedHandler<'a> = Box<dyn Fn(Request<Bytes>) -> Result<ErasedResponse<'a>, Status> + Send + 'a>;
+
+fn erased_unary<'a>(bounded: BoundedRequest, handler: ErasedHandler<'a>) -> BoxFuture<'a, Response<Body>> {
+    Box::pin(async move {
+        let mut server = server(ErasedCodec, &bounded);
+        server.unary(UnaryHandler(handler), bounded.request).await
+    })
+}
+
+struct UnaryHandler<'a>(ErasedHandler<'a>);
+
+impl<'a> UnaryService<Bytes> for UnaryHandler<'a> {
+    type Response = AnyMessage;
+    type Future = ErasedResponse<'a>;
+
+    fn call(&mut self, request: Request<Bytes>) -> ErasedResponse<'a> {
+        self.0(request).unwrap_or_else(|status| Box::pin(std::future::ready(Err(status))))
+    }
 }
 
 /// Serves a call with one request and a stream of responses.
@@ -153,7 +180,7 @@ where
     F: Future<Output = Result<tonic::Response<S>, Status>>,
 {
     let bounded = request.into();
-    server::<Q, A>(&bounded).server_streaming(Handler(handler), bounded.request).await
+    server(Codec::<A, Q>::default(), &bounded).server_streaming(Handler(handler), bounded.request).await
 }
 
 /// Serves a call with streams in both directions.
@@ -168,7 +195,7 @@ where
     F: Future<Output = Result<tonic::Response<S>, Status>>,
 {
     let bounded = request.into();
-    server::<Q, A>(&bounded).streaming(Handler(handler), bounded.request).await
+    server(Codec::<A, Q>::default(), &bounded).streaming(Handler(handler), bounded.request).await
 }
 
 /// Relays an upstream server's response without decoding it. A transport error, or a message longer than `bytes_max`,

@@ -1,5 +1,6 @@
 //! Encodes unary responses. A large response is encoded and freed on a worker.
 use crate::{
+    BoxedFuture,
     process::workers,
     protocol::frames::{self, FRAME_HEADER_BYTES},
 };
@@ -23,10 +24,15 @@ pub fn frame(message: impl Message + 'static) -> impl Future<Output = Result<Byt
     let len = (count_entries(&message) <= INLINE_ENTRIES_MAX).then(|| message.encoded_len());
     match len.filter(|len| *len <= INLINE_BYTES_MAX) {
         Some(len) => Either::Left(ready(encode(&message, len).map(Bytes::from))),
-        None => Either::Right(Box::pin(workers::offload_if_large(usize::MAX, move || {
-            encode(&message, message.encoded_len()).map(workers::into_shared_bytes)
-        }))),
+        None => Either::Right(encode_on_worker(Box::new(move || encode(&message, message.encoded_len())))),
     }
+}
+
+/// Not generic, so that it is compiled once for all methods.
+fn encode_on_worker(
+    encode: Box<dyn FnOnce() -> Result<Vec<u8>, Status> + Send>,
+) -> BoxedFuture<Result<Bytes, Status>> {
+    Box::pin(workers::offload_if_large(usize::MAX, || encode().map(workers::into_shared_bytes)))
 }
 
 fn encode(message: &impl Message, len: usize) -> Result<Vec<u8>, Status> {
