@@ -1,16 +1,18 @@
-//! The programs `etcd`, `etcdctl` and `etcdutl`. This library is internal: it serves these programs and their tests.
+//! The program `etcd`, and what it shares with `etcdctl` and `etcdutl`. This library is internal.
+//!
+//! The module `ctl` is compiled with those two programs. As a part of this library, or as a crate, the server would wait
+//! for it, and `cargo install detcd` needs all three programs in one package.
 
-mod cli;
-mod client;
+pub mod cli;
+pub mod client;
 pub mod config;
-pub mod ctl;
-mod data_dir;
+pub mod data_dir;
 mod discovery;
-mod dns;
-mod go;
-mod logging;
+pub mod dns;
+pub mod go;
+pub mod logging;
 mod old_names;
 pub mod process;
 mod proxy;
 pub mod server;
-mod urls;
+pub mod urls;

@@ -23,7 +23,7 @@ jobs:
           go-version: "1.26"
           cache: false
       - run: sudo apt-get update && sudo apt-get install --yes lsof valgrind
-      # Pinned, because warnings are errors and each release of clippy adds some.
+      # Pinned, because .ci/run denies warnings and each release of clippy adds some.
       - run: rustup default 1.95.0
       - run: .ci/run --require-tools
 

@@ -31,7 +31,7 @@ jobs:
             target
           key: etcdsim-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
       - name: Build
-        run: cargo build --release --locked -p detcd-simtests --bin etcdsim
+        run: cargo --locked etcdsim --version
       - name: Seeds that once found something
         run: target/release/etcdsim corpus run
       - name: Seeds of this commit
@@ -62,7 +62,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Build
-        run: cargo build --release --locked -p detcd-simtests --bin etcdsim
+        run: cargo --locked etcdsim --version
       # The commit and the day choose the seeds, and the shard its part of them.
       - name: Run
         run: >-
@@ -83,7 +83,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Build
-        run: cargo build --release --locked -p detcd-simtests --bin etcdsim
+        run: cargo --locked etcdsim --version
       - uses: actions/download-artifact@v4
         with:
           pattern: shard-*

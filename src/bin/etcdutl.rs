@@ -1,7 +1,11 @@
-//! The offline tool for data directories and snapshots; see `detcd::ctl::utl`.
+//! The offline tool for data directories and snapshots; see `ctl::utl`.
 
+#[path = "../ctl/mod.rs"]
+pub mod ctl;
+
+use detcd::{cli, client, config, data_dir, dns, go, logging, process, urls};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    detcd::ctl::utl::etcdutl(std::env::args_os().collect())
+    ctl::utl::etcdutl(std::env::args_os().collect())
 }

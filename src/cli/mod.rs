@@ -5,9 +5,9 @@ mod exit;
 mod order;
 mod output;
 
+pub use crate::error_line;
 pub use cobra::{error_text, finish, follow_cobra, refuse};
 pub use detcd_driver::startup::text::shell_quote;
 pub use exit::Exit;
 pub use order::names_first;
-pub(crate) use output::error_line;
 pub use output::{clear_status, show_status, write_err, write_out};

@@ -12,10 +12,10 @@ static HAS_STATUS: AtomicBool = AtomicBool::new(false);
 static IS_MID_LINE: AtomicBool = AtomicBool::new(false);
 
 /// Prints a line to standard error.
+#[macro_export]
 macro_rules! error_line {
     ($($words:tt)*) => { $crate::cli::write_err(format!("{}\n", format_args!($($words)*)).as_bytes()) };
 }
-pub(crate) use error_line;
 
 impl Exit {
     /// Prints the message and returns the exit code.

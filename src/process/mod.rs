@@ -1,4 +1,5 @@
 //! The process itself: systemd, signals and resource limits.
+mod entropy;
 pub mod memory;
 pub mod notify;
 mod signals;

@@ -1,5 +1,7 @@
 #!/bin/sh
 # Cargo runs this in place of rustc, with rustc as the first argument, so that CI compiles and lints each crate once.
+# Lints only warn here, so that a newer clippy cannot break `cargo xtask ci`; its `--deny-warnings` fails on them.
+set -- "$@" --cap-lints warn
 case " $* " in
 # The tests of a library contain the library, so clippy sees it here. Tests and programs take longer to optimise than
 # to run.

@@ -20,6 +20,9 @@ pub type Result<T> = std::result::Result<T, String>;
 /// The variable that makes [`skip`] fail. `cargo xtask --require-tools` sets it.
 pub const REQUIRE_TOOLS: &str = "DETCD_REQUIRE_TOOLS";
 
+/// The variable with a file to which [`skip`] appends, so that `xtask` does not count a skipped check as passed.
+pub const SKIP_LOG: &str = "DETCD_SKIP_LOG";
+
 /// Reports that this machine cannot run a check. Fails if [`REQUIRE_TOOLS`] is set.
 pub fn skip(reason: &str) -> Result<()> {
     if std::env::var_os(REQUIRE_TOOLS).is_some() {
@@ -29,5 +32,10 @@ pub fn skip(reason: &str) -> Result<()> {
     let test = thread.name().filter(|name| *name != "main").map(|name| format!(" ({name})"));
     // The test harness would capture the output of `eprintln!`.
     let line = format!("skipped: {reason}{}\n", test.unwrap_or_default());
+    if let Some(log) = std::env::var_os(SKIP_LOG) {
+        let file = std::fs::File::options().create(true).append(true).open(&log);
+        file.and_then(|mut file| file.write_all(line.as_bytes()))
+            .map_err(|error| format!("{}: {error}", log.display()))?;
+    }
     std::io::stderr().write_all(line.as_bytes()).map_err(|error| error.to_string())
 }

@@ -92,7 +92,7 @@ Examples:
   cargo etcdsim run --sim replica --seeds 10000         the faster simulation
   cargo etcdsim run --explore --time 10m                more faults in each run
   cargo etcdsim run --time 1h --out out --shrink 60s    and shrink each kind of failure
-  cargo etcdsim-bugs run --seeds 1000 --seeded-bug vote_no_sync
+  cargo etcdsim run --seeds 1000 --seeded-bug vote_no_sync
                                                         run until a seed finds this bug
 
 Profiles:

@@ -23,11 +23,11 @@ use std::{
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  cargo etcdsim-bugs bugs --only commit_old_term --catches 3
-  cargo etcdsim-bugs bugs --shrink 20s --out docs/testing/seeded-bugs.md --numbers simtests/museum/found.json
-  cargo etcdsim-bugs bugs --explored commit_old_term,read_vs_leader_change
+  cargo etcdsim bugs --only commit_old_term --catches 3
+  cargo etcdsim bugs --shrink 20s --out docs/testing/seeded-bugs.md --numbers simtests/museum/found.json
+  cargo etcdsim bugs --explored commit_old_term,read_vs_leader_change
                               compares `run --explore` with plain seeds
-  cargo etcdsim-bugs bugs --check simtests/museum/found.json
+  cargo etcdsim bugs --check simtests/museum/found.json
                               rechecks the quick bugs; fails if a bug takes three times as many seeds")]
 pub struct Bugs {
     /// Only these bugs
@@ -68,6 +68,9 @@ pub struct Bugs {
     /// Look for the bugs that were found quickly, and fail if one takes three times as many seeds as in this file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["out", "numbers", "only"])]
     check: Option<PathBuf>,
+    /// With `--check`, look for the slow bugs too
+    #[arg(long, requires = "check")]
+    all: bool,
     /// With `--check`, run only the I-th of N shards
     #[arg(long, value_name = "I/N", requires = "check", value_parser = args::shard)]
     shard: Option<Shard>,
@@ -175,31 +178,31 @@ fn show(args: &Bugs) -> Result<u8, String> {
 }
 
 fn check(args: &Bugs, before: &AttemptsByBug) -> Result<u8, String> {
-    let quick: Vec<SeededBug> = SeededBug::ALL
-        .into_iter()
-        .filter(|bug| {
-            let mean = before.get(bug.name()).and_then(|attempts| attempts.seeds_mean());
-            mean.is_some_and(|mean| mean <= QUICK_SEEDS)
-        })
-        .zip(0..)
-        .filter(|(_, number)| args.shard.is_none_or(|shard| number % shard.of == shard.index))
-        .map(|(bug, _)| bug)
-        .collect();
-    let seeds_max = (QUICK_SEEDS * WORSE + SLACK) as u64 * args.catches.max(1);
-    let finds = search(args, &quick, effort(args, seeds_max, None), |options| options);
+    let mean = |finds: &AttemptsByBug, bug: SeededBug| finds.get(bug.name())?.seeds_mean();
+    let is_due = |bug: &SeededBug| args.all || mean(before, *bug).is_some_and(|mean| mean <= QUICK_SEEDS);
+    let due = SeededBug::ALL.into_iter().filter(is_due).zip(0..);
+    let of_shard = due.filter(|(_, number)| args.shard.is_none_or(|shard| number % shard.of == shard.index));
+    let bugs = Vec::from_iter(of_shard.map(|(bug, _)| bug));
+    if bugs.is_empty() {
+        return Err("no bug to check: the file or the shard has none".to_owned());
+    }
+    let slowest = bugs.iter().filter_map(|bug| mean(before, *bug)).fold(QUICK_SEEDS, f64::max);
+    let seeds_max = (slowest * WORSE + SLACK) as u64 * args.catches.max(1);
+    let finds = search(args, &bugs, effort(args, seeds_max, None), |options| options);
+    let shown =
+        |mean: Option<f64>| mean.map_or_else(|| "not found".to_owned(), |mean| format!("{mean:.1} seeds"));
     let mut worse = Vec::new();
-    for bug in &quick {
-        let name = bug.name();
-        let (was, is) = (
-            before.get(name).and_then(|attempts| attempts.seeds_mean()).unwrap_or_default(),
-            finds.get(name).and_then(|attempts| attempts.seeds_mean()),
-        );
-        if is.is_none_or(|is| is > was * WORSE + SLACK) {
-            let is = is.map_or_else(|| "not found".to_owned(), |is| format!("{is:.1} seeds"));
-            worse.push(format!("{name}: {was:.1} seeds before, {is} now"));
+    for &bug in &bugs {
+        let (was, is) = (mean(before, bug), mean(&finds, bug));
+        if was.zip(is).is_none_or(|(was, is)| is > was * WORSE + SLACK) {
+            worse.push(format!("{}: {} before, {} now", bug.name(), shown(was), shown(is)));
         }
     }
-    println!("{} quick bugs, {} found as soon as before", quick.len(), quick.len() - worse.len());
+    let kind = if args.all { "" } else { "quick " };
+    println!("{} {kind}bugs, {} found as soon as before", bugs.len(), bugs.len() - worse.len());
+    if let left_out @ 1.. = SeededBug::ALL.len() - bugs.len() {
+        println!("{left_out} bugs not checked; --all without --shard checks every bug");
+    }
     for line in &worse {
         println!("WORSE {line}");
     }
@@ -209,5 +212,5 @@ fn check(args: &Bugs, before: &AttemptsByBug) -> Result<u8, String> {
 /// The command of this hunt.
 fn command() -> String {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    format!("cargo etcdsim-bugs {}", args.join(" "))
+    format!("cargo etcdsim {}", args.join(" "))
 }

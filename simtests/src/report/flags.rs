@@ -145,11 +145,9 @@ impl RunFlags {
 /// Finds a seeded bug by its name.
 pub fn seeded(name: &str) -> Result<SeededBugs, String> {
     if !cfg!(feature = "seeded-bugs") {
-        return Err(
-            "this etcdsim was built without seeded bugs. With them: cargo etcdsim-bugs …, which is\n  \
+        return Err("this etcdsim was built without seeded bugs. With them: cargo etcdsim …, or\n  \
              cargo run --release -p detcd-simtests --features seeded-bugs --bin etcdsim -- …"
-                .to_string(),
-        );
+            .to_string());
     }
     let bug = SeededBug::ALL.into_iter().find(|bug| bug.name() == name);
     bug.map(SeededBugs::only).ok_or_else(|| format!("there is no seeded bug {name}"))

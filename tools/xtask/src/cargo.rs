@@ -1,7 +1,10 @@
 //! Runs cargo.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
 
 use crate::Failure;
 
@@ -11,7 +14,7 @@ pub const ALL_FEATURES: &[&str] = &[
     "--workspace",
     "--features",
     // The tests turn on `conformance` in any case, `cargo build` would not.
-    "detcd-jepsen-like/cli,detcd/seeded-bugs,detcd-simtests/seeded-bugs,detcd-driver/conformance",
+    "detcd-jepsen-like/cli,detcd/seeded-bugs,detcd-simtests/seeded-bugs,detcd-simtests/valgrind,detcd-driver/conformance",
 ];
 
 /// The features of the programs as they ship, without seeded bugs.
@@ -35,19 +38,39 @@ pub fn cargo(root: &Path, args: &[&str]) -> Result<(), Failure> {
     run(cargo_command(root), args)
 }
 
-/// Returns the cargo command of the build that tests and simulator share, with clippy as part of the compiler. Cargo.toml
-/// sets the lint levels and denies warnings.
+/// Returns the cargo command of the build that tests and simulator share, with clippy as part of the compiler.
 pub fn shared_build(root: &Path, subcommand: &str) -> Command {
     let mut command = cargo_command(root);
     command.env("RUSTC_WORKSPACE_WRAPPER", root.join("tools/xtask/rustc-for-tests.sh")).arg(subcommand);
+    // Each crate is compiled once, so a cache for the next change would only cost time. Panics name their line without
+    // debug information.
+    command.args(["--config=profile.dev.incremental=false", "--config=profile.dev.debug=false"]);
     command.args(HOT.iter().map(|package| format!("--config=profile.dev.package.{package}.opt-level=1")));
     command.args(ALL_FEATURES);
     command
 }
 
+/// [`run`] or [`deny_warnings`].
+pub type Compile = fn(Command, &[&str]) -> Result<(), Failure>;
+
 pub fn run(mut cargo: Command, args: &[&str]) -> Result<(), Failure> {
     let status = cargo.args(args).status()?;
     if status.success() { Ok(()) } else { Err(Failure::new(format!("`cargo {}` failed", args.join(" ")))) }
+}
+
+/// Runs a command that compiles, and fails if the compiler warns. Unlike `-D warnings`, this needs no separate build:
+/// cargo repeats the warnings of crates that are up to date.
+pub fn deny_warnings(mut cargo: Command, args: &[&str]) -> Result<(), Failure> {
+    let output = cargo.args(args).arg("--message-format=json").stderr(Stdio::inherit()).output()?;
+    let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+    let mut diagnostics = BTreeSet::new();
+    for message in messages {
+        diagnostics.extend(message?["message"]["rendered"].as_str().map(str::to_owned));
+    }
+    if output.status.success() && diagnostics.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(String::from_iter(diagnostics) + "the build has errors or warnings"))
 }
 
 /// Returns a cargo command without RUSTFLAGS, which would replace the flags of `.cargo/config.toml`.

@@ -58,7 +58,7 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     build
         .env("CARGO_TARGET_DIR", &out)
         .env("RUSTC_WORKSPACE_WRAPPER", root.join("tools/xtask/rustc-with-coverage.sh"));
-    let settings = ["opt-level=1", "lto='off'", "debug=false", "incremental=true", "codegen-units=256"];
+    let settings = ["opt-level=1", "lto='off'", "incremental=true", "codegen-units=256"];
     build.args(settings.map(|setting| format!("--config=profile.release.{setting}")));
     // Functions that nothing calls have their regions in one object file of the crate, which the linker must not drop.
     let packages = ["detcd-core", "detcd-driver", "detcd-archive"];
@@ -97,9 +97,10 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     }
     println!("report: {0}/html/index.html\nregions that never ran: {0}/uncovered.txt", out.display());
     match all_unlisted {
-        _ if !is_clean => {
-            Err(Failure::new(format!("seeds failed: cargo etcdsim run --seeds {}", options.seeds)))
-        }
+        _ if !is_clean => Err(Failure::new(format!(
+            "seeds failed or are undecided: cargo etcdsim run --seeds {}",
+            options.seeds
+        ))),
         1.. if options.check => {
             Err(Failure::new(format!("{all_unlisted} regions have no reason in {REASONS}")))
         }
@@ -119,7 +120,7 @@ fn run_seeds(program: &Path, seeds: &str, out: &Path) -> Result<(Vec<PathBuf>, b
     };
     let mut is_clean = true;
     for mut child in counters.iter().zip(1..).map(start).collect::<Result<Vec<_>, _>>()? {
-        is_clean &= matches!(child.wait()?.code(), Some(0 | 2));
+        is_clean &= child.wait()?.success();
     }
     Ok((counters, is_clean))
 }

@@ -7,6 +7,7 @@ mod bench;
 mod cargo;
 mod clients;
 mod coverage;
+mod features;
 mod fills;
 mod kills;
 mod kubernetes;
@@ -28,7 +29,7 @@ use std::process::{Command, ExitCode};
 use std::{env, os::unix::process::CommandExt as _};
 
 use clap::{Parser, Subcommand};
-use detcd_test_cluster::REQUIRE_TOOLS;
+use detcd_test_cluster::{REQUIRE_TOOLS, SKIP_LOG};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Checks and generators of this project", version)]
@@ -55,12 +56,16 @@ enum Task {
     /// Run the checks of every push: verify, all tests, fixed and fresh simulator seeds, and a sample of the seeded bugs
     ///
     /// `.ci/run` calls this. It takes minutes; use `verify` and `cargo test -p CRATE` while working.
-    Ci,
-    /// Run the long checks: twenty thousand fresh seeds, every quick seeded bug, fresh certificate chains, all client
+    Ci {
+        /// Fail if the compiler or clippy warns
+        #[arg(long)]
+        deny_warnings: bool,
+    },
+    /// Run the long checks: twenty thousand fresh seeds, every seeded bug, fresh certificate chains, all client
     /// programs, the archive, Kubernetes, the APIs of the public libraries, other platforms, the MSRV, packages, and all
     /// scripts
     ///
-    /// Run this before a release.
+    /// Run this before a release. It takes hours, remembers which steps passed on this machine, and can resume.
     Soak(soak::Options),
     /// Check project rules that the compiler cannot enforce
     #[command(after_help = tidy::rules_help())]
@@ -147,16 +152,15 @@ fn skip(reason: &str) -> Result<(), Failure> {
 fn main() -> ExitCode {
     let root = workspace_root();
     let args = Args::parse();
+    let skip_log =
+        env::current_exe().unwrap_or_default().with_extension(format!("{}.skipped", std::process::id()));
     let result = match args.task {
-        // Restarts with the variable that tests read: setting it in a running process is unsafe.
-        _ if args.require_tools && env::var_os(REQUIRE_TOOLS).is_none() => env::current_exe()
-            .and_then(|this| {
-                Err(Command::new(this).args(env::args_os().skip(1)).env(REQUIRE_TOOLS, "1").exec())
-            })
-            .map_err(Failure::from),
+        _ if env::var_os(SKIP_LOG).is_none_or(|path| path != skip_log) => {
+            restart(&skip_log, args.require_tools)
+        }
         Task::Verify { tests } => steps::verify(&root, tests),
         Task::Fix => steps::fix(&root),
-        Task::Ci => steps::ci(&root),
+        Task::Ci { deny_warnings } => steps::ci(&root, deny_warnings),
         Task::Soak(options) => soak::run(&root, &options),
         Task::Tidy => tidy::run(&root),
         Task::Purity => purity::run(&root),
@@ -173,6 +177,8 @@ fn main() -> ExitCode {
         Task::Pgo(options) => pgo::run(&root, &options),
         Task::Package(options) => package::run(&root, &options),
     };
+    // The file exists only if a check was skipped.
+    std::fs::remove_file(skip_log).ok();
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure(text)) => {
@@ -180,6 +186,26 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Replaces this process with one that has the variables that tests read: setting them in a running process is unsafe.
+fn restart(skip_log: &Path, requires_tools: bool) -> Result<(), Failure> {
+    let mut this = Command::new(env::current_exe()?);
+    this.args(env::args_os().skip(1))
+        .env(SKIP_LOG, skip_log)
+        .envs(requires_tools.then_some((REQUIRE_TOOLS, "1")));
+    Err(this.exec().into())
+}
+
+fn shard(text: &str) -> Result<(usize, usize), &'static str> {
+    let parts = text.split_once('/').and_then(|(index, of)| Some((index.parse().ok()?, of.parse().ok()?)));
+    parts.filter(|(index, of)| (1..=*of).contains(index)).ok_or("a shard is I/N with I from 1 to N, say 2/5")
+}
+
+/// The output of git; `None` without git or outside a repository.
+fn git(root: &Path, args: &[&str]) -> Option<String> {
+    let output = Command::new("git").current_dir(root).args(args).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 fn cores() -> usize {

@@ -3,17 +3,17 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::cargo::{self, SHIPPED, cargo, cargo_command};
+use crate::cargo::{self, SHIPPED, cargo_command};
 use crate::soak::is_installed;
 use crate::{Failure, skip};
 
 /// Type-checks core for a target without std.
-pub fn core_without_std(root: &Path) -> Result<(), Failure> {
+pub fn core_without_std(root: &Path, compile: cargo::Compile) -> Result<(), Failure> {
     const TARGET: &str = "x86_64-unknown-none";
     if !install_target(TARGET) {
         return skip(&format!("rustup cannot install the target {TARGET}"));
     }
-    cargo(root, &["check", "--locked", "--package", "detcd-core", "--target", TARGET])
+    compile(cargo_command(root), &["check", "--locked", "--package", "detcd-core", "--target", TARGET])
 }
 
 /// Type-checks the workspace for `target`. Zig compiles the C parts, for its `zig_target`.
@@ -35,7 +35,7 @@ pub fn cross_check(root: &Path, target: &str, zig_target: &str) -> Result<(), Fa
         format!("{}:{}", root.join("tools/xtask").display(), std::env::var("PATH").unwrap_or_default()),
     );
     check.env("ZIG_TARGET", zig_target);
-    cargo::run(check, &[&["check"], SHIPPED, &["--target", target]].concat())
+    cargo::deny_warnings(check, &[&["check"], SHIPPED, &["--target", target]].concat())
 }
 
 /// Type-checks the workspace with the `rust-version` of Cargo.toml.
@@ -48,7 +48,7 @@ pub fn minimum_rust(root: &Path) -> Result<(), Failure> {
     }
     let mut check = Command::new("rustup");
     check.current_dir(root).env_remove("RUSTFLAGS").args(["run", toolchain, "cargo"]);
-    cargo::run(check, &[&["check"], SHIPPED, &["--all-targets"]].concat())
+    cargo::deny_warnings(check, &[&["check"], SHIPPED, &["--all-targets"]].concat())
 }
 
 /// Whether rustc has the standard library for `target`, after asking rustup for a missing library.

@@ -13,6 +13,9 @@ use crate::cargo::cargo_command;
 /// Lists the purpose of every dependency.
 const DEPENDENCY_RECORD: &str = "docs/internals/adr/0001-dependencies.md";
 
+/// Declares only what other dependencies bring anyway.
+const FEATURES_ONLY: &str = "detcd-features";
+
 struct Rule {
     package: &'static str,
     all_features: bool,
@@ -231,6 +234,8 @@ pub fn run(root: &Path) -> Result<(), Failure> {
     }
     let record = fs::read_to_string(root.join(DEPENDENCY_RECORD)).unwrap_or_default();
     rows.push((format!("every dependency in {DEPENDENCY_RECORD}"), unrecorded(&declared, &record)));
+    rows.push(("the programs share their dependencies".to_owned(), crate::features::unshared(root)?));
+    rows.push(("the server has no feature for tests".to_owned(), crate::features::for_tests(root)?));
     report(&rows)
 }
 
@@ -297,7 +302,11 @@ fn unrecorded(declared: &BTreeMap<String, Declared>, record: &str) -> Vec<String
         .filter_map(|line| line.strip_prefix('|')?.split('|').next())
         .map(|cell| cell.trim().trim_matches('`'))
         .collect();
-    let all: BTreeSet<&String> = declared.values().flat_map(|d| d.required.iter().chain(&d.other)).collect();
+    let all: BTreeSet<&String> = declared
+        .iter()
+        .filter(|(name, _)| *name != FEATURES_ONLY)
+        .flat_map(|(_, d)| d.required.iter().chain(&d.other))
+        .collect();
     all.into_iter()
         .filter(|dep| !declared.contains_key(*dep) && !recorded.contains(dep.as_str()))
         .map(|dep| format!("no line for {dep}"))
@@ -341,7 +350,7 @@ fn linked(root: &Path, rule: &Rule, edges: &str) -> Result<BTreeSet<String>, Fai
     Ok(text.lines().filter_map(|line| line.split(' ').next()).map(str::to_owned).collect())
 }
 
-fn output(root: &Path, args: &[&str]) -> Result<String, Failure> {
+pub fn output(root: &Path, args: &[&str]) -> Result<String, Failure> {
     let output = cargo_command(root).args(args).output()?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());

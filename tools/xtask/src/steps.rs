@@ -17,24 +17,35 @@ const CHECKS: &[Step] = &[
     ("tidy", tidy::run),
     ("purity", purity::run),
     ("licences and bans", deny),
-    ("core without std", portability::core_without_std),
     ("scripts", scripts::run),
 ];
 
 const CLIPPY: Step = (
     "clippy",
     // Without the seeded bugs, as it ships; the tests compile them in.
-    |root| cargo(root, &[&["clippy"], SHIPPED, &["--all-targets"]].concat()),
+    |root| {
+        cargo::deny_warnings(cargo::cargo_command(root), &[&["clippy"], SHIPPED, &["--all-targets"]].concat())
+    },
 );
 
 /// The tests include this check.
 const GENERATED: Step = ("codegen", |root| codegen(root, true));
 
-/// Clippy lints while it compiles, and the simulator comes from the same build, so that CI compiles each crate once.
-const TESTS: &[Step] = &[
-    ("build, with clippy", |root| cargo::run(cargo::shared_build(root, "test"), &["--no-run"])),
-    ("tests", |root| cargo::run(cargo::shared_build(root, "test"), &["--no-fail-fast"])),
-];
+/// The steps that compile. Clippy lints meanwhile, and tests and simulator share the build, so that CI compiles each crate
+/// once.
+fn builds<const DENIES_WARNINGS: bool>() -> [Step; 2] {
+    fn compile(denies_warnings: bool) -> cargo::Compile {
+        if denies_warnings { cargo::deny_warnings } else { cargo::run }
+    }
+    [
+        ("core without std", |root| portability::core_without_std(root, compile(DENIES_WARNINGS))),
+        ("build, with clippy", |root| {
+            compile(DENIES_WARNINGS)(cargo::shared_build(root, "test"), &["--no-run"])
+        }),
+    ]
+}
+
+const TESTS: Step = ("tests", |root| cargo::run(cargo::shared_build(root, "test"), &["--no-fail-fast"]));
 
 /// The steps of `ci` besides `verify` and the tests.
 const SIMULATOR: &[Step] = &[
@@ -54,16 +65,18 @@ const FIX: &[Step] = &[
 ];
 
 pub fn verify(root: &Path, tests: bool) -> Result<(), Failure> {
-    let last = if tests { TESTS } else { &[CLIPPY, GENERATED] };
-    run_all("verify", root, &[CHECKS, last].concat())
+    let [without_std, build] = builds::<true>();
+    let last = if tests { [build, TESTS] } else { [CLIPPY, GENERATED] };
+    run_all("verify", root, &[CHECKS, &[without_std], &last].concat())
 }
 
 pub fn fix(root: &Path) -> Result<(), Failure> {
     run_all("fix", root, FIX)
 }
 
-pub fn ci(root: &Path) -> Result<(), Failure> {
-    let steps = [CHECKS, TESTS, SIMULATOR].concat();
+pub fn ci(root: &Path, denies_warnings: bool) -> Result<(), Failure> {
+    let builds = if denies_warnings { builds::<true>() } else { builds::<false>() };
+    let steps = [CHECKS, &builds, &[TESTS], SIMULATOR].concat();
     std::thread::scope(|scope| {
         // With the lowest priority: many tests wait for servers and leave the CPU idle.
         scope.spawn(|| clients::build_for_ci(root));
@@ -83,17 +96,21 @@ pub fn run_all(
     root: &Path,
     steps: &[(&str, impl Fn(&Path) -> Result<(), Failure>)],
 ) -> Result<(), Failure> {
-    let (mut failed, mut times) = (Vec::new(), Vec::new());
+    let (mut failed, mut incomplete, mut times) = (Vec::new(), Vec::new(), Vec::new());
     for (name, run) in steps {
         println!("== {name}");
         let (start, cpu_before) = (Instant::now(), children_cpu_seconds());
-        let result = run(root);
+        let result = completely(|| run(root));
         let seconds = start.elapsed().as_secs_f32();
         let cpu = children_cpu_seconds().zip(cpu_before).map(|(after, before)| after - before);
         let cpu = cpu.map_or_else(|| "?".to_string(), |cpu| format!("{cpu:.0}"));
         times.push(format!("{seconds:>8.1} s {cpu:>6} s CPU  {name}"));
         match result {
-            Ok(()) => println!("== {name}: ok ({seconds:.1} s)\n"),
+            Ok(true) => println!("== {name}: ok ({seconds:.1} s)\n"),
+            Ok(false) => {
+                println!("== {name}: skipped in whole or in part ({seconds:.1} s)\n");
+                incomplete.push(*name);
+            }
             Err(Failure(text)) => {
                 println!("{text}\n== {name}: FAIL ({seconds:.1} s)\n");
                 failed.push(*name);
@@ -102,11 +119,23 @@ pub fn run_all(
     }
     println!("{}", times.join("\n"));
     if failed.is_empty() {
-        println!("{task}: all {} steps passed", steps.len());
+        match steps.len() - incomplete.len() {
+            passed if incomplete.is_empty() => println!("{task}: all {passed} steps passed"),
+            passed => {
+                println!("{task}: {passed} steps passed; checks were skipped in: {}", incomplete.join(", "))
+            }
+        }
         Ok(())
     } else {
         Err(Failure::new(format!("{task}: FAILED: {}", failed.join(", "))))
     }
+}
+
+/// Runs a step. Returns whether neither it nor one of its processes skipped a check.
+pub fn completely(step: impl FnOnce() -> Result<(), Failure>) -> Result<bool, Failure> {
+    let logged = || Some(std::fs::metadata(std::env::var_os(detcd_test_cluster::SKIP_LOG)?).ok()?.len());
+    let before = logged();
+    step().map(|()| logged() == before)
 }
 
 /// The CPU time of all finished child processes. It shows the cost of a step on a busy machine too. Only on Linux.

@@ -261,7 +261,7 @@ impl<'p, 'h> Search<'p, 'h> {
         if let Err(mismatch) = result {
             return Err(self.impossible(ViolationKind::WriteMismatch, revision, op, mismatch));
         }
-        debug_assert_eq!(
+        assert_eq!(
             self.store.revision(),
             revision,
             "a write that is known to have changed something did not"

@@ -53,8 +53,8 @@ pub fn page(figures: &Figures, engine: &str) -> String {
     let mut page = format!(
         "# Seeded bugs\n\n\
          Bugs that can be compiled into a member to test the simulator. Over a third come from other systems or papers.\n\n\
-         ```sh\ncargo etcdsim-bugs run --seeds 1000 --seeded-bug ack_before_sync\n```\n\n\
-         *Seeds* is the mean number of random seeds until a check fails, in the {engine} simulation. `cargo etcdsim-bugs bugs` \
+         ```sh\ncargo etcdsim run --seeds 1000 --seeded-bug ack_before_sync\n```\n\n\
+         *Seeds* is the mean number of random seeds until a check fails, in the {engine} simulation. `cargo etcdsim bugs` \
          measures it and writes this page.\n\n\
          | bug | what it breaks | source | seeds |\n|---|---|---|---:|\n"
     );

@@ -25,7 +25,6 @@ pub fn build(root: &Path, program: &Path) -> Result<Vec<Mutant>, Failure> {
     let cargo = || {
         let mut cargo = cargo_command(&scratch);
         cargo.env("CARGO_TARGET_DIR", "target").env("RUSTFLAGS", "--cfg madsim --cap-lints allow");
-        cargo.env("CARGO_PROFILE_RELEASE_DEBUG", "false");
         cargo
     };
     // The compiler decides which mutants are valid: a deleted `return` can break types, and a constant has no switch.

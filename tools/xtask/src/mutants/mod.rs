@@ -53,7 +53,7 @@ pub struct Options {
     #[arg(long, value_name = "N", default_value_t = 3000)]
     seeds: u64,
     /// Run the I-th of N shards of the sample
-    #[arg(long, value_name = "I/N", default_value = "1/1", value_parser = shard)]
+    #[arg(long, value_name = "I/N", default_value = "1/1", value_parser = crate::shard)]
     shard: (usize, usize),
     /// Number of parallel runs
     #[arg(long, value_name = "J", default_value_t = crate::cores())]
@@ -65,11 +65,6 @@ pub struct Options {
 
 /// The most mutants or seeds for one worker process. Results are saved after each batch.
 const BATCH: usize = 250;
-
-fn shard(text: &str) -> Result<(usize, usize), &'static str> {
-    let parts = text.split_once('/').and_then(|(index, of)| Some((index.parse().ok()?, of.parse().ok()?)));
-    parts.filter(|(index, of)| (1..=*of).contains(index)).ok_or("a shard is I/N with I from 1 to N, say 2/5")
-}
 
 pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     let out = std::path::absolute(&options.out)?;

@@ -71,7 +71,15 @@ pub fn build(root: &Path, target: &str) -> Result<PathBuf, Failure> {
             return Err(Failure::new(format!("the programs do not build for {target}")));
         }
     }
-    Ok(target_dir(root).join(target).join("release"))
+    // Scripts take the programs from `release`.
+    let [dist, release] = ["dist", "release"].map(|profile| target_dir(root).join(target).join(profile));
+    std::fs::create_dir_all(&release)?;
+    for name in NAMES {
+        // A missing file is fine, and any other error repeats below.
+        std::fs::remove_file(release.join(name)).ok();
+        std::fs::copy(dist.join(name), release.join(name))?;
+    }
+    Ok(dist)
 }
 
 /// Builds the server with this profile, or with one that is recorded.
@@ -104,7 +112,7 @@ fn cargo_build(root: &Path, target: &str, more_flags: &[String]) -> Command {
     let mut cargo = cargo_command(root);
     cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f"));
     cargo.env(format!("CFLAGS_{}", target.replace('-', "_")), c_flags.join(" "));
-    cargo.args(["build", "--locked", "--release"]);
+    cargo.args(["build", "--locked", "--profile=dist"]);
     cargo
 }
 

@@ -1,10 +1,9 @@
 //! Version, platform and time of a release.
 
 use std::path::Path;
-use std::process::Command;
 
 use super::{notices, tree::Tree};
-use crate::Failure;
+use crate::{Failure, git};
 
 pub struct Release {
     pub version: String,
@@ -69,12 +68,6 @@ impl Release {
         let (weekday, month) = (DAYS[(self.time / DAY % 7) as usize], MONTHS[month as usize - 1]);
         format!("{weekday}, {day:02} {month} {year} {hour:02}:{minute:02}:{second:02} +0000")
     }
-}
-
-/// The output of a git command, if this is a checkout.
-fn git(root: &Path, args: &[&str]) -> Option<String> {
-    let output = Command::new("git").current_dir(root).args(args).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 const DAY: u64 = 86_400;

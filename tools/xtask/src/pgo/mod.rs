@@ -80,8 +80,12 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
         // These replace the flags of `.cargo/config.toml`. Without this one, seeds are other runs.
         let flags = [&["--cfg=madsim".to_owned()][..], flags].concat();
         let mut cargo = cargo_command(root);
-        cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")).args(["build", "--locked", "--release"]);
-        cargo.arg("--config=profile.release.debug=false");
+        cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")).args([
+            "build",
+            "--locked",
+            "--profile=dist",
+        ]);
+        cargo.arg("--config=profile.dist.debug=false");
         if let Some(features) = &options.features {
             cargo.args(["--features", features]);
         }
@@ -205,7 +209,7 @@ impl Build<'_> {
         if !stop.wait_for(&mut Process::start(&mut cargo)?)?.success() {
             return Err(format!("{name} does not build, see above"));
         }
-        Ok(target_dir.join(self.target).join("release").join(name))
+        Ok(target_dir.join(self.target).join("dist").join(name))
     }
 }
 

@@ -1,5 +1,7 @@
 //! `cargo xtask soak`: the checks that take too long for every push, or need more tools.
 
+mod passes;
+
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -7,14 +9,24 @@ use std::process::{Command, Stdio};
 use clap::Args;
 
 use crate::cargo::{self, cargo_command, release, target_dir};
-use crate::steps::{Run, run_all};
+use crate::steps::{Run, completely, run_all};
 use crate::{Failure, archive, clients, coverage, fills, kills, kubernetes, package, portability, simulator};
+use passes::Passes;
 
 #[derive(Args)]
 pub struct Options {
     /// Only the steps whose names contain one of these words
     #[arg(long, value_name = "WORD", value_delimiter = ',')]
     only: Vec<String>,
+    /// Only every N-th step, beginning with the I-th
+    #[arg(long, value_name = "I/N", default_value = "1/1", value_parser = crate::shard)]
+    shard: (usize, usize),
+    /// Leave out the steps that have passed at this commit
+    #[arg(long)]
+    resume: bool,
+    /// Run nothing, and print when and at which commit each step last passed on this machine
+    #[arg(long)]
+    status: bool,
     /// A real etcd 3.7 with its etcdctl beside it; without it, the scripts that compare with it are skipped
     #[arg(long, value_name = "ETCD")]
     against: Option<PathBuf>,
@@ -63,10 +75,14 @@ const SCRIPTS: &[(&str, &[&str])] = &[
     ("compare-etcdctl.sh", &["OURS/etcdctl", "REAL/etcdctl", "REAL/etcd"]),
 ];
 
-const KILLS: &str = "kills of etcd";
-const KUBERNETES: &str = "kubernetes";
-const FILLS: &str = "fills";
-const PORCUPINE: &str = "porcupine";
+type RunWithOptions = fn(&Path, &Options) -> Result<(), Failure>;
+
+const STEPS_WITH_OPTIONS: &[(&str, RunWithOptions)] = &[
+    ("kills of etcd", kill_etcd),
+    ("fills", fill_members),
+    ("kubernetes", run_kubernetes),
+    ("porcupine", compare_with_porcupine),
+];
 
 /// Number of chains for [`certificates`].
 const CHAINS: u64 = 300_000;
@@ -77,7 +93,7 @@ const WAL_DAMAGES: u64 = 10_000;
 /// The public libraries, with the features that add to their interfaces.
 const LIBRARIES: [&[&str]; 2] = [&["detcd-jepsen-like", "--features", "messages"], &["detcd-sim-client"]];
 /// The commit of their last release.
-const RELEASED: &str = "5f7ef528";
+const RELEASED: &str = "a16e8ac0";
 
 pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     type Step<'a> = Box<dyn Fn(&Path) -> Result<(), Failure> + 'a>;
@@ -85,25 +101,33 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     let scripts = SCRIPTS.iter().map(|&(name, args)| {
         (name, Box::new(move |root: &Path| test_programs(root, options, name, args)) as Step)
     });
-    let kills = (KILLS, Box::new(|root: &Path| kill_etcd(root, options)) as Step);
-    let fills = (FILLS, Box::new(|root: &Path| fill_members(root, options)) as Step);
-    let kubernetes = (KUBERNETES, Box::new(|root: &Path| run_kubernetes(root, options)) as Step);
-    let porcupine = (PORCUPINE, Box::new(|root: &Path| compare_with_porcupine(root, options)) as Step);
-    let is_chosen = |name: &str| options.only.is_empty() || options.only.iter().any(|it| name.contains(it));
-    let chosen: Vec<_> = steps
-        .chain([kills, fills, kubernetes, porcupine])
-        .chain(scripts)
-        .filter(|(name, _)| is_chosen(name))
-        .collect();
-    if chosen.is_empty() {
-        let names = STEPS
-            .iter()
-            .map(|step| step.0)
-            .chain([KILLS, FILLS, KUBERNETES, PORCUPINE])
-            .chain(SCRIPTS.iter().map(|script| script.0));
-        return Err(Failure::new(format!("no such step; there are: {}", Vec::from_iter(names).join(", "))));
+    let with_options = STEPS_WITH_OPTIONS
+        .iter()
+        .map(|&(name, run)| (name, Box::new(move |root: &Path| run(root, options)) as Step));
+    let all = Vec::from_iter(steps.chain(with_options).chain(scripts));
+    let names = Vec::from_iter(all.iter().map(|step| step.0));
+    let (chosen, passes) = (choose(&names, options)?, &Passes::open(root, options.binaries.is_some())?);
+    if options.status {
+        print!("{}", passes.table(&chosen));
+        return Ok(());
     }
-    run_all("soak", root, &chosen)
+    let due =
+        all.iter().filter(|(name, _)| chosen.contains(name) && !(options.resume && passes.is_current(name)));
+    let recorded =
+        due.map(|(name, run)| (*name, move |root: &Path| passes.record(name, completely(|| run(root)))));
+    let result = run_all("soak", root, &Vec::from_iter(recorded));
+    print!("\n{}", passes.table(&names));
+    result
+}
+
+fn choose<'a>(names: &[&'a str], Options { only, shard, .. }: &Options) -> Result<Vec<&'a str>, Failure> {
+    if let Some(word) = only.iter().find(|word| !names.iter().any(|name| name.contains(*word))) {
+        return Err(Failure::new(format!("no such step: {word}; there are: {}", names.join(", "))));
+    }
+    let named =
+        names.iter().copied().filter(|name| only.is_empty() || only.iter().any(|word| name.contains(word)));
+    let chosen = Vec::from_iter(named.skip(shard.0 - 1).step_by(shard.1));
+    if chosen.is_empty() { Err(Failure::new("this shard has no step")) } else { Ok(chosen) }
 }
 
 /// Compares the verdicts on fresh chains of certificates with those of Go, which has to be installed.
