@@ -241,9 +241,9 @@ mod tests {
         let header = ResponseHeader { revision: 7, member_id: 1, ..Default::default() };
         let message = PutResponse { header: Some(header), prev_kv: None }.encode_to_vec();
         let frame = [&[0, 0, 0, 0, message.len() as u8], &message[..]].concat();
-        assert_eq!(revision(&frame), Some(7));
+        assert_eq!(revision(&message_start(&frame)), Some(7));
         for other in [&[][..], &[0; 5], &[1, 0, 0, 0, 1, 0], &[0, 0, 0, 0, 2, 8, 1]] {
-            assert_eq!(revision(other), None, "{other:?}");
+            assert_eq!(revision(&message_start(other)), None, "{other:?}");
         }
     }
 }

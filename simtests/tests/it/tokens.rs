@@ -32,7 +32,7 @@ const DIGESTS: &[(&str, &str)] = &[
     ("all-m12", "5512f57a76a9450c"),
     ("all-m13", "4ee0466ee223def8"),
     ("all-m14", "4b976ea6211a364c"),
-    ("all-m15", "0"),
+    ("all-m15", "da718bb8c38c6629"),
 ];
 
 /// Removes the fields that are zero, false, null or empty, so that a new field with such a default changes no digest.

@@ -40,7 +40,7 @@ struct Expiry<'r> {
     ignored_refusals: usize,
     /// The process's revocations of the lease.
     revocations: Vec<&'r Call>,
-    /// What the process did once the lease could have ended: its grants, its first writes of keys, and those first
+    /// The process's calls once the lease could have ended: its grants, its first writes of keys, and those first
     /// writes with another lease.
     grants: Vec<&'r Call>,
     first_writes: Vec<&'r Call>,

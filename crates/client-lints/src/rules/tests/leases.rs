@@ -125,7 +125,7 @@ fn every_key_of_a_lease_is_judged() {
         scene.attach(2, 1, "services/web", LEASE);
         scene.renew(8, 0, 2);
         scene.renew(40, 0, 0);
-        scene.list(300, "services/");
+        scene.list(150, "services/");
         scene.has(&["lease-ran-out"]);
     }
 }
