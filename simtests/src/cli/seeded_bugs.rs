@@ -100,15 +100,16 @@ fn read(file: &Path) -> Result<Figures, String> {
     serde_json::from_str(&files::read(file)?).map_err(|error| files::error_at(file, error))
 }
 
-fn effort(args: &Bugs, seeds_max: u64, shrink: Option<Duration>) -> Effort {
+fn effort(args: &Bugs, shrink: Option<Duration>) -> Effort {
     let jobs = args.jobs.unwrap_or_else(args::cores);
-    Effort { catches: args.catches.max(1), seeds_max, jobs, shrink, explores: false }
+    Effort { catches: args.catches.max(1), jobs, shrink, explores: false }
 }
 
 fn search(
     args: &Bugs,
     bugs: &[SeededBug],
     effort: Effort,
+    seeds_max: &(dyn Fn(SeededBug) -> u64 + Sync),
     vary: impl Fn(Options) -> Options + Sync,
 ) -> AttemptsByBug {
     let options = |bug: SeededBug| {
@@ -116,7 +117,7 @@ fn search(
         let bugs = seeded(bug.name()).unwrap_or(SeededBugs::NONE);
         vary(Options { engine: args.sim, bugs, ..Options::default() })
     };
-    hunt(bugs, effort, options, |bug, caught| match caught {
+    hunt(bugs, effort, seeds_max, options, |bug, caught| match caught {
         Ok(catch) => eprintln!(
             "{:<28} {:>6} seeds {:>8.2} CPU s  {} (seed {:#x})",
             bug.name(),
@@ -139,19 +140,20 @@ fn show(args: &Bugs) -> Result<u8, String> {
     };
     // Read before the long hunt, so that errors show at once.
     let earlier = args.with.as_deref().map_or(Ok(Figures::default()), read)?;
-    let finds = search(args, &bugs, effort(args, args.budget, args.shrink), |options| options);
+    let budget = &|_| args.budget;
+    let finds = search(args, &bugs, effort(args, args.shrink), budget, |options| options);
     let compared = named(&args.unaimed);
     let by_harm = |options| Options { causes: false, ..options };
-    let aimed = search(args, &compared, effort(args, args.budget, None), by_harm);
-    let budget = args.unaimed_budget.unwrap_or(args.budget);
+    let aimed = search(args, &compared, effort(args, None), budget, by_harm);
+    let unaimed_budget = &|_| args.unaimed_budget.unwrap_or(args.budget);
     let without = |options| Options { aims: false, ..by_harm(options) };
-    let unaimed = search(args, &compared, effort(args, budget, None), without);
+    let unaimed = search(args, &compared, effort(args, None), unaimed_budget, without);
     let compared = named(&args.explored);
     let unknown = |bug: &SeededBug| !earlier.random.contains_key(bug.name());
     let unmeasured: Vec<SeededBug> = compared.iter().copied().filter(unknown).collect();
-    let random = search(args, &unmeasured, effort(args, args.budget, None), |options| options);
-    let explores = Effort { explores: true, ..effort(args, args.budget, None) };
-    let explored = search(args, &compared, explores, |options| options);
+    let random = search(args, &unmeasured, effort(args, None), budget, |options| options);
+    let explores = Effort { explores: true, ..effort(args, None) };
+    let explored = search(args, &compared, explores, budget, |options| options);
     let commands = vec![command()];
     let seeds_max = args.budget;
     let figures = Figures { commands, seeds_max, finds, aimed, unaimed, random, explored }.after(earlier);
@@ -186,9 +188,10 @@ fn check(args: &Bugs, before: &AttemptsByBug) -> Result<u8, String> {
     if bugs.is_empty() {
         return Err("no bug to check: the file or the shard has none".to_owned());
     }
-    let slowest = bugs.iter().filter_map(|bug| mean(before, *bug)).fold(QUICK_SEEDS, f64::max);
-    let seeds_max = (slowest * WORSE + SLACK) as u64 * args.catches.max(1);
-    let finds = search(args, &bugs, effort(args, seeds_max, None), |options| options);
+    // An attempt that needs more fails the check by itself.
+    let seeds_max =
+        |bug| ((mean(before, bug).unwrap_or(0.0) * WORSE + SLACK) * args.catches.max(1) as f64) as u64;
+    let finds = search(args, &bugs, effort(args, None), &seeds_max, |options| options);
     let shown =
         |mean: Option<f64>| mean.map_or_else(|| "not found".to_owned(), |mean| format!("{mean:.1} seeds"));
     let mut worse = Vec::new();

@@ -20,8 +20,6 @@ use std::{
 pub struct Effort {
     /// How often to find each bug.
     pub catches: u64,
-    /// Maximum number of seeds for one catch.
-    pub seeds_max: u64,
     pub jobs: usize,
     /// How long to shrink the first failure.
     pub shrink: Option<Duration>,
@@ -67,10 +65,12 @@ impl Attempts {
 /// The attempts by the name of the bug.
 pub type AttemptsByBug = BTreeMap<String, Attempts>;
 
-/// Looks for these bugs. `on_attempt` is called after each attempt, with the number of seeds if it found nothing.
+/// Looks for these bugs, with at most `seeds_max` seeds for one catch. `on_attempt` is called after each attempt, with
+/// the number of seeds if it found nothing.
 pub fn hunt(
     bugs: &[SeededBug],
     effort: Effort,
+    seeds_max: impl Fn(SeededBug) -> u64 + Sync,
     options: impl Fn(SeededBug) -> Options + Sync,
     on_attempt: impl Fn(SeededBug, Result<&Catch, u64>) + Sync,
 ) -> AttemptsByBug {
@@ -87,9 +87,9 @@ pub fn hunt(
                     }
                     let bug = bugs[item / effort.catches as usize];
                     let attempt = (item % effort.catches as usize) as u64;
-                    let options = options(bug);
-                    let caught = catch(attempt * STRIDE, effort, options);
-                    on_attempt(bug, caught.as_ref().map_err(|_| effort.seeds_max));
+                    let (options, seeds_max) = (options(bug), seeds_max(bug));
+                    let caught = catch(attempt * STRIDE, seeds_max, effort, options);
+                    on_attempt(bug, caught.as_ref().map_err(|_| seeds_max));
                     let smallest = match (&caught, effort.shrink) {
                         (Ok(catch), Some(budget)) if attempt == 0 => smallest(catch.seed, options, budget),
                         _ => None,
@@ -99,7 +99,7 @@ pub fn hunt(
                     match caught {
                         Ok(catch) => attempts.catches.push(catch),
                         Err(Missed { cpu_ns }) => {
-                            attempts.missed_seeds += effort.seeds_max;
+                            attempts.missed_seeds += seeds_max;
                             attempts.missed_cpu_ns += cpu_ns;
                         }
                     }
@@ -121,9 +121,9 @@ struct Missed {
 }
 
 /// Runs seeds until one fails.
-fn catch(from: u64, effort: Effort, options: Options) -> Result<Catch, Missed> {
+fn catch(from: u64, seeds_max: u64, effort: Effort, options: Options) -> Result<Catch, Missed> {
     let mut cpu_ns = 0;
-    for seed in from..from + effort.seeds_max {
+    for seed in from..from + seeds_max {
         let branches =
             if effort.explores { Branches::exploring(seed, options.profile) } else { Branches::NONE };
         let outcome = run::run_plan(run::plan(seed, options).branched(branches), options);
