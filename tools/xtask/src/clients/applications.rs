@@ -79,9 +79,9 @@ pub struct Options {
 const JOBS: u64 = 10;
 
 /// Runs all programs with fifty seeds, for releases.
-pub fn soak(root: &Path) -> Result<(), Failure> {
+pub fn soak(root: &Path, binaries: &Path) -> Result<(), Failure> {
     let (only, name) = (Vec::new(), Vec::new());
-    let (etcd, jepsen_like) = (None, None);
+    let (etcd, jepsen_like) = (Some(binaries.join("etcd")), Some(binaries.join("jepsen-like")));
     run(
         root,
         &Options {

@@ -81,6 +81,10 @@ pub fn build_for_ci(root: &Path) {
     }
 }
 
+pub fn soak(root: &Path, binaries: &Path) -> Result<(), Failure> {
+    run(root, &Options { etcd: Some(binaries.join("etcd")), ..Options::default() })
+}
+
 pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     let target = target_dir(root);
     let etcd = match (&options.etcd, &options.real) {

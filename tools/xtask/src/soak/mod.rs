@@ -30,7 +30,7 @@ pub struct Options {
     /// A real etcd 3.7 with its etcdctl beside it; without it, the scripts that compare with it are skipped
     #[arg(long, value_name = "ETCD")]
     against: Option<PathBuf>,
-    /// Scripts test etcd, etcdctl, etcdutl and jepsen-like from this directory instead of a release build
+    /// Test etcd, etcdctl, etcdutl and jepsen-like from this directory instead of a release build
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
     /// A cgroup with the memory controller, in which the fills create child cgroups; without it, the fills are skipped
@@ -45,9 +45,6 @@ const STEPS: &[(&str, Run)] = &[
     ("coverage", |root| coverage::run(root, &coverage::Options { seeds: "1000".into(), check: true })),
     ("certificates", certificates),
     ("salvage", salvage),
-    ("clients", |root| clients::run(root, &clients::Options::default())),
-    ("applications", clients::applications::soak),
-    ("archive", archive::soak),
     ("cross check for macOS", |root| portability::cross_check(root, "aarch64-apple-darwin", "aarch64-macos")),
     ("cross check for arm64", |root| {
         portability::cross_check(root, "aarch64-unknown-linux-gnu", "aarch64-linux-gnu")
@@ -78,6 +75,9 @@ const SCRIPTS: &[(&str, &[&str])] = &[
 type RunWithOptions = fn(&Path, &Options) -> Result<(), Failure>;
 
 const STEPS_WITH_OPTIONS: &[(&str, RunWithOptions)] = &[
+    ("clients", |root, options| clients::soak(root, &binaries(root, options)?)),
+    ("applications", |root, options| clients::applications::soak(root, &binaries(root, options)?)),
+    ("archive", |root, options| archive::soak(root, binaries(root, options)?)),
     ("kills of etcd", kill_etcd),
     ("fills", fill_members),
     ("kubernetes", run_kubernetes),
