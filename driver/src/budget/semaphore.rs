@@ -93,10 +93,6 @@ impl ByteSemaphore {
         self.release_and_grant(0);
     }
 
-    pub async fn acquire(&self, bytes: u64) -> Charge {
-        self.acquire_at(bytes, false).await
-    }
-
     /// With `goes_first`, passes most of the queue.
     pub(crate) async fn acquire_at(&self, bytes: u64, goes_first: bool) -> Charge {
         let (mailbox, mut granted) = (Arc::new(Mailbox::bounded(1)), Vec::new());
@@ -138,7 +134,7 @@ mod tests {
     fn waiters_are_served_in_order_and_a_dropped_waiter_is_not_charged() {
         let credit = ByteSemaphore::new(10);
         let first = credit.try_acquire(50).unwrap();
-        let mut waiters = [20, 30, 1].map(|bytes| Box::pin(credit.acquire(bytes)));
+        let mut waiters = [20, 30, 1].map(|bytes| Box::pin(credit.acquire_at(bytes, false)));
         assert!(waiters.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
         let [leaving, second, mut third] = waiters;
         drop((leaving, first));

@@ -112,8 +112,15 @@ impl FairQueue {
         grant_and_wake(queue, Vec::new());
     }
 
+    /// Stops counting the present holders.
+    pub fn write_off_holders(&self) {
+        let mut queue = lock(&self.0);
+        queue.write_off_holders();
+        grant_and_wake(queue, Vec::new());
+    }
+
     /// Sheds the claims that have waited for more than `ticks_max` ticks. If the queue stood still for the whole tick,
-    /// its holders stop counting: a proposal that was lost with its leader holds its claim until it times out.
+    /// its holders stop counting: a proposal that was lost on its way holds its claim until it times out.
     pub fn tick(&self, ticks_max: u64) {
         let mut guard = lock(&self.0);
         let queue = &mut *guard;
@@ -126,13 +133,17 @@ impl FairQueue {
             queue.decided.insert(id, ClaimState::Shed);
         }
         if !std::mem::take(&mut queue.has_granted_in_tick) && !queue.waiters.is_empty() {
-            (queue.used, queue.epoch) = (0, queue.epoch + 1);
+            queue.write_off_holders();
         }
         grant_and_wake(guard, wakers);
     }
 }
 
 impl QueueState {
+    fn write_off_holders(&mut self) {
+        (self.used, self.epoch) = (0, self.epoch + 1);
+    }
+
     fn grant(&mut self, cost: u64) -> ClaimState {
         (self.used, self.has_granted_in_tick) = (self.used + cost, true);
         ClaimState::Granted { epoch: self.epoch }

@@ -41,6 +41,7 @@ pub struct Load {
     pub writes: FairQueue,
     /// Bounds the writes that bypass `writes`: many light clients together could fill the core's queues too.
     pub light_writes: FairQueue,
+    leader_changes: AtomicU64,
     /// `None` unless writes are shared.
     window: Mutex<Option<WriteWindow>>,
     /// Output of heavy reads that the worker pool has not paused for yet.
@@ -103,6 +104,7 @@ impl Load {
             sharing_ticks: Default::default(),
             writes: FairQueue::new(writes_cost_max(&config)),
             light_writes: FairQueue::new(writes_cost_max(&config) / 2),
+            leader_changes: AtomicU64::new(0),
             window: Mutex::default(),
             unpaced_bytes: AtomicU64::default(),
             shed: AtomicU64::default(),
@@ -199,6 +201,14 @@ impl Load {
         // Waking a waiter can drop its call, which may come here again. A race is repaired by the next tick.
         drop(window);
         self.writes.set_capacity(capacity);
+    }
+
+    /// Proposals that were lost with a leader hold their claims until they time out. Later writes do not wait for them.
+    pub fn note_leader_changes(&self, count: u64) {
+        if self.leader_changes.fetch_max(count, Relaxed) < count {
+            self.writes.write_off_holders();
+            self.light_writes.write_off_holders();
+        }
     }
 
     pub fn record_write(&self, cost: u64, has_waited: bool, admitted_at: Moment, now: Moment) {

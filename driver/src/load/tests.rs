@@ -223,6 +223,17 @@ fn ticks_shed_late_waiters_and_write_off_stuck_holders() {
     assert!(claim().is_waiting(), "the recent claim counts");
 }
 
+#[test]
+fn writes_do_not_wait_for_proposals_of_an_earlier_leader() {
+    let load = new_load();
+    load.writes.set_capacity(1);
+    let claim = |leader_changes| {
+        load.note_leader_changes(leader_changes);
+        load.writes.claim(bid(1, 1, 1), 9).unwrap()
+    };
+    assert_eq!([1, 2, 2].map(claim).each_ref().map(Claim::is_waiting), [false, false, true]);
+}
+
 /// The pipeline takes a round trip plus 10 µs for each write in it.
 #[test]
 fn the_window_keeps_latency_low_on_a_fast_link_and_throughput_high_on_a_slow_link() {

@@ -139,6 +139,7 @@ impl<R: Runtime> Node<R> {
         call.add_demand(Resource::Writes, cost);
         let mut turn =
             WriteTurn { node: self, call, cost, claim: None, has_waited: false, admitted_at: None };
+        self.load().note_leader_changes(self.inner.meters.leader_changes.get());
         let is_fifo = self.config().bugs.has(SeededBug::WritesInArrivalOrder);
         let light_demand = call.light_demand(Resource::Writes).filter(|_| !is_fifo);
         let key = if is_fifo { Default::default() } else { call.share_key() };
