@@ -247,11 +247,9 @@ fn constrained_host(uri: &str) -> Result<String, String> {
         Some((name, _port)) if !host.ends_with(']') => name,
         _ => &host,
     };
-    if name.contains(':') && !name.starts_with('[') {
-        return Err(format!(
-            "cannot parse URI host {}: address {host}: too many colons in address",
-            quote(&host)
-        ));
+    if name != host && !name.starts_with('[') && name.contains([':', ']']) {
+        let why = if name.contains(':') { "too many colons" } else { "unexpected ']'" };
+        return Err(format!("cannot parse URI host {}: address {host}: {why} in address", quote(&host)));
     }
     match name.starts_with('[') || name.parse::<IpAddr>().is_ok() {
         true => Err(format!("URI with IP ({}) cannot be matched against constraints", quote(uri))),
@@ -275,6 +273,12 @@ pub fn check_chain(chain: &[&Certificate]) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bracket_is_refused_only_beside_a_port() {
+        assert!(constrained_host("x://a]b:1").unwrap_err().ends_with("a]b:1: unexpected ']' in address"));
+        assert_eq!(constrained_host("x://a]b").unwrap(), "a]b");
+    }
 
     #[test]
     fn a_constraint_covers_the_names_below_it() {

@@ -8,7 +8,7 @@ use aws_lc_rs::{
     rsa::KeySize,
     signature::{
         ED25519, EcdsaCurve, EcdsaSignatureFormat, EcdsaVerificationAlgorithm, ParsedPublicKey,
-        RsaParameters, RsaSignaturePadding, UnparsedPublicKey, VerificationAlgorithm,
+        RsaParameters, RsaPublicKeyComponents, RsaSignaturePadding, UnparsedPublicKey, VerificationAlgorithm,
     },
 };
 
@@ -184,7 +184,8 @@ fn pss_digest(parameters: &[u8]) -> Option<&'static Digest> {
 pub enum PublicKey {
     Rsa {
         bits: u32,
-        der: Vec<u8>,
+        /// Not the DER, in which Go ignores trailing bytes and `aws-lc-rs` does not.
+        components: RsaPublicKeyComponents<Vec<u8>>,
         /// The reason why no signature by this key is valid, if there is one.
         fault: Option<&'static str>,
     },
@@ -255,13 +256,15 @@ impl PublicKey {
             (PublicKey::Rsa { fault: Some(why), .. }, Algorithm::Rsa(_) | Algorithm::RsaPss(_)) => {
                 failed(why)
             }
-            (PublicKey::Rsa { der, .. }, Algorithm::Rsa(digest) | Algorithm::RsaPss(digest)) => {
+            (PublicKey::Rsa { components, .. }, Algorithm::Rsa(digest) | Algorithm::RsaPss(digest)) => {
                 let padding = match algorithm {
                     Algorithm::Rsa(_) => RsaSignaturePadding::PKCS1,
                     _ => RsaSignaturePadding::PSS,
                 };
                 match RsaParameters::get(padding, digest, KeySize::Rsa2048) {
-                    Some(parameters) => check(parameters, der, "crypto/rsa: verification error"),
+                    Some(parameters) => components
+                        .verify(parameters, message, signature)
+                        .or_else(|_| failed("crypto/rsa: verification error")),
                     None => failed("x509: cannot verify signature: algorithm unimplemented"),
                 }
             }
@@ -332,7 +335,9 @@ fn rsa(parameters: &[u8], key: &[u8]) -> Result<PublicKey, Error> {
         _ if exponent > RSA_EXPONENT_MAX => Some("crypto/rsa: public exponent too large"),
         _ => None,
     };
-    Ok(PublicKey::Rsa { bits: u32::try_from(bits).unwrap_or(u32::MAX), der: key.to_vec(), fault })
+    let e = exponent.to_be_bytes().into_iter().skip_while(|byte| *byte == 0).collect();
+    let components = RsaPublicKeyComponents { n: digits.to_vec(), e };
+    Ok(PublicKey::Rsa { bits: u32::try_from(bits).unwrap_or(u32::MAX), components, fault })
 }
 
 fn ecdsa(parameters: &[u8], key: &[u8]) -> Result<PublicKey, Error> {

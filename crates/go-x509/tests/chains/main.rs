@@ -29,8 +29,11 @@ use verdict::Verdict;
 /// Chains of the usual run.
 const USUAL: u64 = 3000;
 
+/// Rare chains that the usual run adds: bytes behind an RSA key, and a bracket in the host of a URI.
+const RARE: [u64; 2] = [1_051_150_441, 1_051_082_921];
+
 /// Chains that are judged at a time.
-const BATCH: u64 = 1000;
+const BATCH: usize = 1000;
 
 /// The case of a seed, before it is built.
 #[derive(Clone, Debug)]
@@ -73,10 +76,10 @@ fn verdicts_are_those_of_go() {
             return detcd_test_cluster::skip(&why).unwrap();
         }
     };
-    let seeds = seeds().unwrap_or(0..USUAL);
+    let seeds = seeds().map_or_else(|| (0..USUAL).chain(RARE).collect(), Vec::from_iter);
     let mut report = Report::default();
-    for first in seeds.clone().step_by(BATCH as usize) {
-        let drawn: Vec<Drawn> = (first..seeds.end.min(first + BATCH)).map(Drawn::new).collect();
+    for batch in seeds.chunks(BATCH) {
+        let drawn: Vec<Drawn> = batch.iter().copied().map(Drawn::new).collect();
         let cases: Vec<Case> = drawn.iter().map(|drawn| drawn.build().0).collect();
         judge.send(&cases);
         let ours: Vec<Verdict> = cases.iter().map(Verdict::of).collect();
@@ -84,10 +87,10 @@ fn verdicts_are_those_of_go() {
             report.add(drawn, &go, ours);
         }
     }
-    if seeds.start + 1 == seeds.end {
-        report::show(&Drawn::new(seeds.start));
+    if let [seed] = seeds[..] {
+        report::show(&Drawn::new(seed));
     }
-    report.finish(&mut judge, seeds.end - seeds.start);
+    report.finish(&mut judge, seeds.len() as u64);
 }
 
 #[test]
