@@ -188,16 +188,16 @@ fn check(args: &Bugs, before: &AttemptsByBug) -> Result<u8, String> {
     if bugs.is_empty() {
         return Err("no bug to check: the file or the shard has none".to_owned());
     }
+    let mean_max = |bug| mean(before, bug).unwrap_or(0.0) * WORSE + SLACK;
     // An attempt that needs more fails the check by itself.
-    let seeds_max =
-        |bug| ((mean(before, bug).unwrap_or(0.0) * WORSE + SLACK) * args.catches.max(1) as f64) as u64;
+    let seeds_max = |bug| (mean_max(bug) * args.catches.max(1) as f64) as u64;
     let finds = search(args, &bugs, effort(args, None), &seeds_max, |options| options);
     let shown =
         |mean: Option<f64>| mean.map_or_else(|| "not found".to_owned(), |mean| format!("{mean:.1} seeds"));
     let mut worse = Vec::new();
     for &bug in &bugs {
         let (was, is) = (mean(before, bug), mean(&finds, bug));
-        if was.zip(is).is_none_or(|(was, is)| is > was * WORSE + SLACK) {
+        if was.and(is).is_none_or(|is| is > mean_max(bug)) {
             worse.push(format!("{}: {} before, {} now", bug.name(), shown(was), shown(is)));
         }
     }

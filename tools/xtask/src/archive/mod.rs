@@ -113,13 +113,13 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
 }
 
 /// The parts that can fail, for `soak`.
-pub fn soak(root: &Path, binaries: PathBuf) -> Result<(), Failure> {
+pub fn soak(root: &Path, binaries: Option<PathBuf>) -> Result<(), Failure> {
     run(
         root,
         &Options {
             only: vec![Part::Kills, Part::Informer, Part::Walk],
             minutes: Some(2),
-            binaries: Some(binaries),
+            binaries,
             ..Options::default()
         },
     )

@@ -79,9 +79,8 @@ pub struct Options {
 const JOBS: u64 = 10;
 
 /// Runs all programs with fifty seeds, for releases.
-pub fn soak(root: &Path, binaries: &Path) -> Result<(), Failure> {
+pub fn soak(root: &Path, etcd: Option<PathBuf>, jepsen_like: Option<PathBuf>) -> Result<(), Failure> {
     let (only, name) = (Vec::new(), Vec::new());
-    let (etcd, jepsen_like) = (Some(binaries.join("etcd")), Some(binaries.join("jepsen-like")));
     run(
         root,
         &Options {

@@ -81,8 +81,8 @@ pub fn build_for_ci(root: &Path) {
     }
 }
 
-pub fn soak(root: &Path, binaries: &Path) -> Result<(), Failure> {
-    run(root, &Options { etcd: Some(binaries.join("etcd")), ..Options::default() })
+pub fn soak(root: &Path, etcd: Option<PathBuf>) -> Result<(), Failure> {
+    run(root, &Options { etcd, ..Options::default() })
 }
 
 pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {

@@ -31,11 +31,18 @@ pub struct Options {
     #[arg(long, value_name = "ETCD")]
     against: Option<PathBuf>,
     /// Test etcd, etcdctl, etcdutl and jepsen-like from this directory instead of a release build
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", value_parser = |path: &str| std::path::absolute(path))]
     binaries: Option<PathBuf>,
     /// A cgroup with the memory controller, in which the fills create child cgroups; without it, the fills are skipped
     #[arg(long, value_name = "DIR")]
     cgroup: Option<PathBuf>,
+}
+
+impl Options {
+    /// A program of `--binaries`. Without that flag, each step builds what it needs.
+    fn program(&self, name: &str) -> Option<PathBuf> {
+        self.binaries.as_ref().map(|directory| directory.join(name))
+    }
 }
 
 const STEPS: &[(&str, Run)] = &[
@@ -75,9 +82,11 @@ const SCRIPTS: &[(&str, &[&str])] = &[
 type RunWithOptions = fn(&Path, &Options) -> Result<(), Failure>;
 
 const STEPS_WITH_OPTIONS: &[(&str, RunWithOptions)] = &[
-    ("clients", |root, options| clients::soak(root, &binaries(root, options)?)),
-    ("applications", |root, options| clients::applications::soak(root, &binaries(root, options)?)),
-    ("archive", |root, options| archive::soak(root, binaries(root, options)?)),
+    ("clients", |root, options| clients::soak(root, options.program("etcd"))),
+    ("applications", |root, options| {
+        clients::applications::soak(root, options.program("etcd"), options.program("jepsen-like"))
+    }),
+    ("archive", |root, options| archive::soak(root, options.binaries.clone())),
     ("kills of etcd", kill_etcd),
     ("fills", fill_members),
     ("kubernetes", run_kubernetes),
@@ -149,8 +158,7 @@ fn fill_members(root: &Path, options: &Options) -> Result<(), Failure> {
     let Some(cgroup) = options.cgroup.clone() else {
         return crate::skip("needs --cgroup");
     };
-    let (etcd, first) =
-        (options.binaries.as_ref().map(|folder| folder.join("etcd")), simulator::commit_number(root)?);
+    let (etcd, first) = (options.program("etcd"), simulator::commit_number(root)?);
     fills::run(root, &fills::Options { cgroup, etcd, first, fills: fills::FILLS, jobs: 2 })
 }
 
@@ -176,7 +184,7 @@ fn kill_etcd(root: &Path, options: &Options) -> Result<(), Failure> {
     let Some(writer) = options.against.clone() else {
         return crate::skip("needs --against");
     };
-    let ours = options.binaries.as_ref().map(|folder| folder.join("etcd"));
+    let ours = options.program("etcd");
     kills::run(root, &kills::Options { writer, ours, kills: kills::KILLS })
 }
 
@@ -216,7 +224,7 @@ fn test_programs(root: &Path, options: &Options, name: &str, args: &[&str]) -> R
 /// The directory of the programs under test. Builds the programs, unless `--binaries` is given.
 fn binaries(root: &Path, options: &Options) -> Result<PathBuf, Failure> {
     if let Some(directory) = &options.binaries {
-        return Ok(std::path::absolute(directory)?);
+        return Ok(directory.clone());
     }
     for program in ["etcd", "etcdctl", "etcdutl"] {
         release(root, "detcd", program)?;
