@@ -7,8 +7,9 @@
 //! writers. Each write therefore earns credit for more work than it causes ([`Limits::upkeep`](crate::Limits)). The
 //! credit is spent in the next turn, after the responses are sent. Additional slices are throttled while clients write.
 use crate::{
-    Config, Moment, Pace, Replica, SeededBug,
+    Config, Moment, Pace, Replica,
     replica::{Backlog, CheckpointBacklog},
+    seeded,
     store::WriteStats,
 };
 
@@ -189,8 +190,7 @@ impl Pacer {
 }
 
 fn compaction_credit(config: &Config, written: WriteStats) -> usize {
-    let per_write =
-        if config.bugs.has(SeededBug::WritersOutrunCompaction) { 0 } else { config.limits.upkeep };
+    let per_write = seeded!(config.limits.upkeep, config.bugs, WritersOutrunCompaction = 0);
     written.visit_cost.saturating_mul(per_write)
 }
 

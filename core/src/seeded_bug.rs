@@ -1,7 +1,18 @@
 //! Seeded bugs: switches that reintroduce a known bug, to prove that the simulator finds it.
 //!
-//! The code checks [`SeededBugs::has`] wherever the bug changes behaviour. Without the `seeded-bugs` feature, which no
-//! release enables, `has` is always false and the compiler removes the branch.
+//! The list is closed: these names are released. A new seeded bug is a patch (`cargo xtask patches`).
+
+/// `seeded!(correct, bugs, Name = wrong)` is `correct`, unless the bug `Name` is on. Without the feature `seeded-bugs`,
+/// which no release enables, the compiler removes `wrong`.
+#[macro_export]
+macro_rules! seeded {
+    ($correct:expr, $bugs:expr, $($bug:ident = $wrong:expr),+ $(,)?) => {
+        match () {
+            $(() if $bugs.has($crate::SeededBug::$bug) => $wrong,)+
+            () => $correct,
+        }
+    };
+}
 
 macro_rules! bugs {
     ($($bug:ident = $name:literal, $number:literal, $seen_in:literal: $what:literal;)*) => {

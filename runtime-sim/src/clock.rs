@@ -69,6 +69,13 @@ impl RunningClock {
         self.jumped_ns += by_ns;
     }
 
+    /// Lets time pass that is not simulated. Unlike a step, this is no error of the clock, and the wall clock follows.
+    pub fn skip(&mut self, now: u64, ns: u64) {
+        self.set(now);
+        self.shown_ns += ns;
+        self.step_wall(ns.cast_signed());
+    }
+
     pub fn freeze(&mut self, now: u64) {
         self.set(now);
         self.frozen_at_ns.get_or_insert(now);

@@ -21,8 +21,6 @@ pub mod recordings;
 pub mod report;
 pub mod run;
 pub mod search;
-#[cfg(test)]
-mod source;
 pub mod world;
 
 #[doc(hidden)]

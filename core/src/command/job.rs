@@ -1,10 +1,11 @@
 //! A command that can pause between any two keys.
 use super::{delete, txn};
 use crate::{
-    ClientError, Reply, SeededBug,
+    ClientError, Reply,
     deferred::DeferredReads,
     lease,
     query::header,
+    seeded,
     store::{Change, Store, WriteTxn},
 };
 use alloc::vec::Vec;
@@ -79,12 +80,13 @@ impl Job {
             Command::Revoke(id) => revoke(&mut context, *id),
         };
         *changes = context.write.finish();
-        if reply.is_ready()
-            && store.bugs.has(SeededBug::DupOrGhostEvent)
-            && is_multi_change_txn(command, changes)
-        {
-            changes.extend(changes.last().cloned());
-        }
+        seeded!(
+            (),
+            store.bugs,
+            DupOrGhostEvent = if reply.is_ready() && is_multi_change_txn(command, changes) {
+                changes.extend(changes.last().cloned());
+            }
+        );
         reply.map(Ok)
     }
 

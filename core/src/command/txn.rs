@@ -1,10 +1,11 @@
 //! Txn: evaluates the compares, checks every operation of the chosen branch, then executes them in order.
 use super::{delete, job::StepContext, put};
 use crate::{
-    ClientError, KeyRange, SeededBug,
+    ClientError, KeyRange,
     deferred::{DeferredRead, DeferredReads},
     lease,
     query::{CompareCursor, check_readable_in_txn, range_unchecked},
+    seeded,
     store::{Keyspace, Record, Store},
 };
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
@@ -143,8 +144,11 @@ impl Planner<'_> {
     ) -> Poll<Result<(), ClientError>> {
         if level.succeeded.is_none() {
             let holds = ready!(self.compare_all(level, request));
-            let inherits = self.store.bugs.has(SeededBug::NestedTxnParentVerdict);
-            level.succeeded = Some(parent_succeeded.filter(|_| inherits).unwrap_or(holds));
+            level.succeeded = Some(seeded!(
+                holds,
+                self.store.bugs,
+                NestedTxnParentVerdict = parent_succeeded.unwrap_or(holds)
+            ));
         }
         while let Some(op) = level.branch(request).get(level.checked_ops) {
             if *self.budget == 0 {
@@ -195,12 +199,16 @@ impl Planner<'_> {
     fn check(&mut self, op: &RequestOp) -> Result<(), ClientError> {
         let keyspace = self.store.keyspace();
         match &op.request {
-            // The seeded bug makes the outcome depend on this member's progress in physical compaction.
-            Some(Request::RequestRange(request))
-                if self.store.bugs.has(SeededBug::TxnRangeAtCompactedRev)
-                    && (self.store.physical_compact_revision()..keyspace.compact_revision())
-                        .contains(&request.revision) => {}
-            Some(Request::RequestRange(request)) => check_readable_in_txn(keyspace, request.revision)?,
+            Some(Request::RequestRange(request)) => seeded!(
+                check_readable_in_txn(keyspace, request.revision)?,
+                self.store.bugs,
+                TxnRangeAtCompactedRev = if !(self.store.physical_compact_revision()
+                    ..keyspace.compact_revision())
+                    .contains(&request.revision)
+                {
+                    check_readable_in_txn(keyspace, request.revision)?
+                }
+            ),
             Some(Request::RequestPut(request)) => {
                 put::check_lease_exists(self.leases, request)?;
                 put::check_key_exists(keyspace, request)?;

@@ -5,7 +5,7 @@
 //! timeout for the leaderless period. So a lease may outlive its TTL, but never expires early.
 use super::schedule::Schedule;
 use crate::{
-    Limits, Moment, SeededBug, SeededBugs, Span,
+    Limits, Moment, SeededBugs, Span, seeded,
     store::tree::{Counted, Tree},
 };
 use alloc::{collections::BTreeMap, vec::Vec};
@@ -103,11 +103,11 @@ impl Deadlines {
     /// Stops tracking a revoked lease.
     pub fn remove(&mut self, lease: i64) {
         self.ends.0.remove(&lease);
-        if self.bugs.has(SeededBug::RevokedLeaseKeepsDeadline) {
-            self.expiries.unqueue(lease);
-        } else {
-            self.expiries.remove(lease);
-        }
+        seeded!(
+            self.expiries.remove(lease),
+            self.bugs,
+            RevokedLeaseKeepsDeadline = self.expiries.unqueue(lease)
+        );
         self.checkpoints.remove(lease);
         self.checkpointing.remove(&lease);
     }
@@ -160,8 +160,7 @@ impl Deadlines {
     }
 
     fn reschedule_revocation(&mut self, lease: i64, at: Moment) {
-        self.expiries
-            .set(lease, if self.bugs.has(SeededBug::ExpiredNotRevoked) { Moment(u64::MAX) } else { at });
+        self.expiries.set(lease, seeded!(at, self.bugs, ExpiredNotRevoked = Moment(u64::MAX)));
     }
 
     /// Returns up to one batch of due lease checkpoints, with the remaining TTLs rounded up to seconds.
@@ -302,7 +301,7 @@ mod tests {
     #[cfg(feature = "seeded-bugs")]
     #[test]
     fn expired_not_revoked_returns_a_lease_once() {
-        let bugs = SeededBugs::only(SeededBug::ExpiredNotRevoked);
+        let bugs = SeededBugs::only(crate::SeededBug::ExpiredNotRevoked);
         let mut deadlines = new_leader_deadlines(at(0), [(5, 10)], Span::ZERO, bugs);
         assert_eq!(deadlines.poll_expired(at(10), RETRY), [5]);
         deadlines.on_revocation_rejected(at(11), 5);

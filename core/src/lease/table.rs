@@ -1,6 +1,6 @@
 //! The replicated part of leases: their ids, granted TTLs and attached keys. It has no clock.
 use crate::{
-    SeededBug, SeededBugs,
+    SeededBugs, seeded,
     store::tree::{Counted, Iter, Tree},
 };
 use alloc::vec::Vec;
@@ -132,7 +132,7 @@ impl Table {
 
     /// Moves a key between leases after a put; id 0 means no lease. Only the lease of the last put deletes the key.
     pub fn reattach(&mut self, from: i64, to: i64, key: &[u8]) {
-        if from != to && from != 0 && !self.bugs.has(SeededBug::ReattachWrongDelete) {
+        if seeded!(from != to && from != 0, self.bugs, ReattachWrongDelete = false) {
             self.detach(from, key);
         }
         // Attach even if the id is unchanged: the key's previous version may refer to a lease that no longer exists.
@@ -175,6 +175,6 @@ mod tests {
     #[cfg(feature = "seeded-bugs")]
     #[test]
     fn reattach_wrong_delete_leaves_the_key_with_both_leases() {
-        assert_eq!(leases_after_reattach(SeededBugs::only(SeededBug::ReattachWrongDelete)), [1, 2]);
+        assert_eq!(leases_after_reattach(SeededBugs::only(crate::SeededBug::ReattachWrongDelete)), [1, 2]);
     }
 }

@@ -1,7 +1,7 @@
 //! Evaluates the compares of a transaction.
 use super::ReadBudget;
 use crate::{
-    KeyRange, SeededBug, SeededBugs,
+    KeyRange, SeededBugs, seeded,
     store::{Keyspace, Record},
 };
 use bytes::Bytes;
@@ -44,7 +44,7 @@ impl CompareCursor {
             let bytes = if reads_value(compare) { pair.value_len() } else { 0 };
             *budget = budget.saturating_sub(1 + bytes / VALUE_BYTES_PER_VISIT);
             let holds = compare_holds(compare, Some(pair));
-            if !holds || bugs.has(SeededBug::RangeCompareOneKey) {
+            if seeded!(!holds, bugs, RangeCompareOneKey = true) {
                 return Some(holds);
             }
             let Some(next) = pairs.next() else { return Some(true) };

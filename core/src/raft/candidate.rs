@@ -1,6 +1,6 @@
 //! Campaigns: pre-vote, election and vote counting. Raft paper §5.2; PreVote: Ongaro's thesis §9.6.
 use super::{Ballot, Raft, Role, message, quorum::VoteResult, trace::TracePoint};
-use crate::{MemberId, Moment, Note, SeededBug};
+use crate::{MemberId, Moment, Note, seeded};
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use detcd_proto::raftpb::{Message, MessageType};
@@ -99,7 +99,7 @@ impl Raft {
             // A granted pre-vote carries the proposed term, whereas a rejection carries the voter's current term.
             Role::PreCandidate(_) => {
                 let is_expected_term =
-                    m.term == self.ballot.term + 1 || self.bugs.has(SeededBug::PrevoteLocalTerm);
+                    seeded!(m.term == self.ballot.term + 1, self.bugs, PrevoteLocalTerm = true);
                 is_pre_vote && (m.reject || is_expected_term)
             }
             Role::Candidate(_) => !is_pre_vote,
@@ -121,11 +121,16 @@ impl Raft {
     fn count_vote(&mut self, now: Moment, voter: MemberId, granted: bool) {
         let (Role::PreCandidate(candidate) | Role::Candidate(candidate)) = &mut self.role else { return };
         let votes = &mut candidate.votes;
-        if self.bugs.has(SeededBug::DupVotes) && voter != self.id && votes.contains_key(&voter) {
-            // Seeded bug: count a duplicate response as the vote of a member that has not responded.
-            let silent = self.membership.all_voters().into_iter().find(|member| !votes.contains_key(member));
-            votes.extend(silent.map(|silent| (silent, granted)));
-        }
+        seeded!(
+            (),
+            self.bugs,
+            DupVotes = if voter != self.id && votes.contains_key(&voter) {
+                // Seeded bug: count a duplicate response as the vote of a member that has not responded.
+                let silent =
+                    self.membership.all_voters().into_iter().find(|member| !votes.contains_key(member));
+                votes.extend(silent.map(|silent| (silent, granted)));
+            }
+        );
         votes.entry(voter).or_insert(granted);
         match self.membership.tally_votes(|member| votes.get(&member).copied()) {
             VoteResult::Pending => {}

@@ -1,7 +1,7 @@
 //! Membership changes: whether a leader may propose a change, and [`Raft::apply_conf_change`], where a committed change
 //! takes effect. Raft paper §6 and Ongaro's thesis §4; `membership` computes the next configuration.
 use super::{Membership, Progress, Raft, Role, membership, trace::TracePoint};
-use crate::{ClientError, Moment, Note, SeededBug};
+use crate::{ClientError, Moment, Note, seeded};
 use detcd_proto::{
     Message as _,
     raftpb::{ConfChange, ConfChangeV2, ConfState, Entry, EntryType},
@@ -58,12 +58,15 @@ impl Raft {
             Ok(next) => self.change_membership(now, next),
             Err(reason) => self.refuse_message(self.id, reason),
         }
-        if self.bugs.has(SeededBug::PendingConfStuck)
-            && let Role::Leader(leader) = &mut self.role
-            && change.changes.iter().any(|single| single.node_id == 0)
-        {
-            leader.pending_conf_index = u64::MAX;
-        }
+        seeded!(
+            (),
+            self.bugs,
+            PendingConfStuck = if let Role::Leader(leader) = &mut self.role
+                && change.changes.iter().any(|single| single.node_id == 0)
+            {
+                leader.pending_conf_index = u64::MAX;
+            }
+        );
         self.membership.conf_state()
     }
 
@@ -95,11 +98,11 @@ impl Raft {
                 let (membership, id) = (&self.membership, self.id);
                 let others = membership.all_members().into_iter().filter(|member| *member != id);
                 // A new member has had no chance to respond yet, so the next quorum check counts it as active.
-                let is_active = !self.bugs.has(SeededBug::RecentActiveUnset);
+                let is_active = seeded!(true, self.bugs, RecentActiveUnset = false);
                 leader.progress.set_members(others, || Progress::new(last, is_active));
                 let is_target_lost =
                     leader.transfer.as_ref().is_some_and(|transfer| !membership.is_voter(transfer.to));
-                if is_target_lost && !self.bugs.has(SeededBug::TransferNeverAborts) {
+                if seeded!(is_target_lost, self.bugs, TransferNeverAborts = false) {
                     self.abort_transfer();
                 }
             }

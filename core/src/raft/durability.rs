@@ -8,7 +8,7 @@
 //! - `durable_index` is lowered whenever the log is truncated. A write that completes after its entries were
 //!   overwritten therefore counts only for the surviving entries.
 use super::{Ballot, Log};
-use crate::{Moment, SeededBug, SeededBugs};
+use crate::{Moment, SeededBugs, seeded};
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
 use detcd_proto::raftpb::{Entry, HardState, Message, SnapshotMetadata};
 
@@ -83,10 +83,8 @@ impl Durability {
         self.durable_index = self.durable_index.min(last_kept);
         self.written_index = self.written_index.min(last_kept);
         // A write that completes after its entries were overwritten must not mark their replacements durable.
-        if let Some(write) = &mut self.in_flight
-            && !self.bugs.has(SeededBug::AsyncAppendAba)
-        {
-            write.last_index = write.last_index.min(last_kept);
+        if let Some(write) = &mut self.in_flight {
+            seeded!(write.last_index = write.last_index.min(last_kept), self.bugs, AsyncAppendAba = ());
         }
     }
 
@@ -104,7 +102,7 @@ impl Durability {
     }
 
     pub fn ballot_is_durable(&self, ballot: Ballot) -> bool {
-        self.ballot_durable == ballot || self.bugs.has(SeededBug::VoteNoSync)
+        seeded!(self.ballot_durable == ballot, self.bugs, VoteNoSync = true)
     }
 
     /// Holds back a message until the term and vote are durable.
@@ -144,7 +142,7 @@ impl Durability {
         if self.in_flight.is_some() {
             return None;
         }
-        let is_ballot_changed = ballot != self.ballot_written && !self.bugs.has(SeededBug::VoteNoSync);
+        let is_ballot_changed = seeded!(ballot != self.ballot_written, self.bugs, VoteNoSync = false);
         let restoring_index = self.restoring_index();
         // Never write entries with a snapshot: if a torn write lost the hard state, they would follow a gap.
         let last_index = restoring_index.unwrap_or(log.last_index());
@@ -158,11 +156,7 @@ impl Durability {
         let hard_state =
             (is_ballot_changed || is_commit_changed || restoring_index.is_some()).then(|| HardState {
                 term: ballot.term,
-                vote: if self.bugs.has(SeededBug::VoteNoSync) {
-                    0
-                } else {
-                    ballot.vote.unwrap_or_default().0
-                },
+                vote: seeded!(ballot.vote.unwrap_or_default().0, self.bugs, VoteNoSync = 0),
                 commit,
             });
         assert!(last_index >= self.written_index, "a WAL write ends before the previous write");
@@ -184,7 +178,7 @@ impl Durability {
         let write = self.in_flight.take().expect("only what was given out can be persisted");
         assert_eq!(number, self.write_count, "one write at a time");
         assert!(
-            write.last_index <= self.written_index || self.bugs.has(SeededBug::AsyncAppendAba),
+            seeded!(write.last_index <= self.written_index, self.bugs, AsyncAppendAba = true),
             "a truncated entry became durable"
         );
         self.ballot_durable.assert_precedes(write.ballot);
@@ -193,7 +187,7 @@ impl Durability {
     }
 
     pub fn check_invariants(&self, log: &Log) {
-        let is_written = self.durable_index <= self.written_index || self.bugs.has(SeededBug::AsyncAppendAba);
+        let is_written = seeded!(self.durable_index <= self.written_index, self.bugs, AsyncAppendAba = true);
         assert!(is_written, "durable before it was written");
         assert!(self.written_index <= log.last_index(), "written beyond the log");
     }

@@ -1,7 +1,7 @@
 //! The follower role: `handle_append` accepts entries and advances the commit index, and `flush_follower` acknowledges
 //! only durable entries. Raft paper §5.3.
 use super::{Ballot, Raft, Role, message, trace::TracePoint};
-use crate::{MemberId, Moment, Note, SeededBug};
+use crate::{MemberId, Moment, Note, seeded};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType};
@@ -58,10 +58,13 @@ impl Raft {
                 let (due, had_leader) = (self.election_due, self.leader.is_some());
                 self.set_leader(Some(leader));
                 self.restart_election_timer(now);
-                if self.bugs.has(SeededBug::ElectionTimerNotPostponed) && had_leader && self.settings.pre_vote
-                {
-                    self.election_due = due;
-                }
+                seeded!(
+                    (),
+                    self.bugs,
+                    ElectionTimerNotPostponed = if had_leader && self.settings.pre_vote {
+                        self.election_due = due;
+                    }
+                );
             }
             Role::PreCandidate(_) | Role::Candidate(_) => {
                 self.become_follower(now, self.ballot.term, Some(leader));
@@ -79,9 +82,8 @@ impl Raft {
             // A stale append. Committed entries always match the leader's, so ack the commit index.
             return self.schedule_ack(self.commit, self.commit);
         }
-        let matches = self.log.term(index) == Some(log_term)
-            || (self.bugs.has(SeededBug::CompactedTermZero) && log_term == 0);
-        if !matches {
+        let matches = self.log.term(index) == Some(log_term);
+        if !seeded!(matches, self.bugs, CompactedTermZero = matches || log_term == 0) {
             let (hint, hint_term) = self.log.last_possible_match(index, log_term);
             // The logs always match up to the commit index, so never hint below it.
             let (reject_hint, log_term) = if hint < self.commit {
@@ -98,9 +100,7 @@ impl Raft {
             });
         }
         let last_new = index + entries.len() as u64;
-        if self.bugs.has(SeededBug::TruncateAlways) {
-            self.truncate_log(index);
-        }
+        seeded!((), self.bugs, TruncateAlways = self.truncate_log(index));
         self.append_entries(entries);
         self.commit_to(commit.min(last_new).min(self.log.last_index()));
         self.schedule_ack(last_new, last_new);
@@ -118,7 +118,7 @@ impl Raft {
         let copy_if_batched = |entry| if is_batched { copy_large_payload(entry) } else { entry };
         for entry in entries {
             match self.log.term(entry.index) {
-                Some(term) if term == entry.term || self.bugs.has(SeededBug::ConflictingTailKept) => {}
+                Some(term) if seeded!(term == entry.term, self.bugs, ConflictingTailKept = true) => {}
                 Some(_) => {
                     assert!(entry.index > self.commit, "a committed entry conflicts with the leader's");
                     self.truncate_log(entry.index - 1);
@@ -167,12 +167,9 @@ impl Raft {
             follower.proposals_to_forward.clear();
             return;
         };
-        let mut durable = self.durability.durable_index();
-        if self.bugs.has(SeededBug::AckBeforeSync) {
-            durable = self.log.last_index();
-        }
-        let index =
-            if self.bugs.has(SeededBug::AckBeyondMatch) { durable } else { follower.matched.min(durable) };
+        let durable =
+            seeded!(self.durability.durable_index(), self.bugs, AckBeforeSync = self.log.last_index());
+        let index = seeded!(follower.matched.min(durable), self.bugs, AckBeyondMatch = durable);
         let covers_pending_ack = follower.pending_ack.is_some_and(|pending_ack| index >= pending_ack);
         let proposals_to_forward = core::mem::take(&mut follower.proposals_to_forward);
         if covers_pending_ack || index > follower.acked_index {

@@ -4,7 +4,7 @@ use super::{
     Peers, Progress, Raft, Role, message, read_index::ReadRounds, snapshot, trace::TracePoint,
     transfer::Transfer,
 };
-use crate::{ClientError, MemberId, Moment, Note, SeededBug};
+use crate::{ClientError, MemberId, Moment, Note, seeded};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType};
@@ -51,7 +51,7 @@ impl Raft {
             first_index,
             // Allow no membership change until an entry of this term is committed. Otherwise two successive leaders
             // could each change one member and end up with disjoint quorums.
-            pending_conf_index: if self.bugs.has(SeededBug::ConfchangeBeforeNoop) { 0 } else { first_index },
+            pending_conf_index: seeded!(first_index, self.bugs, ConfchangeBeforeNoop = 0),
             heartbeat_due: now + self.settings.heartbeat_interval,
             quorum_check_due: now + self.settings.election_timeout,
             read_rounds: ReadRounds::default(),
@@ -74,8 +74,7 @@ impl Raft {
 
     pub(super) fn propose_as_leader(&mut self, entry: Entry) -> Result<(), ClientError> {
         let Role::Leader(leader) = &self.role else { return Err(ClientError::NoLeader) };
-        let committed =
-            if self.bugs.has(SeededBug::UncommittedSizeLeak) { leader.first_index } else { self.commit };
+        let committed = seeded!(self.commit, self.bugs, UncommittedSizeLeak = leader.first_index);
         let uncommitted = self.log.bytes_between(committed, self.log.last_index());
         let bytes = entry.data.as_ref().map_or(0, |data| data.len() as u64);
         let exceeds_uncommitted_limit =
@@ -124,7 +123,7 @@ impl Raft {
         let is_active = |member| progress.get(member).is_some_and(|peer| peer.active);
         let has_quorum_without_self = self.membership.has_quorum(is_active);
         let hears_quorum = self.membership.has_quorum(|member| member == self.id || is_active(member));
-        if !hears_quorum && !self.bugs.has(SeededBug::NoCheckQuorumAsym) {
+        if seeded!(!hears_quorum, self.bugs, NoCheckQuorumAsym = false) {
             self.notes.push(Note::QuorumLost { term: self.ballot.term });
             return self.become_follower(now, self.ballot.term, None);
         }
@@ -156,8 +155,7 @@ impl Raft {
             let Role::Leader(leader) = &self.role else { return };
             let Some(progress) = leader.progress.get(*member) else { continue };
             // Cap the commit index: beyond its acked index, the peer's log may differ from the leader's.
-            let matching =
-                if self.bugs.has(SeededBug::CommitNotClamped) { u64::MAX } else { progress.highest_acked };
+            let matching = seeded!(progress.highest_acked, self.bugs, CommitNotClamped = u64::MAX);
             let commit = self.commit.min(matching);
             let context = context.clone();
             self.send(Message { commit, context, ..message::to(MessageType::MsgHeartbeat, *member) });
@@ -169,15 +167,17 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(from) else { return };
         progress.active = true;
-        if m.reject && !self.bugs.has(SeededBug::NackAsAck) {
+        if seeded!(m.reject, self.bugs, NackAsAck = false) {
             // A rejection hint has no term if the follower has already compacted that index.
-            let hint_index = if self.bugs.has(SeededBug::BacksOffOneEntry) {
-                m.index
-            } else if m.log_term > 0 {
-                self.log.last_possible_match(m.reject_hint, m.log_term).0
-            } else {
-                m.reject_hint
-            };
+            let hint_index = seeded!(
+                if m.log_term > 0 {
+                    self.log.last_possible_match(m.reject_hint, m.log_term).0
+                } else {
+                    m.reject_hint
+                },
+                self.bugs,
+                BacksOffOneEntry = m.index
+            );
             progress.on_append_rejected(m.index, hint_index);
         } else if m.index > last {
             self.refuse_message(from, super::ACK_BEYOND_LOG_REASON);
@@ -190,9 +190,7 @@ impl Raft {
     pub(super) fn handle_heartbeat_response(&mut self, from: MemberId, m: &Message) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(from) else { return };
-        if !self.bugs.has(SeededBug::RecentActiveUnset) {
-            progress.active = true;
-        }
+        seeded!(progress.active = true, self.bugs, RecentActiveUnset = ());
         progress.on_heartbeat_response(self.log.last_index(), self.bugs);
         let round =
             m.context.as_ref().and_then(|context| message::parse_read_round(context, self.ballot.term));
@@ -223,13 +221,12 @@ impl Raft {
                 leader.progress.get(member).map_or(0, |peer| peer.matched)
             }
         });
-        let quorum_index =
-            if self.bugs.has(SeededBug::CommitWithoutMajority) { local_index } else { quorum_index };
+        let quorum_index = seeded!(quorum_index, self.bugs, CommitWithoutMajority = local_index);
         if quorum_index <= self.commit {
             return;
         }
         let is_of_this_term = self.log.term(quorum_index) == Some(self.ballot.term);
-        if is_of_this_term || self.bugs.has(SeededBug::CommitOldTerm) {
+        if seeded!(is_of_this_term, self.bugs, CommitOldTerm = true) {
             self.commit_to(quorum_index);
             self.trace(|| TracePoint::Committed);
         }
@@ -237,9 +234,17 @@ impl Raft {
 
     /// The last locally durable index. Only entries up to it count towards a quorum or may be applied.
     pub(super) fn local_durable_index(&self) -> u64 {
-        let skips_disk = self.bugs.has(SeededBug::LeaderAckBeforeSync)
-            || (self.bugs.has(SeededBug::SingleVoterReplyFirst) && self.membership.is_sole_voter(self.id));
-        if skips_disk && self.is_leader() { self.log.last_index() } else { self.durability.durable_index() }
+        let durable = self.durability.durable_index();
+        seeded!(
+            durable,
+            self.bugs,
+            LeaderAckBeforeSync = if self.is_leader() { self.log.last_index() } else { durable },
+            SingleVoterReplyFirst = if self.is_leader() && self.membership.is_sole_voter(self.id) {
+                self.log.last_index()
+            } else {
+                durable
+            }
+        )
     }
 
     /// Sends each peer its missing entries, or a snapshot if they were compacted. All entries since the last turn are

@@ -3,7 +3,7 @@
 //! The member may have acked the lost entries, so its vote could elect a leader that lacks committed entries. It
 //! therefore does not vote until a leader has refilled its log to the previous length.
 use super::Raft;
-use crate::{Note, SeededBug};
+use crate::{Note, seeded};
 
 impl Raft {
     /// Suspends voting if the log ends before `commit`, an index that this member had acked or knew to be committed.
@@ -15,9 +15,11 @@ impl Raft {
         if commit > self.lost_tail_index {
             self.notes.push(Note::LogTailLost { commit, last_index });
         }
-        if !self.bugs.has(SeededBug::LostTailStillVotes) {
-            (self.lost_tail_index, self.lost_commit_index) = (self.lost_tail_index.max(commit), commit);
-        }
+        seeded!(
+            (self.lost_tail_index, self.lost_commit_index) = (self.lost_tail_index.max(commit), commit),
+            self.bugs,
+            LostTailStillVotes = ()
+        );
     }
 
     /// Suspends voting because the disk lost entries up to `upto`, which this member may have acked. Voting is safe

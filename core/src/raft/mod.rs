@@ -51,7 +51,7 @@ pub use progress::ProgressMode;
 pub use status::{PeerStatus, RoleKind, Status};
 pub use vote::Ballot;
 
-use crate::{ClientError, MemberId, Moment, Note, Rng, SeededBug, SeededBugs, Span};
+use crate::{ClientError, MemberId, Moment, Note, Rng, SeededBugs, Span, seeded};
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
 use bytes::Bytes;
 use candidate::Candidate;
@@ -243,7 +243,7 @@ impl Raft {
     }
 
     fn handle_message(&mut self, now: Moment, from: MemberId, m: Box<Message>) {
-        if m.to != self.id.0 && !self.bugs.has(SeededBug::AcceptForeignMemberMsg) {
+        if seeded!(m.to != self.id.0, self.bugs, AcceptForeignMemberMsg = false) {
             return self.refuse_message(from, "it is addressed to another member");
         }
         let Ok(kind) = MessageType::try_from(m.r#type) else {
@@ -289,8 +289,8 @@ impl Raft {
                 T::MsgHeartbeat | T::MsgApp => self.send(message::to(T::MsgAppResp, from)),
                 // Tell a stale candidate the current term, or its campaigns might never catch up.
                 T::MsgVote => self.reject_vote(from, T::MsgVoteResp),
-                T::MsgPreVote if !self.bugs.has(SeededBug::PrevoteLocalTerm) => {
-                    self.reject_vote(from, T::MsgPreVoteResp);
+                T::MsgPreVote => {
+                    seeded!(self.reject_vote(from, T::MsgPreVoteResp), self.bugs, PrevoteLocalTerm = ())
                 }
                 _ => {}
             }
@@ -415,8 +415,7 @@ impl Raft {
         // Persist no commit index beyond the last entry on disk, unless the log's tail was lost: then the higher index
         // lets the next startup detect the loss.
         let last_index = self.durability.restoring_index().unwrap_or(self.log.last_index());
-        let lost_commit_index =
-            if self.bugs.has(SeededBug::VotePromiseForgotten) { 0 } else { self.lost_commit_index };
+        let lost_commit_index = seeded!(self.lost_commit_index, self.bugs, VotePromiseForgotten = 0);
         let commit = self.commit.min(last_index).max(lost_commit_index);
         let write =
             self.durability.take_write(self.flushed_at, &self.log, self.ballot, commit, flush_commit)?;
@@ -462,8 +461,7 @@ impl Raft {
         let upto = self.log.conf_change_after(self.applying_index).map_or(ready, |change| change.min(ready));
         let entries = self.log.slice(self.applying_index + 1, upto, max_bytes as u64);
         if let Some(last) = entries.last() {
-            self.applying_index =
-                if self.bugs.has(SeededBug::PaginationLosesCommits) { upto } else { last.index };
+            self.applying_index = seeded!(last.index, self.bugs, PaginationLosesCommits = upto);
             self.is_applying_conf_change = last.r#type != EntryType::EntryNormal as i32;
         }
         entries
@@ -557,7 +555,7 @@ impl Raft {
     fn restart_election_timer(&mut self, now: Moment) {
         self.election_timer_started_at = now;
         let timeout = self.settings.election_timeout;
-        let mut copy = self.bugs.has(SeededBug::ElectionTimeoutDrawnOnce).then(|| self.rng.clone());
+        let mut copy = seeded!(None, self.bugs, ElectionTimeoutDrawnOnce = Some(self.rng.clone()));
         self.election_due = now + copy.as_mut().unwrap_or(&mut self.rng).span(timeout, timeout);
     }
 

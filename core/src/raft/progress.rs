@@ -4,7 +4,7 @@
 //! in-flight window. A peer that needs compacted entries is sent a snapshot, and is then probed from the snapshot's
 //! index.
 use super::{Log, message};
-use crate::{MemberId, SeededBug, SeededBugs};
+use crate::{MemberId, SeededBugs, seeded};
 use alloc::collections::VecDeque;
 use detcd_proto::raftpb::{Message, MessageType};
 
@@ -104,7 +104,7 @@ impl Progress {
         match self.mode {
             ProgressMode::Replicate => {
                 let covered = self.inflight.partition_point(|last| *last <= index);
-                let freed = if bugs.has(SeededBug::WindowFreesOneSlot) { covered.min(1) } else { covered };
+                let freed = seeded!(covered, bugs, WindowFreesOneSlot = covered.min(1));
                 self.inflight.drain(..freed);
             }
             ProgressMode::Probe { .. } if is_probe_acked => self.enter_replicate(),
@@ -150,10 +150,8 @@ impl Progress {
     /// Resumes probing on a heartbeat response, so that a lost probe cannot stall replication forever.
     pub fn on_heartbeat_response(&mut self, last_index: u64, bugs: SeededBugs) {
         self.is_ignoring_acks = false;
-        if let ProgressMode::Probe { waiting } = &mut self.mode
-            && !bugs.has(SeededBug::ProbeNeverResumes)
-        {
-            *waiting = false;
+        if let ProgressMode::Probe { waiting } = &mut self.mode {
+            seeded!(*waiting = false, bugs, ProbeNeverResumes = ());
         }
         if self.matched < last_index {
             self.force_append = true;
@@ -234,8 +232,7 @@ impl Progress {
         let log_term = match log.term(index) {
             Some(term) => term,
             // The seeded bug is limited to probes: with pipelined entries, this would loop forever.
-            None if limits.bugs.has(SeededBug::CompactedTermZero) && is_probe => 0,
-            None => return Err(self.next),
+            None => seeded!(None, limits.bugs, CompactedTermZero = is_probe.then_some(0)).ok_or(self.next)?,
         };
         let entries = if is_window_full {
             alloc::vec::Vec::new()

@@ -4,7 +4,7 @@
 //! A round is one heartbeat to every voter, with a unique context. Responses from a quorum prove leadership at the
 //! start of the round, which covers all earlier reads but no later reads. All reads of a turn share a round.
 use super::{Raft, Role, message};
-use crate::{ClientError, MemberId, SeededBug, SeededBugs};
+use crate::{ClientError, MemberId, SeededBugs, seeded};
 use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::raftpb::{Message, MessageType};
@@ -43,8 +43,7 @@ impl ReadRounds {
     }
 
     fn start_round(&mut self, index: u64, bugs: SeededBugs) -> u64 {
-        let reuses_round = bugs.has(SeededBug::ReadIndexCtxReuse) && !self.rounds.is_empty();
-        if !reuses_round {
+        if seeded!(true, bugs, ReadIndexCtxReuse = self.rounds.is_empty()) {
             self.last_round += 1;
             self.rounds.push_back(ReadRound { number: self.last_round, index, requesters: Vec::new() });
         }
@@ -65,8 +64,15 @@ impl Raft {
     /// result arrives through `take_read_states` with the same `ctx`, or is lost. Never reuse a `ctx`, even for a retry
     /// or after a restart: a delayed response would be mistaken for the response to the new request.
     pub fn read_index(&mut self, ctx: u64) -> Result<(), ClientError> {
+        seeded!(
+            (),
+            self.bugs,
+            ReadWithoutReadIndex = {
+                self.read_states.push((ctx, self.commit));
+                return Ok(());
+            }
+        );
         match &mut self.role {
-            _ if self.bugs.has(SeededBug::ReadWithoutReadIndex) => self.read_states.push((ctx, self.commit)),
             Role::Leader(leader) => {
                 leader.read_rounds.waiting.push(ReadRequester::Local(ctx));
                 self.needs_flush = true;
@@ -88,10 +94,11 @@ impl Raft {
         };
         let requester = ReadRequester::Remote { member: MemberId(m.from), context };
         match &mut self.role {
-            Role::Leader(_) if self.bugs.has(SeededBug::ReadWithoutReadIndex) => {
-                self.respond_to_read(requester, self.commit)
-            }
-            Role::Leader(leader) => leader.read_rounds.waiting.push(requester),
+            Role::Leader(leader) => seeded!(
+                leader.read_rounds.waiting.push(requester),
+                self.bugs,
+                ReadWithoutReadIndex = self.respond_to_read(requester, self.commit)
+            ),
             _ => self.refuse_message(from, "only a leader knows the read index"),
         }
     }
@@ -100,18 +107,26 @@ impl Raft {
     /// until an entry of this term is committed, because the leader's commit index may be stale before that.
     pub(super) fn flush_reads(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
-        if self.commit < leader.first_index && !self.bugs.has(SeededBug::ReadIndexBeforeTermCommit) {
+        if seeded!(self.commit < leader.first_index, self.bugs, ReadIndexBeforeTermCommit = false) {
             return;
         }
-        if self.bugs.has(SeededBug::LeaseReadNoDriftBound) {
-            let waiting = core::mem::take(&mut leader.read_rounds.waiting);
-            return waiting.into_iter().for_each(|requester| self.respond_to_read(requester, self.commit));
-        }
-        let asks_learners = self.bugs.has(SeededBug::LearnerConfirmsRead);
+        seeded!(
+            (),
+            self.bugs,
+            LeaseReadNoDriftBound = {
+                let waiting = core::mem::take(&mut leader.read_rounds.waiting);
+                return waiting
+                    .into_iter()
+                    .for_each(|requester| self.respond_to_read(requester, self.commit));
+            }
+        );
         if !leader.read_rounds.waiting.is_empty() {
             let round = leader.read_rounds.start_round(self.commit, self.bugs);
-            let voters =
-                if asks_learners { self.membership.all_members() } else { self.membership.all_voters() };
+            let voters = seeded!(
+                self.membership.all_voters(),
+                self.bugs,
+                LearnerConfirmsRead = self.membership.all_members()
+            );
             self.send_heartbeats(&voters, Some(message::read_round_context(self.ballot.term, round)));
         }
         let Role::Leader(leader) = &mut self.role else { return };
@@ -126,12 +141,16 @@ impl Raft {
                 progress.get(member).map_or(0, |peer| peer.acked_read_round)
             }
         });
-        if asks_learners {
-            let mut rounds: Vec<u64> =
-                progress.values().map(|peer| peer.acked_read_round).chain([local_round]).collect();
-            rounds.sort_unstable();
-            quorum_round = rounds.into_iter().nth_back(self.membership.voters.len() / 2).unwrap_or(0);
-        }
+        seeded!(
+            (),
+            self.bugs,
+            LearnerConfirmsRead = {
+                let mut rounds: Vec<u64> =
+                    progress.values().map(|peer| peer.acked_read_round).chain([local_round]).collect();
+                rounds.sort_unstable();
+                quorum_round = rounds.into_iter().nth_back(self.membership.voters.len() / 2).unwrap_or(0);
+            }
+        );
         for round in leader.read_rounds.take_confirmed(quorum_round) {
             for requester in round.requesters {
                 self.respond_to_read(requester, round.index);

@@ -5,7 +5,7 @@
 use super::candidate::CampaignType;
 use super::progress::Progress;
 use super::{Raft, Role, message};
-use crate::{ClientError, MemberId, Moment, Note, SeededBug, Span};
+use crate::{ClientError, MemberId, Moment, Note, Span, seeded};
 use detcd_proto::raftpb::MessageType;
 
 #[derive(Clone, Debug)]
@@ -35,8 +35,8 @@ impl Raft {
         self.abort_transfer();
         let last = self.log.last_index();
         if let Role::Leader(leader) = &mut self.role {
-            let never_aborts = self.bugs.has(SeededBug::TransferNeverAborts);
-            let deadline = now + if never_aborts { Span(u64::MAX) } else { self.settings.election_timeout };
+            let deadline = now
+                + seeded!(self.settings.election_timeout, self.bugs, TransferNeverAborts = Span(u64::MAX));
             leader.transfer = Some(Transfer { to, deadline, is_timeout_now_sent: false });
         }
         self.notes.push(Note::TransferStarted { to });

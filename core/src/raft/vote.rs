@@ -3,7 +3,7 @@
 //! [`Raft::handle_vote_request`] is the only place that grants a vote or a pre-vote. Campaigns and the counting of votes
 //! are in `candidate`.
 use super::{Raft, message};
-use crate::{MemberId, Moment, Note, SeededBug};
+use crate::{MemberId, Moment, Note, seeded};
 use detcd_proto::raftpb::{Message, MessageType};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,11 +43,11 @@ impl Raft {
             Some(vote) => vote == candidate,
             None => self.leader.is_none(),
         };
-        let refuses_as_learner =
-            self.bugs.has(SeededBug::LearnerRefusesVote) && !self.membership.is_voter(self.id);
-        let may_vote = self.lost_tail_index == 0 && !refuses_as_learner;
+        let may_vote = self.lost_tail_index == 0;
+        let may_vote =
+            seeded!(may_vote, self.bugs, LearnerRefusesVote = may_vote && self.membership.is_voter(self.id));
         let is_up_to_date =
-            self.log.is_behind_or_equal(m.index, m.log_term) || self.bugs.has(SeededBug::NoUptodateCheck);
+            seeded!(self.log.is_behind_or_equal(m.index, m.log_term), self.bugs, NoUptodateCheck = true);
         let is_future_pre_vote = is_pre_vote && m.term > self.ballot.term;
         if may_vote && is_up_to_date && (has_vote_left || is_future_pre_vote) {
             if !is_pre_vote {
@@ -56,8 +56,7 @@ impl Raft {
                 self.restart_election_timer(now);
             }
             // A granted pre-vote carries the requested term, not the local term.
-            let term =
-                if self.bugs.has(SeededBug::PrevoteLocalTerm) { self.ballot.term.max(1) } else { m.term };
+            let term = seeded!(m.term, self.bugs, PrevoteLocalTerm = self.ballot.term.max(1));
             self.send(Message { term, ..message::to(response, candidate) });
         } else {
             self.reject_vote(candidate, response);

@@ -1,7 +1,7 @@
 //! Applies committed entries to the state machine and replies to the local clients that proposed them.
 use super::{Replica, boot::copy_payload, proposals::Waiter, reads::ReadWaiter};
 use crate::{
-    Effect, Effects, MemberId, Moment, Note, Outcome, Reply, SeededBug,
+    Effect, Effects, MemberId, Moment, Note, Outcome, Reply, seeded,
     state::{AlarmChange, ApplyBudget, ApplyEvent, ApplyResult},
     store::tree::PREFETCH_BATCH,
     wal::LearnerLimit,
@@ -22,8 +22,11 @@ impl Replica {
     /// Applies committed entries within the budget of one turn. Returns whether the record budget ran out.
     pub(super) fn apply_committed(&mut self, now: Moment, effects: &mut Effects) -> bool {
         // Under a memory limit, WAL replay must pause to compact and spill values, as the previous process did.
-        let is_unbounded = self.is_replaying && self.config.memory.is_none()
-            || self.config.bugs.has(SeededBug::EntryAppliedInOneTurn);
+        let is_unbounded = seeded!(
+            self.is_replaying && self.config.memory.is_none(),
+            self.config.bugs,
+            EntryAppliedInOneTurn = true
+        );
         let mut budget =
             ApplyBudget::new(if is_unbounded { usize::MAX } else { self.config.limits.apply_slice_records });
         let mut bytes_left = self.config.max_apply_bytes;
@@ -66,10 +69,10 @@ impl Replica {
     /// Starts or resumes applying `entry`. If the budget runs out first, stores it in `paused_entry`.
     fn apply_slice(&mut self, now: Moment, entry: Entry, budget: &mut ApplyBudget, effects: &mut Effects) {
         let is_next =
-            entry.index == self.applied + 1 || self.config.bugs.has(SeededBug::PaginationLosesCommits);
+            seeded!(entry.index == self.applied + 1, self.config.bugs, PaginationLosesCommits = true);
         assert!(is_next, "entries are applied in order and each once");
         assert!(entry.term >= self.applied_term, "terms do not go back");
-        let altered = self.seeded_corrupt_put(&entry);
+        let altered = seeded!(None, self.config.bugs, PutsAnotherValue = self.seeded_corrupt_put(&entry));
         let is_awaited = |id| self.proposals.has_waiter(id);
         let applied = self.state.apply_with_budget(
             altered.as_ref().unwrap_or(&entry),
@@ -88,9 +91,9 @@ impl Replica {
         }
     }
 
-    /// For [`SeededBug::PutsAnotherValue`]: occasionally returns a put with a corrupted value, on one member only.
+    /// For `SeededBug::PutsAnotherValue`: occasionally returns a put with a corrupted value, on one member only.
     fn seeded_corrupt_put(&self, entry: &Entry) -> Option<Entry> {
-        if !self.config.bugs.has(SeededBug::PutsAnotherValue) || !entry.index.is_multiple_of(16) {
+        if !entry.index.is_multiple_of(16) {
             return None;
         }
         let is_faulty_member =

@@ -16,9 +16,10 @@ use super::{
     wal_writes::{WalWrites, WritePurpose},
 };
 use crate::{
-    Config, Effects, Moment, Note, Pace, Rng, SeededBug, Span,
+    Config, Effects, Moment, Note, Pace, Rng, Span,
     checkpoint::LogPosition,
     raft::{Raft, RaftSetup},
+    seeded,
     state::{State, bootstrap_entries},
     store::{ColdRecords, Keyspace, RelocationTarget, WriteStats},
     view::RestoredState,
@@ -298,19 +299,19 @@ impl Replica {
         // Reset the counters, so that they exclude the entries replayed from the WAL.
         self.last_turn_writes = WriteStats::default();
         self.state.tally = Arc::default();
-        if self.config.bugs.has(SeededBug::AuthNotReplayedEqually) {
-            self.state.auth.count_last_change_again();
-        }
-        if self.config.bugs.has(SeededBug::LeaseIdOrder) {
-            // Seeded bug: lose negative lease IDs, as a scan in unsigned order up to `i64::MAX` would.
-            let leases = &mut self.state.leases;
-            while let Some(id) = leases.iter().next().map(|(id, _)| *id).filter(|id| *id < 0) {
-                leases.revoke(id);
+        seeded!((), self.config.bugs, AuthNotReplayedEqually = self.state.auth.count_last_change_again());
+        seeded!(
+            (),
+            self.config.bugs,
+            LeaseIdOrder = {
+                // Seeded bug: lose negative lease IDs, as a scan in unsigned order up to `i64::MAX` would.
+                let leases = &mut self.state.leases;
+                while let Some(id) = leases.iter().next().map(|(id, _)| *id).filter(|id| *id < 0) {
+                    leases.revoke(id);
+                }
             }
-        }
-        if self.config.bugs.has(SeededBug::CompactionForgottenAtRestart) {
-            self.state.store.forget_compactions();
-        }
+        );
+        seeded!((), self.config.bugs, CompactionForgottenAtRestart = self.state.store.forget_compactions());
     }
 }
 
@@ -336,7 +337,7 @@ fn restored_snapshot_index(
     };
     let snapshot_index = checkpoint.filter(is_from_snapshot).map(|restored| restored.log_position.index);
     let index = log.restored_snapshot.map(|restored| restored.index).max(snapshot_index).unwrap_or(0);
-    if config.bugs.has(SeededBug::RestoredLogIsWhole) { 0 } else { index }
+    seeded!(index, config.bugs, RestoredLogIsWhole = 0)
 }
 
 /// Selects the entries to keep in memory: all after the checkpoint at `start`, plus catch-up entries before it, but

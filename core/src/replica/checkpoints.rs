@@ -6,7 +6,7 @@
 //! recovery can fall back if the newest is unreadable. The governor drops the older checkpoint when disk space is
 //! short.
 use super::{Replica, storage::StorageVersion};
-use crate::{Effect, Effects, Moment, Note, SeededBug, checkpoint::LogPosition, store::RelocationTarget};
+use crate::{Effect, Effects, Moment, Note, checkpoint::LogPosition, seeded, store::RelocationTarget};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::{raftpb::SnapshotMetadata, walpb};
 
@@ -213,15 +213,21 @@ impl Replica {
         let mut earlier =
             updates.filter(|update| (newest + 1..self.applied).contains(&update.raft_status.applied));
         if let Some(before) = earlier.next() {
-            if self.config.bugs.has(SeededBug::ConsistentIndexOutsideTxn) {
-                view = before.view.clone();
-            }
-            if self.config.bugs.has(SeededBug::ReadonlyEntryKeepsIndex)
-                && before.view.keyspace.revision() == self.state.revision()
-            {
-                log_position.index = before.raft_status.applied;
-                log_position.term = self.raft.entry_term(log_position.index).unwrap_or(log_position.term);
-            }
+            seeded!(
+                (),
+                self.config.bugs,
+                ConsistentIndexOutsideTxn = {
+                    view = before.view.clone();
+                }
+            );
+            seeded!(
+                (),
+                self.config.bugs,
+                ReadonlyEntryKeepsIndex = if before.view.keyspace.revision() == self.state.revision() {
+                    log_position.index = before.raft_status.applied;
+                    log_position.term = self.raft.entry_term(log_position.index).unwrap_or(log_position.term);
+                }
+            );
         }
         effects.push(Effect::WriteCheckpoint {
             view: Box::new(view),
@@ -234,8 +240,7 @@ impl Replica {
 
     /// Whether a seeded bug checkpoints stale state, and so needs the previous state update to be retained.
     pub(super) fn has_stale_checkpoint_bug(&self) -> bool {
-        self.config.bugs.has(SeededBug::ConsistentIndexOutsideTxn)
-            || self.config.bugs.has(SeededBug::ReadonlyEntryKeepsIndex)
+        seeded!(false, self.config.bugs, ConsistentIndexOutsideTxn = true, ReadonlyEntryKeepsIndex = true)
     }
 
     /// The log growth since the newest checkpoint, or `None` while no checkpoint can start.
@@ -331,14 +336,21 @@ impl Replica {
         if let [older, _] = kept[..] {
             let log_upto = older.min(catch_up_from);
             self.checkpoints.pending_purge = Some(PurgeBounds { checkpoints_below: older, log_upto });
-        } else if self.config.bugs.has(SeededBug::ForgetsTooMuch) {
-            self.checkpoints.pending_purge = Some(PurgeBounds { checkpoints_below: index, log_upto: index });
+        } else {
+            seeded!(
+                (),
+                self.config.bugs,
+                ForgetsTooMuch = {
+                    self.checkpoints.pending_purge =
+                        Some(PurgeBounds { checkpoints_below: index, log_upto: index });
+                }
+            )
         }
     }
 
     pub(super) fn purge_old_files(&mut self, effects: &mut Effects) {
         // After a loss of entries, keep the old WAL: it is the only evidence of what this member may have acked.
-        if self.raft.has_lost_tail() && !self.config.bugs.has(SeededBug::VotePromiseForgotten) {
+        if seeded!(self.raft.has_lost_tail(), self.config.bugs, VotePromiseForgotten = false) {
             return;
         }
         if let Some(PurgeBounds { checkpoints_below, log_upto }) = self.checkpoints.pending_purge.take() {

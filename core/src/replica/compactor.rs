@@ -4,7 +4,7 @@
 //! therefore knows what it may compact, a restarted member waits until its samples are old enough, and no timestamp is
 //! ever sent or stored.
 use super::{Replica, proposals::Waiter};
-use crate::{ClientError, Moment, Note, Outcome, Retention, SeededBug, Span};
+use crate::{ClientError, Moment, Note, Outcome, Retention, Span, seeded};
 use alloc::{boxed::Box, collections::VecDeque};
 use detcd_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 
@@ -106,8 +106,7 @@ impl Replica {
         }
         let Some(retention) = self.compactor.retention else { return };
         let Some(target_revision) = self.compactor.target_revision(now, revision) else { return };
-        let target_revision =
-            if self.config.bugs.has(SeededBug::CompactsTooMuch) { revision } else { target_revision };
+        let target_revision = seeded!(target_revision, self.config.bugs, CompactsTooMuch = revision);
         if target_revision <= compacted {
             // A client has already compacted at least up to the target revision.
             self.compactor.last_compacted_at = now;

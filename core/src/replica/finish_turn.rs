@@ -1,6 +1,6 @@
 //! The phases that finish every turn. They batch the work caused by the turn's inputs into a few large effects.
 use super::{Replica, wal_writes::WritePurpose};
-use crate::{Effect, Effects, MemberId, Moment, SeededBug, StateUpdate, raft::Write};
+use crate::{Effect, Effects, MemberId, Moment, StateUpdate, raft::Write, seeded};
 use alloc::sync::Arc;
 
 impl Replica {
@@ -133,11 +133,11 @@ impl Replica {
         if leader == self.config.me.id {
             self.elected_at = Some(now);
         }
-        if self.config.bugs.has(SeededBug::ReadVsLeaderChange) {
-            self.reads.merge_queued_into_round();
-        } else {
-            self.abandon_reads();
-        }
+        seeded!(
+            self.abandon_reads(),
+            self.config.bugs,
+            ReadVsLeaderChange = self.reads.merge_queued_into_round()
+        );
         self.resolve_transfer(leader);
     }
 

@@ -5,8 +5,9 @@
 //! its leadership. Otherwise two members could promise conflicting deadlines.
 use super::{Replica, proposals::Waiter, reads::ReadWaiter};
 use crate::{
-    ClientError, Moment, Note, Reply, SeededBug, Ticket,
+    ClientError, Moment, Note, Reply, Ticket,
     lease::{Deadlines, Lease},
+    seeded,
     state::revoked_lease,
 };
 use alloc::{boxed::Box, collections::BTreeSet, vec, vec::Vec};
@@ -27,19 +28,21 @@ impl Replica {
         if self.is_bootstrapping || !self.raft.is_leader() {
             return self.reply(reader.ticket(), Err(ClientError::NotPrimary));
         }
-        if let ReadWaiter::KeepAlive { ticket, lease } = reader
-            && self.config.bugs.has(SeededBug::KeepaliveLies)
-        {
-            return self.renew(now, ticket, lease);
-        }
+        seeded!(
+            (),
+            self.config.bugs,
+            KeepaliveLies = if let ReadWaiter::KeepAlive { ticket, lease } = reader {
+                return self.renew(now, ticket, lease);
+            }
+        );
         self.enqueue_read(now, reader);
     }
 
     /// Starts the lease expiry timers. Called once the leader has applied an entry of its own term.
     pub(super) fn promote_leases(&mut self, now: Moment) {
-        let resets_ttl = self.config.bugs.has(SeededBug::TtlResetOnLeaderChange);
-        let remaining_ttl =
-            |(id, lease): (&i64, &Lease)| (*id, if resets_ttl { lease.ttl } else { lease.ttl_left() });
+        let remaining_ttl = |(id, lease): (&i64, &Lease)| {
+            (*id, seeded!(lease.ttl_left(), self.config.bugs, TtlResetOnLeaderChange = lease.ttl))
+        };
         let leases = self.state.leases.iter().map(remaining_ttl);
         let (grace_period, checkpoint_interval) =
             (self.config.election_timeout, self.config.lease_checkpoint_interval);
@@ -50,9 +53,7 @@ impl Replica {
 
     /// Stops the lease expiry timers and fails parked renewals, because another member may be the leader now.
     pub(super) fn demote_leases(&mut self) {
-        if self.config.bugs.has(SeededBug::OldLeaderRevokes) {
-            return;
-        }
+        seeded!((), self.config.bugs, OldLeaderRevokes = return);
         self.lease_deadlines = None;
         for ParkedRenewal { ticket, .. } in core::mem::take(&mut self.parked_renewals) {
             self.reply(ticket, Err(ClientError::NotPrimary));
@@ -83,7 +84,7 @@ impl Replica {
     /// checkpoints come from this leader, and `renew` accounts for them.
     pub(super) fn renew_ahead_of_apply(&mut self, now: Moment) {
         let Some(index) = self.reads.highest_unscanned_index() else { return };
-        if self.lease_deadlines.is_none() || self.config.bugs.has(SeededBug::RenewalWaitsForApply) {
+        if seeded!(self.lease_deadlines.is_none(), self.config.bugs, RenewalWaitsForApply = true) {
             return;
         }
         let mut revoked = BTreeSet::new();
@@ -93,9 +94,7 @@ impl Replica {
             let Some(entry) = paused.or_else(|| self.raft.entry(index)) else { return };
             revoked.extend(entry.data.as_deref().and_then(revoked_lease));
         }
-        if self.config.bugs.has(SeededBug::RenewalOvertakesRevocation) {
-            revoked.clear();
-        }
+        seeded!((), self.config.bugs, RenewalOvertakesRevocation = revoked.clear());
         // Renewals of unknown leases keep waiting: an unapplied entry may grant the lease.
         let leases = &self.state.leases;
         for (ticket, lease) in
@@ -116,11 +115,14 @@ impl Replica {
             assert!(!has_deadline, "lease {id} is counted and not granted");
             return self.reply_keep_alive(ticket, id, 0);
         };
-        if deadlines.is_expired(now, id) && !self.config.bugs.has(SeededBug::KeepaliveLies) {
+        if seeded!(deadlines.is_expired(now, id), self.config.bugs, KeepaliveLies = false) {
             return self.parked_renewals.push(ParkedRenewal { ticket, lease: id });
         }
-        let is_checkpointing = deadlines.is_checkpointing(id)
-            && !self.config.bugs.has(SeededBug::RenewalOvertakesLeaseCheckpoint);
+        let is_checkpointing = seeded!(
+            deadlines.is_checkpointing(id),
+            self.config.bugs,
+            RenewalOvertakesLeaseCheckpoint = false
+        );
         if lease.remaining_ttl > 0 || is_checkpointing {
             return self.clear_lease_checkpoint(now, ticket, id);
         }
@@ -216,7 +218,7 @@ impl Replica {
     /// Proposes to revoke expired leases; failures are retried. A revocation is never forwarded to another leader,
     /// whose deadlines may be later.
     pub(super) fn expire_leases(&mut self, now: Moment) {
-        if !self.raft.is_leader() && !self.config.bugs.has(SeededBug::OldLeaderRevokes) {
+        if seeded!(!self.raft.is_leader(), self.config.bugs, OldLeaderRevokes = false) {
             return;
         }
         let retry = self.config.request_timeout();

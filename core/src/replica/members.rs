@@ -4,7 +4,7 @@
 //! Committed changes are applied to Raft in `raft::conf_change`, and to the replicated state in `state::members`.
 use super::{Replica, member_changes::PendingMemberChanges};
 use crate::{
-    ClientError, Effect, Effects, Member, MemberChange, MemberId, Moment, Note, SeededBug, Span, Ticket,
+    ClientError, Effect, Effects, Member, MemberChange, MemberId, Moment, Note, Span, Ticket, seeded,
     state::member_json::{self, MemberContext},
 };
 use alloc::{string::String, vec::Vec};
@@ -39,13 +39,17 @@ impl Reconfig {
 
 impl Replica {
     pub(super) fn change_members(&mut self, now: Moment, ticket: Ticket, change: MemberChange) {
-        if self.config.bugs.has(SeededBug::RefusedRemovalProposed)
-            && let MemberChange::Remove(id) = change
-            && self.may_remove(now, id) == Err(ClientError::Unhealthy)
-        {
-            let kind = ConfChangeType::ConfChangeRemoveNode.into();
-            self.propose_change(None, ConfChange { id: 0, r#type: kind, node_id: id.0, context: None }).ok();
-        }
+        seeded!(
+            (),
+            self.config.bugs,
+            RefusedRemovalProposed = if let MemberChange::Remove(id) = change
+                && self.may_remove(now, id) == Err(ClientError::Unhealthy)
+            {
+                let kind = ConfChangeType::ConfChangeRemoveNode.into();
+                self.propose_change(None, ConfChange { id: 0, r#type: kind, node_id: id.0, context: None })
+                    .ok();
+            }
+        );
         let change = match self.checked_change(now, change) {
             Ok(change) => change,
             Err(error) => return self.reply(ticket, Err(error)),
@@ -130,19 +134,22 @@ impl Replica {
             if !is_learner && !is_sole_voter && started < quorum(voters + 1) {
                 return Err(ClientError::MemberNotEnoughStarted);
             }
-            let added = usize::from(!self.config.bugs.has(SeededBug::AdditionKeepsOldQuorum));
+            let added = seeded!(1, self.config.bugs, AdditionKeepsOldQuorum = 0);
             if voters != 1 && self.healthy_voter_count(now) < quorum(voters + added) {
                 return Err(ClientError::Unhealthy);
             }
         }
         // The limit of learners is checked when the entry is applied: two concurrent requests would both pass here.
-        if self.config.bugs.has(SeededBug::LearnerLimitAtPropose)
-            && is_learner
-            && self.state.members.iter().filter(|member| member.is_learner).count()
-                >= self.config.max_learners
-        {
-            return Err(ClientError::TooManyLearners);
-        }
+        seeded!(
+            (),
+            self.config.bugs,
+            LearnerLimitAtPropose = if is_learner
+                && self.state.members.iter().filter(|member| member.is_learner).count()
+                    >= self.config.max_learners
+            {
+                return Err(ClientError::TooManyLearners);
+            }
+        );
         Ok(())
     }
 
@@ -157,7 +164,7 @@ impl Replica {
         }
         // Removing a member that is already down cannot break the active quorum.
         let is_up = id == self.config.me.id || self.peers_connected_since.contains_key(&id);
-        let leaving = usize::from(!self.config.bugs.has(SeededBug::RemovalCountsVictim));
+        let leaving = seeded!(1, self.config.bugs, RemovalCountsVictim = 0);
         if is_up
             && self.healthy_voter_count(now).saturating_sub(leaving)
                 < quorum(self.voters().count().saturating_sub(1))
@@ -172,16 +179,14 @@ impl Replica {
         if !self.raft.is_leader() {
             return Err(ClientError::NotLeader);
         }
-        if self.config.bugs.has(SeededBug::PromoteUnstarted) {
-            return Ok(());
-        }
+        seeded!((), self.config.bugs, PromoteUnstarted = return Ok(()));
         let raft = self.raft.status();
         let peer = raft.peers.iter().find(|peer| peer.id == id);
         let matched =
             if id == self.config.me.id { Some(raft.durable) } else { peer.map(|peer| peer.matched) };
         let matched = matched.ok_or(ClientError::MemberNotFound)?;
-        let overlooks_lag = self.config.bugs.has(SeededBug::LaggingLearnerPromoted) && matched > 0;
-        if matched.saturating_mul(10) < raft.durable.saturating_mul(9) && !overlooks_lag {
+        let lags = matched.saturating_mul(10) < raft.durable.saturating_mul(9);
+        if seeded!(lags, self.config.bugs, LaggingLearnerPromoted = lags && matched == 0) {
             return Err(ClientError::LearnerNotReady);
         }
         let (voters, started) = (self.voters().count(), self.voters().filter(is_started).count());

@@ -49,11 +49,12 @@ mod wal_writes;
 
 pub use crate::view::RestoredState;
 use crate::{
-    Config, Effects, Input, MemberId, Moment, Note, Outcome, Pace, RaftStatus, SeededBug, Span, StateUpdate,
-    Ticket, View,
+    Config, Effects, Input, MemberId, Moment, Note, Outcome, Pace, RaftStatus, Span, StateUpdate, Ticket,
+    View,
     checkpoint::LogPosition,
     lease::Deadlines,
     raft::{Raft, trace::Step},
+    seeded,
     state::{ApplyCounters, State},
     store::{Change, WriteStats},
     wal::LearnerLimit,
@@ -289,7 +290,7 @@ impl Replica {
             // Wake immediately to start a ReadIndex round for the reads and renewals still queued. Reads that arrive in
             // the next turn share that round.
             let begins_round =
-                self.reads.should_start_round() && !self.config.bugs.has(SeededBug::NextRoundWaits);
+                seeded!(self.reads.should_start_round(), self.config.bugs, NextRoundWaits = false);
             wake_at(begins_round.then_some(now));
             wake_at(self.legacy_pacer_deadline(now));
             wake_at(self.memory.retry_deadline());
@@ -314,7 +315,7 @@ impl Replica {
     /// When a learner that serves reads gives up on a silent leader. It has no election timer to detect a partition.
     fn leader_silence_deadline(&self) -> Option<Moment> {
         self.raft.leader_silence_deadline().filter(|_| {
-            self.config.learner_reads && !self.config.bugs.has(SeededBug::LearnerTrustsSilentLeader)
+            seeded!(self.config.learner_reads, self.config.bugs, LearnerTrustsSilentLeader = false)
         })
     }
 

@@ -7,8 +7,9 @@ use super::{
     memory::{MemoryState, SpillPhase},
 };
 use crate::{
-    Config, Limits, Moment, SeededBug,
+    Config, Limits, Moment,
     saved::{Reader, SavedStateError, saved},
+    seeded,
     store::{ColdRecords, WriteStats},
 };
 
@@ -140,7 +141,7 @@ impl Replica {
         if pacer.compaction_visits_left == 0 && pacer.compaction_due <= now {
             (pacer.compaction_visits_left, pacer.compaction_due) = (compaction_batch, now + compaction_pause);
         }
-        let per_write = if bugs.has(SeededBug::WritersOutrunCompaction) { 0 } else { limits.upkeep };
+        let per_write = seeded!(limits.upkeep, bugs, WritersOutrunCompaction = 0);
         let earned_visits = written.visit_cost.saturating_mul(per_write);
         pacer.compaction_visits_left = pacer.compaction_visits_left.saturating_add(earned_visits);
         let visits = pacer.compaction_visits_left.min(earned_visits.max(if has_slice {

@@ -1,6 +1,6 @@
 //! Proposes requests to Raft, and chooses the error for a request that is not applied in time.
 use super::{Replica, proposals::Waiter};
-use crate::{ClientError, Moment, SeededBug, Ticket, auth::Principal};
+use crate::{ClientError, Moment, Ticket, auth::Principal, seeded};
 use alloc::boxed::Box;
 use bytes::Bytes;
 use detcd_proto::{
@@ -55,12 +55,15 @@ impl Replica {
         {
             grant.id = self.unused_lease_id();
         }
-        if self.config.bugs.has(SeededBug::GrantKeepaliveRace)
-            && let (Some(grant), Some(deadlines)) = (&request.lease_grant, &mut self.lease_deadlines)
-        {
-            // Seeded bug: start the lease's timer before its grant is applied.
-            deadlines.renew(now, grant.id, grant.ttl);
-        }
+        seeded!(
+            (),
+            self.config.bugs,
+            GrantKeepaliveRace =
+                if let (Some(grant), Some(deadlines)) = (&request.lease_grant, &mut self.lease_deadlines) {
+                    // Seeded bug: start the lease's timer before its grant is applied.
+                    deadlines.renew(now, grant.id, grant.ttl);
+                }
+        );
         request.header.get_or_insert_with(RequestHeader::default).id = id;
         let data = request.encode_to_vec();
         if data.len() > self.config.max_request_bytes {
@@ -125,9 +128,13 @@ impl Replica {
         while self.can_propose_throttled()
             && let Some((id, data)) = self.proposals.next_throttled()
         {
-            if self.config.bugs.has(SeededBug::HeldProposedTwice) {
-                self.propose_dequeued(now, id, &data);
-            }
+            seeded!(
+                (),
+                self.config.bugs,
+                HeldProposedTwice = {
+                    self.propose_dequeued(now, id, &data);
+                }
+            );
             if !self.propose_dequeued(now, id, &data) {
                 self.proposals.queue(id, data);
             }
@@ -157,12 +164,11 @@ impl Replica {
 
     pub(super) fn expire_proposals(&mut self, now: Moment) {
         let Some(cutoff) = self.timeout_cutoff(now) else { return };
-        let keeps_waiter = self.config.bugs.has(SeededBug::TimedOutRequestStays);
-        while let Some(waiting) = if keeps_waiter {
-            self.proposals.pop_expired_keeping_waiter(cutoff)
-        } else {
-            self.proposals.pop_expired(cutoff)
-        } {
+        while let Some(waiting) = seeded!(
+            self.proposals.pop_expired(cutoff),
+            self.config.bugs,
+            TimedOutRequestStays = self.proposals.pop_expired_keeping_waiter(cutoff)
+        ) {
             // Match etcd, where a proposal blocks without a leader and the client gets a plain deadline error.
             let error = if waiting.is_unsent {
                 ClientError::DeadlineExceeded

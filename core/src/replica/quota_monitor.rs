@@ -5,7 +5,7 @@
 //! therefore proposes to clear it, and all members apply that at the same log index. The leader proposes on behalf of a
 //! member that is down.
 use super::{Replica, proposals::Waiter};
-use crate::{MemberId, Moment, Note, SeededBug, quota};
+use crate::{MemberId, Moment, Note, quota, seeded};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, InternalRaftRequest, alarm_request::AlarmAction,
@@ -103,7 +103,7 @@ impl Replica {
 
     /// The NOSPACE alarms that this member may clear: its own and, as the leader, the alarms of inactive peers.
     fn clearable_alarms(&self) -> impl Iterator<Item = AlarmMember> {
-        let is_leader = self.raft.is_leader() && !self.config.bugs.has(SeededBug::AlarmOfTheDead);
+        let is_leader = seeded!(self.raft.is_leader(), self.config.bugs, AlarmOfTheDead = false);
         let nospace = i32::from(AlarmType::Nospace);
         self.state.alarms.iter().filter(move |alarm| alarm.alarm == nospace).copied().filter(move |alarm| {
             let member = MemberId(alarm.member_id);
@@ -117,10 +117,14 @@ impl Replica {
         let alarms: Vec<AlarmMember> = self.clearable_alarms().collect();
         for AlarmMember { member_id, alarm } in alarms {
             let alarm = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
-            if self.config.bugs.has(SeededBug::AlarmClearedAlone) {
-                self.state.alarms.apply(&alarm);
-                continue;
-            }
+            seeded!(
+                (),
+                self.config.bugs,
+                AlarmClearedAlone = {
+                    self.state.alarms.apply(&alarm);
+                    continue;
+                }
+            );
             let request = Box::new(InternalRaftRequest { alarm: Some(alarm), ..Default::default() });
             self.propose(now, Waiter::Alarm, request).ok();
         }

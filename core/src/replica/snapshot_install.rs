@@ -5,9 +5,10 @@
 //! so that this member never serves a state that it could not recover from disk.
 use super::{Replica, storage::StorageVersion};
 use crate::{
-    Effect, Effects, MemberId, Moment, Note, SeededBug, SnapshotSendResult,
+    Effect, Effects, MemberId, Moment, Note, SnapshotSendResult,
     auth::TokenChange,
     saved::{Reader, Saved, SavedStateError, Writer},
+    seeded,
     state::State,
     view::RestoredState,
 };
@@ -146,9 +147,7 @@ impl Replica {
         self.state.tally = tally;
         self.paused_entry = None;
         let revision = self.state.store.keyspace().revision();
-        if !self.config.bugs.has(SeededBug::SnapshotIndexOverwritten) {
-            self.applied = index;
-        }
+        seeded!(self.applied = index, self.config.bugs, SnapshotIndexOverwritten = ());
         self.applied_term = log_position.term;
         // Discard pending watch events: watchers catch up from the snapshot's view.
         self.changes.clear();
@@ -161,9 +160,11 @@ impl Replica {
             self.on_self_removed(None);
         }
         // Invalidate all auth tokens: the entries that the snapshot skips may have revoked any of them.
-        if !self.config.bugs.has(SeededBug::TokensSurviveSnapshot) {
-            effects.push(Effect::Tokens(TokenChange::AllDropped));
-        }
+        seeded!(
+            effects.push(Effect::Tokens(TokenChange::AllDropped)),
+            self.config.bugs,
+            TokensSurviveSnapshot = ()
+        );
         effects.note(Note::SnapshotApplied { index, term: log_position.term, revision });
     }
 }

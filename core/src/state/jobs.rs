@@ -4,11 +4,11 @@
 //! from before the entry, so its revision appears atomically.
 use super::{ApplyEvent, ApplyResult, State, counters::CounterBaseline};
 use crate::{
-    ClientError, Reply, SeededBug,
+    ClientError, Reply,
     auth::Principal,
     command::{Command, Job},
     deferred::DeferredReads,
-    lease, quota,
+    lease, quota, seeded,
     store::{Change, Keyspace},
 };
 use alloc::{boxed::Box, vec::Vec};
@@ -94,9 +94,11 @@ impl State {
             Command::Delete(delete)
         } else if let Some(revoke) = request.lease_revoke.take() {
             self.reject_if_corrupt()?;
-            if !self.store.bugs.has(SeededBug::LeaseRevokeUnchecked) {
-                self.auth.permit_lease_change(principal, &self.leases, revoke.id)?;
-            }
+            seeded!(
+                self.auth.permit_lease_change(principal, &self.leases, revoke.id)?,
+                self.store.bugs,
+                LeaseRevokeUnchecked = ()
+            );
             if !self.leases.exists(revoke.id) {
                 return Err(ClientError::LeaseNotFound);
             }

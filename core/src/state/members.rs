@@ -1,6 +1,6 @@
 //! The cluster's membership, as defined by the applied log entries.
 use super::member_json;
-use crate::{ClientError, Member, MemberId, SeededBug, SeededBugs, wal::LearnerLimit};
+use crate::{ClientError, Member, MemberId, SeededBugs, seeded, wal::LearnerLimit};
 use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use detcd_proto::{membershippb::Attributes, raftpb};
 
@@ -15,7 +15,7 @@ pub struct Members {
     /// The learner limits under which entries were applied before this restart, by ascending log index.
     earlier_limits: Vec<LearnerLimit>,
     bugs: SeededBugs,
-    /// For [`SeededBug::PromotionNotPersisted`]: the log is being replayed.
+    /// For `SeededBug::PromotionNotPersisted`: the log is being replayed.
     pub ignores_promotions: bool,
 }
 
@@ -106,7 +106,7 @@ impl Members {
                 let member = member_context()?.member;
                 self.check_new_member(&member)?;
                 let learners = self.members.iter().filter(|member| member.is_learner).count();
-                if learners >= self.learners_max_at(index) && !self.bugs.has(SeededBug::LearnerLimitAtPropose)
+                if seeded!(learners >= self.learners_max_at(index), self.bugs, LearnerLimitAtPropose = false)
                 {
                     return Err(ClientError::TooManyLearners);
                 }
@@ -119,9 +119,13 @@ impl Members {
                     return Err(ClientError::PeerURLExist);
                 }
                 self.get_mut(id)?.peer_urls = urls;
-                if self.bugs.has(SeededBug::MemberupdatePromotes) {
-                    self.get_mut(id)?.is_learner = false;
-                }
+                seeded!(
+                    (),
+                    self.bugs,
+                    MemberupdatePromotes = {
+                        self.get_mut(id)?.is_learner = false;
+                    }
+                );
                 Ok(())
             }
             Ok(ConfChangeRemoveNode) => {
@@ -159,7 +163,7 @@ impl Members {
     }
 
     fn promote(&mut self, id: MemberId) -> Result<(), ClientError> {
-        let is_ignored = self.bugs.has(SeededBug::PromotionNotPersisted) && self.ignores_promotions;
+        let is_ignored = seeded!(false, self.bugs, PromotionNotPersisted = self.ignores_promotions);
         let member = self.get_mut(id)?;
         if !member.is_learner {
             return Err(ClientError::MemberNotLearner);

@@ -2,11 +2,12 @@
 //! reaches the same decision. The permission checks are in [`auth`](crate::auth).
 use super::{ApplyEvent, RequestResult, State, unsupported};
 use crate::{
-    ClientError, Reply, SeededBug,
+    ClientError, Reply,
     auth::{
         Principal, ROOT, TokenChange, base64,
         bcrypt::{self, SaltSource},
     },
+    seeded,
 };
 use alloc::{format, string::String, vec::Vec};
 use bytes::Bytes;
@@ -54,11 +55,13 @@ impl State {
         if !requires_root(&request) {
             return Err(unsupported("it asks for nothing that is known"));
         }
-        if bugs.has(SeededBug::DeniedGrantTakesEffect)
-            && let Some(request) = &request.auth_user_grant_role
-        {
-            table.grant_role(&request.user, &request.role).ok();
-        }
+        seeded!(
+            (),
+            bugs,
+            DeniedGrantTakesEffect = if let Some(request) = &request.auth_user_grant_role {
+                table.grant_role(&request.user, &request.role).ok();
+            }
+        );
         table.permit_admin(principal)?;
         if request.auth_enable.is_some() {
             table.enable()?;
@@ -74,7 +77,8 @@ impl State {
             self.add_user(origin, *request)
         } else if let Some(request) = request.auth_user_delete {
             table.delete_user(&request.name)?;
-            let event = drop_tokens(request.name, bugs.has(SeededBug::TokenSurvivesUserDeletion));
+            let event =
+                seeded!(drop_tokens(request.name), bugs, TokenSurvivesUserDeletion = ApplyEvent::None);
             Ok((Reply::UserDelete(AuthUserDeleteResponse { header }), event))
         } else if let Some(request) = request.auth_user_change_password {
             self.change_password(origin, *request)
@@ -91,7 +95,7 @@ impl State {
             table.add_role(&request.name)?;
             without_event(Reply::RoleAdd(AuthRoleAddResponse { header }))
         } else if let Some(request) = request.auth_role_delete {
-            let before = bugs.has(SeededBug::DeletedRoleStaysWithUsers).then(|| table.clone());
+            let before = seeded!(None, bugs, DeletedRoleStaysWithUsers = Some(table.clone()));
             table.delete_role(&request.role)?;
             if let Some(before) = before {
                 table.revert_users_to(before);
@@ -101,8 +105,11 @@ impl State {
             table.grant_permission(&request.name, request.perm)?;
             without_event(Reply::RoleGrantPermission(AuthRoleGrantPermissionResponse { header }))
         } else if let Some(request) = request.auth_role_revoke_permission {
-            let keeps_permission = bugs.has(SeededBug::RevokedRangeStays) && !request.range_end.is_empty();
-            let before = keeps_permission.then(|| table.clone());
+            let before = seeded!(
+                None,
+                bugs,
+                RevokedRangeStays = (!request.range_end.is_empty()).then(|| table.clone())
+            );
             table.revoke_permission(&request.role, &request.key, &request.range_end)?;
             if let Some(before) = before {
                 table.revert_roles_to(before);
@@ -161,14 +168,18 @@ impl State {
         };
         self.auth.change_password(&request.name, password)?;
         let reply = AuthUserChangePasswordResponse { header: self.header() };
-        let event = drop_tokens(request.name, self.store.bugs.has(SeededBug::TokenSurvivesPasswordChange));
+        let event = seeded!(
+            drop_tokens(request.name),
+            self.store.bugs,
+            TokenSurvivesPasswordChange = ApplyEvent::None
+        );
         Ok((Reply::UserChangePassword(reply), event))
     }
 }
 
 /// The event that invalidates a user's tokens, unless a seeded bug skips it.
-fn drop_tokens(user: String, is_skipped: bool) -> ApplyEvent {
-    if is_skipped { ApplyEvent::None } else { ApplyEvent::TokensChanged(TokenChange::Dropped { user }) }
+fn drop_tokens(user: String) -> ApplyEvent {
+    ApplyEvent::TokensChanged(TokenChange::Dropped { user })
 }
 
 fn without_event(reply: Reply) -> RequestResult {

@@ -9,7 +9,7 @@ use super::{
     record::LARGE_VALUE_BYTES,
     shared_keys::SharedKeys,
 };
-use crate::{SeededBug, SeededBugs, crc32c};
+use crate::{SeededBugs, crc32c, seeded};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::{fmt, mem};
@@ -224,11 +224,15 @@ impl BlockPacker {
             let mut row_offsets = alloc::vec![ABSENT_ROW; starts.len()];
             for (index, offset) in run.drain(..) {
                 row_offsets[usize::from(index)] = (offset - base_offset) as u32;
-                if self.bugs.has(SeededBug::ColdPlacesKept) {
-                    let old_offset = old_block.row_offsets[usize::from(index)]
-                        .saturating_sub(old_block.row_offsets[usize::from(first)]);
-                    row_offsets[usize::from(index)] = old_offset.min(row_offsets[usize::from(index)]);
-                }
+                seeded!(
+                    (),
+                    self.bugs,
+                    ColdPlacesKept = {
+                        let old_offset = old_block.row_offsets[usize::from(index)]
+                            .saturating_sub(old_block.row_offsets[usize::from(first)]);
+                        row_offsets[usize::from(index)] = old_offset.min(row_offsets[usize::from(index)]);
+                    }
+                );
             }
             self.push_block(old_block.headers.clone(), base_offset, row_offsets.into());
         }

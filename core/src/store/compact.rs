@@ -9,7 +9,7 @@ use super::{
     order::{ByRevision, KeyRevision},
     tree::PREFETCH_BATCH,
 };
-use crate::{ClientError, SeededBug};
+use crate::{ClientError, seeded};
 use alloc::{sync::Arc, vec::Vec};
 
 /// Hashing this many bytes takes about as long as visiting a record.
@@ -41,7 +41,7 @@ impl Store {
         self.keyspace.physical_compact_revision()
     }
 
-    /// For [`SeededBug::CompactionForgottenAtRestart`]: drops unfinished compactions, so their records are not removed.
+    /// For `SeededBug::CompactionForgottenAtRestart`: drops unfinished compactions, so their records are not removed.
     pub(crate) fn forget_compactions(&mut self) {
         Arc::make_mut(&mut self.keyspace.compactions).pending.clear();
     }
@@ -95,15 +95,18 @@ impl Store {
             for job in jobs.iter_mut().skip(unhashed) {
                 if job.has_valid_hash
                     && record.mod_revision() <= job.bound
-                    && is_hashed(job)
-                    && !(self.bugs.has(SeededBug::HashWithoutTombstones) && record.is_tombstone())
+                    && seeded!(
+                        is_hashed(job),
+                        self.bugs,
+                        HashWithoutTombstones = is_hashed(job) && !record.is_tombstone()
+                    )
                 {
                     job.checksum.add_record(record, &mut self.scratch);
                 }
             }
             let (main, sub) = record.revision();
             next_revision = (main, sub + 1);
-            if !survives || (self.bugs.has(SeededBug::TombstoneAtCompactRev) && record.is_tombstone()) {
+            if !seeded!(survives, self.bugs, TombstoneAtCompactRev = survives && !record.is_tombstone()) {
                 keyspace.remove(record);
             }
         }

@@ -1,6 +1,6 @@
 //! HashKV: a hash of the keyspace up to a revision, identical to the hash that etcd computes.
 use super::{Keyspace, KeyspaceHash, Record, compactions::BucketChecksum, order::ByRevision};
-use crate::{ClientError, KeyRange, SeededBug};
+use crate::{ClientError, KeyRange, seeded};
 use alloc::vec::Vec;
 
 /// Hashes an immutable keyspace incrementally, scanning its change log in batches.
@@ -84,8 +84,8 @@ impl KeyspaceHasher {
         let is_last = rest.len() <= budget;
         let mut checksum = BucketChecksum(result.hash);
         for (ByRevision(record), ()) in rest.take(budget) {
-            if filter.covers(keyspace, record)
-                && !(keyspace.bugs.has(SeededBug::HashWithoutTombstones) && record.is_tombstone())
+            let is_hashed = filter.covers(keyspace, record);
+            if seeded!(is_hashed, keyspace.bugs, HashWithoutTombstones = is_hashed && !record.is_tombstone())
             {
                 checksum.add_record(record, scratch);
             }

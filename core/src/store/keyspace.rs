@@ -7,7 +7,11 @@ use super::{
     tree::{AbbreviatedKey, Counted, Iter, Key as _, Probe, Tree},
     version_run::{FOLD_ENTRIES_MIN, VersionRun},
 };
-use crate::{ClientError, SeededBug, SeededBugs, key::End, key::KeyRange};
+use crate::{
+    ClientError, SeededBugs,
+    key::{End, KeyRange},
+    seeded,
+};
 use alloc::{sync::Arc, vec::Vec};
 use core::fmt;
 
@@ -457,8 +461,7 @@ impl<'a> RangeCounter<'a> {
         if keyspace.is_newest(at) {
             return RangeCounter { count, remaining_work: RemainingWork::Nothing };
         }
-        let later =
-            keyspace.change_log_after(at + i64::from(keyspace.bugs.has(SeededBug::PastCountOffByOne)));
+        let later = keyspace.change_log_after(seeded!(at, keyspace.bugs, PastCountOffByOne = at + 1));
         if later.len() >= keyspace.history_entry_count(range) {
             return RangeCounter {
                 count: 0,

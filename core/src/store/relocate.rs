@@ -13,8 +13,9 @@ use super::{
     tree::Tree,
 };
 use crate::{
-    SeededBug, meter,
+    meter,
     saved::{Reader, Saved, SavedStateError, Writer},
+    seeded,
 };
 use alloc::vec::Vec;
 
@@ -72,11 +73,13 @@ impl Store {
         mut cold_records: ColdRecords,
         options: RelocationOptions,
     ) {
-        if self.bugs.has(SeededBug::MovedValuesUnverified) {
-            cold_records.disable_checksums(|_| true);
-        } else if self.bugs.has(SeededBug::ValuesMovedInOrder) {
-            cold_records.disable_checksums(|revision| self.keyspace.change_at(revision).is_some());
-        }
+        seeded!(
+            (),
+            self.bugs,
+            MovedValuesUnverified = cold_records.disable_checksums(|_| true),
+            ValuesMovedInOrder =
+                cold_records.disable_checksums(|revision| self.keyspace.change_at(revision).is_some())
+        );
         if target == RelocationTarget::Checkpoint
             && cold_records.is_empty()
             && self.keyspace.bytes <= TINY_KEYSPACE_BYTES

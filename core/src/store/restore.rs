@@ -11,7 +11,7 @@ use super::{
     tree::Tree,
     version_run::FOLD_ENTRIES_MIN,
 };
-use crate::{SeededBug, SeededBugs};
+use crate::{SeededBugs, seeded};
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 use bytes::Bytes;
 
@@ -30,7 +30,7 @@ pub struct KeyspaceLoader {
     hot_records: Vec<Record>,
     /// The mmapped backend file, and the packer for the records whose values stay in it.
     cold_storage: Option<(MappedFile, BlockPacker)>,
-    /// For [`SeededBug::LoneTombstoneNotRestored`]: the keys whose last row is not a tombstone.
+    /// For `SeededBug::LoneTombstoneNotRestored`: the keys whose last row is not a tombstone.
     live_keys: BTreeSet<Vec<u8>>,
     bugs: SeededBugs,
     seen_keys: SeenKeys,
@@ -161,16 +161,20 @@ impl KeyspaceLoader {
             return Err("a pair in another encoding than etcd's");
         }
         self.last_revision = Some(revision);
-        if !(self.bugs.has(SeededBug::RevisionFallsAfterCompactCrash) && is_tombstone) {
-            self.keyspace.revision = main;
-        }
-        if self.bugs.has(SeededBug::LoneTombstoneNotRestored) {
-            if !is_tombstone {
+        self.keyspace.revision = seeded!(
+            main,
+            self.bugs,
+            RevisionFallsAfterCompactCrash = if is_tombstone { self.keyspace.revision } else { main }
+        );
+        seeded!(
+            (),
+            self.bugs,
+            LoneTombstoneNotRestored = if !is_tombstone {
                 self.live_keys.insert(pair.key.to_vec());
             } else if !self.live_keys.remove(pair.key) {
                 return Ok(());
             }
-        }
+        );
         let (key_len, value_len) = (pair.key.len(), pair.value.len());
         let offset = offset.filter(|offset| {
             let end = offset + value.len() as u64;
@@ -221,9 +225,7 @@ impl KeyspaceLoader {
             }
         }
         let mut cold = self.cold_storage.map(|(image, packer)| packer.finish(image)).unwrap_or_default();
-        if self.bugs.has(SeededBug::LoadedValuesUnverified) {
-            cold.disable_checksums(|_| true);
-        }
+        seeded!((), self.bugs, LoadedValuesUnverified = cold.disable_checksums(|_| true));
         let (mut hot, mut cold) = (self.hot_records.into_iter().peekable(), cold.iter().peekable());
         keyspace.change_log = Tree::from_sorted(core::iter::from_fn(move || {
             let is_next =
@@ -233,9 +235,11 @@ impl KeyspaceLoader {
         keyspace.rebuild_history();
         let finished = finished.unwrap_or(-1);
         keyspace.compact_revision = scheduled.unwrap_or(-1).max(finished);
-        if !self.bugs.has(SeededBug::RevisionFallsAfterCompactCrash) {
-            keyspace.revision = keyspace.revision.max(keyspace.compact_revision);
-        }
+        seeded!(
+            keyspace.revision = keyspace.revision.max(keyspace.compact_revision),
+            self.bugs,
+            RevisionFallsAfterCompactCrash = ()
+        );
         if keyspace.compact_revision > finished {
             let job = CompactionJob::resumed(keyspace.compact_revision, finished);
             keyspace.compactions =

@@ -10,7 +10,7 @@ use super::{
     runs::{RecordContent, RecordRun},
     salvage::SalvageBase,
 };
-use crate::{SeededBug, SeededBugs};
+use crate::{SeededBugs, seeded};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
@@ -52,9 +52,13 @@ pub fn merge(
     let (mut candidates, mut restored_index) = (BTreeMap::<EntryId, CandidateEntry>::new(), 0);
     for &run in runs {
         let mut replay = RunReplay::from_run(run);
-        if let Some(first) = run.entries().next().filter(|_| bugs.has(SeededBug::SalvageMergesByPosition)) {
-            candidates.split_off(&(first.index, 0));
-        }
+        seeded!(
+            (),
+            bugs,
+            SalvageMergesByPosition = if let Some(first) = run.entries().next() {
+                candidates.split_off(&(first.index, 0));
+            }
+        );
         restored_index = restored_index.max(replay.restored_index);
         replay.finish(newest.is_some_and(|newest| core::ptr::eq(newest, run)));
         for mut candidate in
@@ -84,7 +88,7 @@ pub fn merge(
         log = committed;
     } else {
         log.add_proven(&candidates, |candidate| candidate.is_newest);
-        if is_only_voter(runs, base, owner) || bugs.has(SeededBug::SalvageKeepsReplacedTail) {
+        if seeded!(is_only_voter(runs, base, owner), bugs, SalvageKeepsReplacedTail = true) {
             log.add_proven(&candidates, |_| true);
         }
     }

@@ -8,7 +8,7 @@ use super::{
     frame::BLOCK_BYTES,
     runs::{RecordContent, RecordRun},
 };
-use crate::{SeededBug, SeededBugs};
+use crate::{SeededBugs, seeded};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
@@ -66,12 +66,12 @@ pub fn classify_runs(
             let has_other_owner = runs[run].records.iter().any(|record| {
                 matches!((&record.content, owner), (RecordContent::Metadata(found), Some(owner)) if *found != owner)
             });
-            origins[run] = match (is_foreign || has_other_owner, is_ours) {
-                _ if bugs.has(SeededBug::SalvageAppliesForeignBlock) => RunOrigin::Ours,
+            let origin = match (is_foreign || has_other_owner, is_ours) {
                 (true, _) => RunOrigin::Foreign,
                 (false, true) => RunOrigin::Ours,
                 (false, false) => RunOrigin::Unverified,
             };
+            origins[run] = seeded!(origin, bugs, SalvageAppliesForeignBlock = RunOrigin::Ours);
         }
     }
     (origins, owner)
@@ -174,8 +174,7 @@ fn duplicate_flags(runs: &[RecordRun], bugs: SeededBugs) -> Vec<bool> {
     let ends = |run: &RecordRun| [run.first(), run.last()].map(|record| (record.crc, record.len));
     let mut containing_runs: BTreeMap<_, BTreeSet<usize>> =
         runs.iter().flat_map(ends).map(|end| (end, BTreeSet::new())).collect();
-    for (run_index, run) in runs.iter().enumerate().filter(|_| !bugs.has(SeededBug::SalvageMergesByPosition))
-    {
+    for (run_index, run) in seeded!(runs, bugs, SalvageMergesByPosition = &[]).iter().enumerate() {
         for record in &run.records {
             containing_runs
                 .entry((record.crc, record.len))

@@ -8,7 +8,7 @@ use super::{
     replayed::{BOOTSTRAP_TERM, CheckpointPosition, IndexGap, ReplayedWal, WalTail},
     torn_write,
 };
-use crate::{SeededBug, SeededBugs};
+use crate::{SeededBugs, seeded};
 use bytes::Bytes;
 use detcd_proto::{Message, etcdserverpb::Metadata, raftpb, walpb};
 
@@ -193,7 +193,7 @@ impl Reader {
             return Ok(());
         }
         let crc = frame::chain(self.crc, record.data.as_deref().unwrap_or_default());
-        if record.crc != crc && !self.bugs.has(SeededBug::CrcNotChained) {
+        if seeded!(record.crc != crc, self.bugs, CrcNotChained = false) {
             return Err(DamageReason::CrcMismatch);
         }
         let crc = record.crc;
@@ -215,7 +215,7 @@ impl Reader {
                     Some(entry) => entry,
                     None => raftpb::Entry::decode(data).map_err(decode)?,
                 };
-                if bit_flip::is_plausible_entry(&entry) || self.bugs.has(SeededBug::RecordTypeTrusted) {
+                if seeded!(bit_flip::is_plausible_entry(&entry), self.bugs, RecordTypeTrusted = true) {
                     self.append_entry(entry)
                 } else {
                     Err(DamageReason::UnknownRecord(record.r#type))
@@ -227,7 +227,7 @@ impl Reader {
                     fast_decoded.map_or_else(|| raftpb::HardState::decode(&data[..]), Ok).map_err(decode)?;
                 let is_entry = !bit_flip::is_plausible_hard_state(&state)
                     || (fast_decoded.is_none() && bit_flip::has_payload(&data));
-                if is_entry && !self.bugs.has(SeededBug::RecordTypeTrusted) {
+                if seeded!(is_entry, self.bugs, RecordTypeTrusted = false) {
                     return Err(DamageReason::UnknownRecord(record.r#type));
                 }
                 self.apply_hard_state(state);
@@ -342,7 +342,7 @@ impl Reader {
                 let restarts_log = entry.index < first
                     && entry.term <= first_term
                     && (entry.index == 1 || self.wal.snapshots.iter().any(follows));
-                if restarts_log || (is_repeated && !self.bugs.has(SeededBug::VotePromiseForgotten)) {
+                if restarts_log || seeded!(is_repeated, self.bugs, VotePromiseForgotten = false) {
                     // A leader never sends an entry that the member has, so the member must have lost its state.
                     // Remember the highest index that it may have acknowledged, until its log is that long again.
                     self.wal.lost_upto_index = self.wal.lost_upto_index.max(last_index);

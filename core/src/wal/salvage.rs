@@ -8,7 +8,7 @@ use super::{
     runs::{RecordContent, RecordRun, SegmentPosition, scan},
     torn_write,
 };
-use crate::{SeededBug, SeededBugs};
+use crate::{SeededBugs, seeded};
 use alloc::{collections::BTreeSet, vec::Vec};
 use bytes::Bytes;
 use core::ops::{Range, RangeInclusive};
@@ -243,7 +243,7 @@ impl<'a> ScannedWal<'a> {
                 newest = Some(run);
             }
         }
-        (newest, self.bugs.has(SeededBug::SalvageHidesDamagedEnd))
+        (newest, seeded!(false, self.bugs, SalvageHidesDamagedEnd = true))
     }
 
     /// Whether `run` is the WAL's true end: only a torn write and stale or foreign disk blocks follow it.

@@ -9,7 +9,7 @@ use super::{
     bit_flip::corrected_record,
     frame::{self, FrameHeader, RECORD_PREFIX_BYTES_MAX, RecordType, SECTOR_BYTES, WORD_BYTES, WriteStamp},
 };
-use crate::{SeededBug, SeededBugs};
+use crate::{SeededBugs, seeded};
 use core::ops::Range;
 
 /// The reader's state at the end of a segment's intact frames.
@@ -30,15 +30,23 @@ pub fn is_torn_write(segment: &[u8], end: &IntactPrefix, ignored: &[Range<usize>
     let word = frame::word_at(segment, end.end_offset).unwrap_or(0);
     let next = frame::decode_length_word(word)
         .map(|(length, _)| end.end_offset + WORD_BYTES + length.next_multiple_of(WORD_BYTES));
-    if bugs.has(SeededBug::LengthTakenForTear) && next.is_some_and(|next| next > segment.len()) {
-        return true;
-    }
-    if bugs.has(SeededBug::LastWriteTakenForTorn) {
-        let mut headers = (end.end_offset..segment.len())
-            .step_by(WORD_BYTES)
-            .filter_map(|at| FrameHeader::read(segment, at));
-        return headers.all(|header| header.stamp.write_seq == end.stamp.next_write_seq());
-    }
+    seeded!(
+        (),
+        bugs,
+        LengthTakenForTear = if next.is_some_and(|next| next > segment.len()) {
+            return true;
+        }
+    );
+    seeded!(
+        (),
+        bugs,
+        LastWriteTakenForTorn = {
+            let mut headers = (end.end_offset..segment.len())
+                .step_by(WORD_BYTES)
+                .filter_map(|at| FrameHeader::read(segment, at));
+            return headers.all(|header| header.stamp.write_seq == end.stamp.next_write_seq());
+        }
+    );
     let is_torn = word == 0
         || (next.is_some_and(|next| has_missing_sector(segment, end.end_offset, next))
             && !is_single_bit_flip(segment, end));

@@ -10,7 +10,7 @@ use super::{
     unencoded,
     watcher::{Watcher, WatcherState},
 };
-use crate::SeededBug;
+use crate::seeded;
 use alloc::{
     collections::{BTreeMap, VecDeque},
     vec::Vec,
@@ -157,9 +157,11 @@ impl Hub {
         let keyspace = &self.latest_update.view.keyspace;
         let (revision, compact_revision) = (keyspace.revision(), keyspace.compact_revision());
         let query = self.watcher((stream_id, id)).and_then(query).expect("only slow watchers are served");
-        let is_compacted = query.from_revision < compact_revision
-            && self.catch_up.paused_scan.is_none()
-            && !self.config.bugs.has(SeededBug::SlowWatcherSkipsCompacted);
+        let is_compacted = seeded!(
+            query.from_revision < compact_revision && self.catch_up.paused_scan.is_none(),
+            self.config.bugs,
+            SlowWatcherSkipsCompacted = false
+        );
         let batch = if is_compacted { None } else { self.read_batch((stream_id, id), query, budget, sink) };
         if batch.is_none() && !is_compacted {
             return 0;

@@ -11,7 +11,7 @@ use super::{
     unencoded::{self, ChangeSelection},
     watcher::{EventOptions, WatcherState},
 };
-use crate::{SeededBug, StateUpdate};
+use crate::{StateUpdate, seeded};
 use alloc::{collections::BTreeMap, sync::Arc, vec, vec::Vec};
 
 /// The resumable state of delivering the hub's latest update to the synced watchers.
@@ -93,8 +93,11 @@ impl EncodingCache {
             index_ranges: runs.map(|run| (run.start, run.end)).collect(),
         };
         // Seeded bug: all watchers get the first watcher's encoding, whatever their `prev_kv` option.
-        let is_foreign = config.bugs.has(SeededBug::ForeignEncoding);
-        let foreign = is_foreign.then(|| ChangeSelection { prev_kv: !options.prev_kv, ..selection.clone() });
+        let foreign = seeded!(
+            None,
+            config.bugs,
+            ForeignEncoding = Some(ChangeSelection { prev_kv: !options.prev_kv, ..selection.clone() })
+        );
         if let Some(foreign) = foreign.filter(|foreign| self.by_selection.contains_key(foreign)) {
             selection = foreign;
         }
@@ -176,7 +179,7 @@ impl Hub {
             };
             let WatcherState::Synced { from_revision } = watcher.state else { continue };
             let has_reached_start =
-                revision >= from_revision || self.config.bugs.has(SeededBug::FutureRevWatch);
+                seeded!(revision >= from_revision, self.config.bugs, FutureRevWatch = true);
             if !has_reached_start || !job.encodings.has_events(group, watcher.options) {
                 continue;
             }
@@ -192,9 +195,7 @@ impl Hub {
                 budget,
                 sink,
             );
-            if self.config.bugs.has(SeededBug::FanOutInOneTurn) {
-                budget.spend(events.len());
-            }
+            seeded!((), self.config.bugs, FanOutInOneTurn = budget.spend(events.len()));
             let fragment = watcher.fragment;
             match &mut reply {
                 Some(last) if last.fragment == fragment && last.events.is_shared_with(events) => {

@@ -1,5 +1,5 @@
 //! Splits a response that is too large for one message into fragments, for watchers that asked for them.
-use crate::{SeededBug, SeededBugs};
+use crate::{SeededBugs, seeded};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
@@ -25,7 +25,7 @@ pub fn split_into_fragments(
     let mut rest = events.into_iter();
     let fragment = |(number, group): (usize, Range<usize>)| WatchResponse {
         events: rest.by_ref().take(group.len()).collect(),
-        fragment: template.fragment || number < last && !bugs.has(SeededBug::SplitRevision),
+        fragment: template.fragment || seeded!(number < last, bugs, SplitRevision = false),
         ..template.clone()
     };
     groups.into_iter().enumerate().map(fragment).collect()
@@ -66,5 +66,5 @@ pub fn next_fragment(
         end = event_end;
     }
     let events = rest.split_to(end);
-    (events, !rest.is_empty() && !bugs.has(SeededBug::SplitRevision))
+    (events, seeded!(!rest.is_empty(), bugs, SplitRevision = false))
 }

@@ -11,7 +11,7 @@ use super::{
     sweep::WatcherSweep,
     watcher::{Watcher, WatcherState},
 };
-use crate::{ClientError, KeyRange, Moment, Rng, SeededBug, Span, StateUpdate, fair_order::ShareKey};
+use crate::{ClientError, KeyRange, Moment, Rng, Span, StateUpdate, fair_order::ShareKey, seeded};
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     format,
@@ -141,9 +141,11 @@ impl Hub {
         mut inputs: impl Iterator<Item = HubInput>,
         sink: &mut impl ResponseSink,
     ) -> Option<Moment> {
-        let is_unbounded = self.config.bugs.has(SeededBug::FanOutInOneTurn);
-        let budget =
-            &mut TurnBudget(if is_unbounded { usize::MAX } else { self.config.limits.watch_fan_out_changes });
+        let budget = &mut TurnBudget(seeded!(
+            self.config.limits.watch_fan_out_changes,
+            self.config.bugs,
+            FanOutInOneTurn = usize::MAX
+        ));
         while self.continue_job(now, budget, sink) && !budget.is_spent() {
             let Some(input) = self.pending_inputs.pop_front().or_else(|| inputs.next()) else { break };
             budget.spend(1);
@@ -204,11 +206,7 @@ impl Hub {
             HubInput::StateUpdate(update) => self.handle_state_update(now, update.is_from_snapshot, update),
             HubInput::UpdatesSkipped(update) => self.handle_state_update(now, true, update),
             HubInput::Open { stream, require_leader, owner } => {
-                let owner = if self.config.bugs.has(SeededBug::CatchUpByStream) {
-                    ShareKey::default()
-                } else {
-                    owner
-                };
+                let owner = seeded!(owner, self.config.bugs, CatchUpByStream = ShareKey::default());
                 self.streams.insert(stream, Stream { owner, ..Stream::default() });
                 if require_leader {
                     self.streams_requiring_leader.insert(stream);
@@ -357,7 +355,7 @@ impl Hub {
         let revision = self.latest_update.view.keyspace.revision();
         let Some(stream) = self.streams.get(&stream_id) else { return };
         let are_caught_up =
-            stream.is_caught_up(revision) || self.config.bugs.has(SeededBug::ProgressOvertakesEvents);
+            seeded!(stream.is_caught_up(revision), self.config.bugs, ProgressOvertakesEvents = true);
         if !stream.watchers.is_empty() && are_caught_up {
             sink.send_control(stream_id, response(-1, revision));
         }

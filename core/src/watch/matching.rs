@@ -4,7 +4,7 @@
 //! one run. A watched range covers a contiguous part of a run, so the range is looked up once per run, not once per
 //! change.
 use super::{budget::TurnBudget, index::WatcherIndex};
-use crate::{KeyRange, SeededBug, SeededBugs, store::Change};
+use crate::{KeyRange, SeededBugs, seeded, store::Change};
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::ops::Range;
 
@@ -82,8 +82,12 @@ impl RangeMatcher {
             Some(range) => {
                 let len = changes[change_index..self.current_run.end]
                     .partition_point(|change| range.contains(change.record.key()));
-                let misses_first_key = bugs.has(SeededBug::IntervalWatchMissesFirst) && range.start == key;
-                (Some(range.clone()), change_index + usize::from(misses_first_key)..change_index + len)
+                let first = seeded!(
+                    change_index,
+                    bugs,
+                    IntervalWatchMissesFirst = change_index + usize::from(range.start == key)
+                );
+                (Some(range.clone()), first..change_index + len)
             }
             None => {
                 self.change_index += 1;

@@ -9,7 +9,7 @@ use super::{
     stream::Stream,
     watcher::{Watcher, WatcherState},
 };
-use crate::{Moment, SeededBug};
+use crate::{Moment, seeded};
 use alloc::vec::Vec;
 
 #[derive(Debug)]
@@ -98,8 +98,7 @@ impl Hub {
         budget: &mut TurnBudget,
     ) -> Option<()> {
         let revision = self.latest_update.view.keyspace.revision();
-        let delivered_revision =
-            if self.config.bugs.has(SeededBug::RestoreWatchMinRev) { 0 } else { previous_revision };
+        let delivered_revision = seeded!(previous_revision, self.config.bugs, RestoreWatchMinRev = 0);
         let mut lagging = Vec::new();
         let stream = self.visit_next_stream(next, budget, |id, watcher| {
             if let WatcherState::Synced { from_revision } = watcher.state {
@@ -122,11 +121,13 @@ impl Hub {
         sink: &mut impl ResponseSink,
     ) -> Option<()> {
         let revision = self.latest_update.view.keyspace.revision();
-        let overtakes = self.config.bugs.has(SeededBug::ProgressOvertakesEvents);
-        let mut watch_ids = Vec::new();
+        let (mut watch_ids, bugs) = (Vec::new(), self.config.bugs);
         let stream_id = self.visit_next_stream(next, budget, |id, watcher| {
             let is_idle = !core::mem::take(&mut watcher.has_recent_events);
-            if watcher.progress_notify && is_idle && (watcher.is_caught_up(revision) || overtakes) {
+            if watcher.progress_notify
+                && is_idle
+                && seeded!(watcher.is_caught_up(revision), bugs, ProgressOvertakesEvents = true)
+            {
                 watch_ids.push(id);
             }
         })?;
@@ -150,9 +151,11 @@ impl Hub {
         let id = *stream.watchers.first_key_value()?.0;
         let watcher = stream.remove(id)?;
         self.unregister_watcher((stream_id, id), &watcher);
-        if self.config.bugs.has(SeededBug::ClosedStreamStaysIndexed) {
-            self.index.insert(&watcher.range, (stream_id, id));
-        }
+        seeded!(
+            (),
+            self.config.bugs,
+            ClosedStreamStaysIndexed = self.index.insert(&watcher.range, (stream_id, id))
+        );
         Some(())
     }
 }

@@ -6,7 +6,7 @@ use super::{
     interface::{HubConfig, ResponseSink},
 };
 use crate::{
-    Limits, SeededBug, StateUpdate, meter,
+    Limits, StateUpdate, meter, seeded,
     store::{Change, Record},
 };
 use alloc::{sync::Arc, vec, vec::Vec};
@@ -75,7 +75,7 @@ impl ChangeSelection {
         budget.spend(sampled);
         let cost = size / config.limits.watch_unit_bytes
             + cold_values * (inline_cost_max / config.limits.watch_cold_values);
-        if len + cost > inline_cost_max && !config.bugs.has(SeededBug::FanOutInOneTurn) {
+        if seeded!(len + cost > inline_cost_max, config.bugs, FanOutInOneTurn = false) {
             return Err((len, size + size / sampled * (len - sampled)));
         }
         budget.spend_already_metered(cost);

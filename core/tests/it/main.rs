@@ -4,6 +4,7 @@
 mod client_errors;
 mod one_member;
 mod paced;
+mod properties;
 mod raft_any_message;
 mod raft_machine;
 mod raft_scripts;

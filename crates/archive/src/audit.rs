@@ -1,7 +1,7 @@
 //! The uploader's regular check that its newest full copy and the entries after it are still in the store, and that no
 //! other cluster writes to its chain.
 use crate::{Chain, ChainId, ChainName, Error, Manifest, Marker, Point, Store, catalog, fork, gzip};
-use detcd_core::{SeededBug, SeededBugs};
+use detcd_core::{SeededBugs, seeded};
 
 /// One in so many audits lists all files since the full copy. The other audits list only the new files.
 const FULL_LISTING_EVERY: u64 = 10;
@@ -127,7 +127,7 @@ impl Audit {
         }
         self.check_copy(store, chain, copy).await?;
         let reached = chain.last_file_from(from).map_or(from, |file| file.last.index);
-        if reached < self.due_index && !self.bugs.has(SeededBug::AuditIgnoresHoles) {
+        if seeded!(reached < self.due_index, self.bugs, AuditIgnoresHoles = false) {
             return Ok(Some(Fault::Hole(reached)));
         }
         if is_full {

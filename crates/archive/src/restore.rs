@@ -6,7 +6,7 @@ use crate::{
     fork::{self, Fork},
     walk::Walk,
 };
-use detcd_core::{ClusterId, SeededBug, SeededBugs, View, checkpoint::LogPosition, version};
+use detcd_core::{ClusterId, SeededBugs, View, checkpoint::LogPosition, seeded, version};
 use std::collections::BTreeSet;
 
 /// An upper bound of the revisions that a cluster creates per millisecond.
@@ -371,9 +371,7 @@ async fn replay(
         };
         if matches!(target, Target::Time(until) if time > until) {
             notices.extend(is_late.then_some(Notice::TimesLost { until: time }));
-            if request.bugs.has(SeededBug::ArchiveRestoresNextEntry) {
-                walk.apply(&mut changes)?;
-            }
+            seeded!((), request.bugs, ArchiveRestoresNextEntry = drop(walk.apply(&mut changes)?));
             break;
         }
         walk.apply(&mut changes)?;

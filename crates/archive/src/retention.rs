@@ -3,7 +3,7 @@
 //! Of an owner's chains, the newest full copy before the limit stays, with everything after it. So do the two newest
 //! copies, however old. Only times in names count: the store's own times change when a bucket is copied.
 use crate::{Chain, ChainName, Error, Marker, Owner, Point, Store, StoreError, all_chains, put_marker};
-use detcd_core::{SeededBug, SeededBugs};
+use detcd_core::{SeededBugs, seeded};
 use std::collections::{BTreeSet, VecDeque};
 
 /// After so many refused deletions in a row, a removal tries only some of the next objects.
@@ -26,7 +26,7 @@ impl Policy {
         for (newer, &time) in times.iter().rev().enumerate() {
             age += later.saturating_sub(time).min(self.copy_interval);
             if age >= self.keep && newer > 0 {
-                return Some(if self.bugs.has(SeededBug::ArchiveExpiresBase) { later } else { time });
+                return Some(seeded!(time, self.bugs, ArchiveExpiresBase = later));
             }
             later = time;
         }

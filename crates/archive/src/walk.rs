@@ -3,7 +3,7 @@
 //! Files of two uploaders can overlap. Each file must link to the entries before it, so two histories are never mixed.
 use crate::{Chain, EntryFile, Error, FileName, Link, Manifest, Point, Scratch, Store, Timed, scratch};
 use bytes::Bytes;
-use detcd_core::{SeededBug, SeededBugs, checkpoint::Replay, store::Change};
+use detcd_core::{SeededBugs, checkpoint::Replay, seeded, store::Change};
 use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest, raftpb::Entry};
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use std::{collections::VecDeque, mem};
@@ -94,7 +94,8 @@ impl<'a> Walk<'a> {
     pub fn apply(&mut self, changes: &mut Vec<Change>) -> Result<Timed, Error> {
         changes.clear();
         let timed = self.entries.pop_front().expect("an entry was found");
-        let emptied = self.without_grant(&timed.entry);
+        let emptied =
+            seeded!(None, self.bugs, ArchiveRestoresNoLeases = self.seeded_without_grant(&timed.entry));
         self.replay
             .apply(emptied.as_ref().unwrap_or(&timed.entry), changes)
             .map_err(|why| self.broken(why))?;
@@ -108,9 +109,9 @@ impl<'a> Walk<'a> {
         Ok(timed)
     }
 
-    /// With [`SeededBug::ArchiveRestoresNoLeases`], the empty entry that stands for a grant.
-    fn without_grant(&self, entry: &Entry) -> Option<Entry> {
-        let data = entry.data.clone().filter(|_| self.bugs.has(SeededBug::ArchiveRestoresNoLeases))?;
+    /// With `SeededBug::ArchiveRestoresNoLeases`, the empty entry that stands for a grant.
+    fn seeded_without_grant(&self, entry: &Entry) -> Option<Entry> {
+        let data = entry.data.clone()?;
         InternalRaftRequest::decode(data).ok()?.lease_grant.map(|_| Entry { data: None, ..entry.clone() })
     }
 

@@ -8,7 +8,7 @@ use crate::{
     plan::is_same,
     txn,
 };
-use detcd_core::{ClientError, SeededBug, SeededBugs};
+use detcd_core::{ClientError, SeededBugs, seeded};
 use detcd_proto::etcdserverpb as pb;
 use std::collections::BTreeSet;
 
@@ -136,9 +136,13 @@ async fn send(
 ) -> Result<(), CallError> {
     progress.in_doubt = batch.len();
     let mut result = cluster.txn(txn::request(batch)).await;
-    if bugs.has(SeededBug::UndoRetriesUnguarded) && result.is_err() {
-        result = cluster.txn(txn::request(batch)).await;
-    }
+    seeded!(
+        (),
+        bugs,
+        UndoRetriesUnguarded = if result.is_err() {
+            result = cluster.txn(txn::request(batch)).await;
+        }
+    );
     let (written, revision) = match result {
         Ok(response) => {
             let mut held = Vec::new();

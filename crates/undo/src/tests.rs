@@ -1,4 +1,4 @@
-//! Selections, the order of writes, and the choice of the moment. The simulator's scenario `undo` covers the writing.
+//! Selections, the order of writes, and the choice of the moment. The driver's property `undo` covers the writing.
 use crate::{
     Pattern, Selection, Write,
     deletions::{Finder, choose},

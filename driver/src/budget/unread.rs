@@ -6,7 +6,7 @@ use super::{
     lock,
     semaphore::{ByteSemaphore, Charge},
 };
-use detcd_core::{Config, Moment, SeededBug, Span};
+use detcd_core::{Config, Moment, Span, seeded};
 use std::{
     cmp::Reverse,
     collections::BTreeMap,
@@ -51,9 +51,7 @@ impl UnreadBudget {
     pub fn new(config: &Config) -> UnreadBudget {
         let bytes_max = config.memory.map(|budget| budget.unread);
         let bytes_max =
-            bytes_max.map(
-                |bytes_max| if config.bugs.has(SeededBug::UnreadWithoutBound) { u64::MAX } else { bytes_max },
-            );
+            bytes_max.map(|bytes_max| seeded!(bytes_max, config.bugs, UnreadWithoutBound = u64::MAX));
         UnreadBudget {
             semaphore: ByteSemaphore::new(bytes_max.unwrap_or(u64::MAX)),
             bytes_max,

@@ -3,8 +3,9 @@
 use super::expect_reply;
 use crate::{Level, Node, Runtime};
 use detcd_core::{
-    ClientError, Line, SeededBug,
+    ClientError, Line,
     auth::{Principal, base64},
+    seeded,
 };
 use detcd_proto::etcdserverpb::{
     AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse, AuthRoleAddRequest,
@@ -123,9 +124,11 @@ impl<R: Runtime> Node<R> {
             let request = InternalRaftRequest { authenticate, ..Default::default() };
             let mut response = expect_reply!(self.propose_internal(request).await, Authenticate)?;
             // If auth has changed meanwhile, the password may no longer be valid: check it again.
-            if revision == self.latest().view.auth.revision()
-                || self.config().bugs.has(SeededBug::LoginRacesPasswordChange)
-            {
+            if seeded!(
+                revision == self.latest().view.auth.revision(),
+                self.config().bugs,
+                LoginRacesPasswordChange = true
+            ) {
                 let principal = Principal { name, revision };
                 response.token =
                     self.inner.credentials.issue_token(response.token, &principal, self.wall_secs())?;

@@ -3,7 +3,7 @@ use crate::{
     CallFailed, Node, Runtime,
     node::renewals::{KeepAliveResult, WaitReason, poll_response},
 };
-use detcd_core::{ClientError, Moment, SeededBug};
+use detcd_core::{ClientError, Moment, seeded};
 use detcd_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use std::{
     future::{Future, poll_fn},
@@ -96,8 +96,8 @@ impl<R: Runtime> KeepAliveRequests<R> {
     /// must be read concurrently. Returns false if the stream is closed; the receiving half then yields the reason.
     pub async fn send(&mut self, request: LeaseKeepAliveRequest) -> bool {
         let (config, renewals) = (self.node.config(), &self.node.inner.renewals);
-        let is_serial = config.bugs.has(SeededBug::RenewalsOneByOne);
-        let in_flight_max = if is_serial { 1 } else { config.limits.lease_renewals_in_flight };
+        let in_flight_max =
+            seeded!(config.limits.lease_renewals_in_flight, config.bugs, RenewalsOneByOne = 1);
         let has_room = poll_fn(|cx| match renewals.lock().streams.get_mut(&self.stream) {
             Some(stream) if !stream.is_closed && stream.slots.len() >= in_flight_max => {
                 stream.sender_waker = Some(cx.waker().clone());

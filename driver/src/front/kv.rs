@@ -5,11 +5,11 @@
 use super::{expect_reply, reads::ReadPlacement};
 use crate::{Node, RequestStep, Runtime, node::sharing::end_turn};
 use detcd_core::{
-    ClientError, KeyRange, Moment, SeededBug, StateUpdate,
+    ClientError, KeyRange, Moment, StateUpdate,
     auth::Principal,
     command::check,
     query::{self, EncodedRange, RangePieces, RangeSink, cost},
-    quota,
+    quota, seeded,
     store::Keyspace,
 };
 use detcd_proto::etcdserverpb::{
@@ -279,9 +279,12 @@ impl<R: Runtime> Node<R> {
             !self.inner.stopping.is_open()
                 && self.inner.latest_state.inspect(|update| update.can_skip_read_index(self.config().me.id))
         };
-        let skips_read_index =
-            self.config().bugs.has(SeededBug::LearnerReadsLocally) && self.latest().raft_status.is_learner;
-        if !serializable && !is_current() && !skips_read_index {
+        let may_be_stale = seeded!(
+            serializable,
+            self.config().bugs,
+            LearnerReadsLocally = serializable || self.latest().raft_status.is_learner
+        );
+        if !may_be_stale && !is_current() {
             self.wait_for_read_index().await?;
         }
         self.principal().await

@@ -10,7 +10,7 @@ use crate::{
     watch::owner::StreamKind,
 };
 use bytes::Bytes;
-use detcd_core::{ClientError, SeededBug};
+use detcd_core::{ClientError, seeded};
 use detcd_proto::{
     etcdserverpb::{
         Compare, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest, PutRequest, RangeRequest,
@@ -152,7 +152,7 @@ impl<R: Runtime> LocalClient<R> {
             let response = self.txn(read.clone()).await?;
             let is_lost = first_kv_of_range(&response.responses, 0)
                 .is_none_or(|own| own.create_revision != entry.create_revision);
-            if is_lost && !bugs.has(SeededBug::LockWithoutLeaseCheck) {
+            if seeded!(is_lost, bugs, LockWithoutLeaseCheck = false) {
                 return Ok(None);
             }
             let Some(predecessor) = first_kv_of_range(&response.responses, 1) else {

@@ -5,11 +5,12 @@
 //! read starts on the pool.
 use crate::{Node, Runtime, node::pool::JobOptions};
 use detcd_core::{
-    ClientError, Outcome, SeededBug, Span,
+    ClientError, Outcome, Span,
     deferred::DeferredReply,
     query::{
         self, EncodedRange, PageCache, RangeSink, ReadBudget, ReadProgress, SlicedRead, UnreadTail, cost,
     },
+    seeded,
     store::Keyspace,
 };
 use detcd_proto::etcdserverpb::RangeRequest;
@@ -63,13 +64,13 @@ impl<R: Runtime> Node<R> {
 
     /// Chooses where a read starts. `is_light`: it is estimated to visit at most `read_inline_records` records.
     pub(super) fn place_read(&self, is_light: bool, is_plain_range: bool) -> ReadPlacement {
-        if !is_plain_range && self.config().bugs.has(SeededBug::HeavyReadOnServingThread) {
-            ReadPlacement::InlineWithoutYield
-        } else if is_light {
-            ReadPlacement::Inline
-        } else {
-            ReadPlacement::LongPoolJob
-        }
+        let placement = if is_light { ReadPlacement::Inline } else { ReadPlacement::LongPoolJob };
+        seeded!(
+            placement,
+            self.config().bugs,
+            HeavyReadOnServingThread =
+                if is_plain_range { placement } else { ReadPlacement::InlineWithoutYield }
+        )
     }
 
     pub(super) fn place_range(&self, keyspace: &Keyspace, request: &RangeRequest) -> ReadPlacement {

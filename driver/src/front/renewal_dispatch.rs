@@ -3,7 +3,7 @@
 //! The core confirms all pending renewals with one ReadIndex round. Renewals are idempotent, so a failed renewal is
 //! retried, and a leader change abandons every call in flight. Timeouts are enforced by each renewal's stream.
 use crate::{CallFailed, Net, Node, PeerCall, PeerResponse, Runtime, node::renewals::Renewal};
-use detcd_core::{Input, MemberId, Moment, Reply, SeededBug, Span};
+use detcd_core::{Input, MemberId, Moment, Reply, Span, seeded};
 use detcd_proto::etcdserverpb::LeaseKeepAliveRequest;
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use std::{
@@ -23,11 +23,13 @@ pub(crate) async fn run<R: Runtime>(node: Node<R>) {
             };
             let mut dispatcher = Dispatcher::new(&node, leader);
             leadership.changed.run_until_open(dispatcher.run()).await;
-            if node.config().bugs.has(SeededBug::RenewalWaitsForOldLeader) {
-                while let Some(done) = dispatcher.calls.next().await {
+            seeded!(
+                (),
+                node.config().bugs,
+                RenewalWaitsForOldLeader = while let Some(done) = dispatcher.calls.next().await {
                     dispatcher.finish_call(done);
                 }
-            }
+            );
             node.inner.renewals.retry_all();
         }
     };

@@ -3,8 +3,9 @@ use super::run_in_time_slices;
 use crate::{Level, Node, Runtime};
 use bytes::{Buf, Bytes};
 use detcd_core::{
-    ClientError, Line, Moment, SeededBug,
+    ClientError, Line, Moment,
     checkpoint::{Image, ImagePlanner},
+    seeded,
 };
 use detcd_proto::etcdserverpb::SnapshotResponse;
 use sha2::{Digest, Sha256};
@@ -28,11 +29,11 @@ pub struct SnapshotResponses<R: Runtime> {
 impl<R: Runtime> Node<R> {
     /// Starts streaming a snapshot of this member's state. Works without a leader, and on learners.
     pub async fn snapshot(&self) -> Result<SnapshotResponses<R>, ClientError> {
-        if self.config().bugs.has(SeededBug::SnapshotForAnyUser) {
-            self.require_authenticated().await?;
-        } else {
-            self.require_admin().await?;
-        }
+        seeded!(
+            self.require_admin().await?,
+            self.config().bugs,
+            SnapshotForAnyUser = self.require_authenticated().await?
+        );
         let started_at = self.inner.rt.now();
         let update = self.latest();
         let version = update.view.storage_version().unwrap_or_default().to_string();

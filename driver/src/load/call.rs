@@ -7,7 +7,7 @@ use super::{
     session::{Session, SessionState},
 };
 use crate::budget::lock;
-use detcd_core::{ClientError, Moment, SeededBug};
+use detcd_core::{ClientError, Moment, seeded};
 use detcd_proto::detcdpb::Usage;
 use futures_util::task::AtomicWaker;
 use std::{
@@ -156,12 +156,13 @@ impl CallGuard {
         let counted = entry.and_then(|(_, counted)| counted);
         self.call.count_since(&mut state, counted.as_deref(), &self.call.usage());
         drop(state);
-        let leaks = || {
-            self.call.0.is_terminated.load(Relaxed)
-                && session.load.config.bugs.has(SeededBug::EndedCallStaysInFlight)
-        };
-        if *is_limited && method.counts_in_flight && !leaks() {
-            lock(&session.client.limiter).calls_in_flight -= 1;
+
+        if *is_limited && method.counts_in_flight {
+            lock(&session.client.limiter).calls_in_flight -= seeded!(
+                1,
+                session.load.config.bugs,
+                EndedCallStaysInFlight = u64::from(!self.call.0.is_terminated.load(Relaxed))
+            );
         }
         if method.is_protected && counters.refused.load(Relaxed) == 0 {
             for resource in Resource::ALL {

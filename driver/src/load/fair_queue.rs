@@ -106,6 +106,12 @@ impl FairQueue {
         lock(&self.0).waiters.len()
     }
 
+    /// The cost of the holders, plus the number of other claims.
+    pub fn in_use(&self) -> u64 {
+        let queue = lock(&self.0);
+        queue.used + (queue.waiters.len() + queue.decided.len() + queue.urgent_waiters.len()) as u64
+    }
+
     pub fn set_capacity(&self, capacity: u64) {
         let mut queue = lock(&self.0);
         queue.capacity = capacity;

@@ -162,6 +162,17 @@ impl Load {
         lock(&self.clients).by_name.len()
     }
 
+    /// The use of the queues of writes, and of the limits of all clients.
+    pub fn capacity_in_use(&self) -> [(&'static str, u64); 3] {
+        let clients = lock(&self.clients);
+        let limiters = || clients.by_name.values().map(|(client, _)| lock(&client.limiter));
+        [
+            ("the write window", self.writes.in_use() + self.light_writes.in_use()),
+            ("the clients' calls in flight", limiters().map(|limiter| limiter.calls_in_flight).sum()),
+            ("the clients' watchers", limiters().map(|limiter| limiter.watchers).sum()),
+        ]
+    }
+
     pub fn set_limits(&self, limits: ClientLimits) {
         let mut clients = lock(&self.clients);
         clients.by_name.values().for_each(|(client, _)| client.set_limits(&limits));

@@ -11,11 +11,11 @@ use crate::{
     observe::meters::Meters,
 };
 use detcd_core::{
-    ClientError, Config, DiskBudget, Effects, Input, Line, MemoryBudget, Moment, Pacer, Pressure, SeededBug,
-    Span,
+    ClientError, Config, DiskBudget, Effects, Input, Line, MemoryBudget, Moment, Pacer, Pressure, Span,
     budget::{DiskDemand, DiskPlan, FillLevel},
     quota,
     replica::ResourceDemand,
+    seeded,
 };
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -183,9 +183,7 @@ impl<R: Runtime> Governor<R> {
 
     /// The worst-case memory demand of the state, in bytes.
     fn memory_needed(&self, ResourceDemand { heap, has_peers, cannot_spill, .. }: &ResourceDemand) -> u64 {
-        if self.config.bugs.has(SeededBug::DeletionNotAdmitted) {
-            return heap.index_bytes;
-        }
+        seeded!((), self.config.bugs, DeletionNotAdmitted = return heap.index_bytes);
         let hot = self.config.memory.map_or(0, |budget| budget.hot);
         let unspillable_bytes = if *cannot_spill { heap.value_bytes.saturating_sub(hot) } else { 0 };
         MemoryBudget::peak_state_bytes(*heap, *has_peers) + unspillable_bytes * (1 + u64::from(*has_peers))
@@ -220,7 +218,7 @@ impl<R: Runtime> Governor<R> {
 
         // Round the log's memory limit down to a coarse step, so that few turns need a new `Input::Pressure`.
         let log_bytes = budget.log + spare / 4 - spare / 4 % budget.log.max(budget.hot / 4).max(1);
-        pressure.log_bytes = (!self.config.bugs.has(SeededBug::LogWaitsForSlowFollower)).then_some(log_bytes);
+        pressure.log_bytes = seeded!(Some(log_bytes), self.config.bugs, LogWaitsForSlowFollower = None);
         let must_wait = demand.is_spilling
             && heap.value_bytes > budget.hot + (spare / 4).clamp(budget.hot / 2, 3 * budget.hot)
             || is_packing && reclaimable_bytes > budget.hot + spare / 2;
@@ -318,9 +316,7 @@ impl<R: Runtime> Governor<R> {
     /// waiting would only keep deletes out of the log.
     fn disk_allowance(&self, demand: &ResourceDemand) -> u64 {
         let Some(DiskState { plan, wal_bytes_written, capacity, .. }) = self.disk else { return u64::MAX };
-        if self.config.bugs.has(SeededBug::WalTakesCheckpointRoom) {
-            return u64::MAX;
-        }
+        seeded!((), self.config.bugs, WalTakesCheckpointRoom = return u64::MAX);
         let allowance_min = if plan.expects_free_space { 0 } else { capacity / 256 + 1 };
         (plan.growth_allowance / DISK_PER_LOG_BYTE)
             .max(allowance_min)
@@ -339,8 +335,11 @@ impl<R: Runtime> Governor<R> {
         let disk = self.disk.filter(|_| !demand.is_learner);
         let fill = disk.map_or(memory, |disk| disk.plan.fill.max(memory));
         let is_full = fill == FillLevel::Full;
-        pressure.lacks_room = fill != FillLevel::HasRoom
-            || self.config.memory.is_some() && self.config.bugs.has(SeededBug::MemoryAlarmStays);
+        pressure.lacks_room = seeded!(
+            fill != FillLevel::HasRoom,
+            self.config.bugs,
+            MemoryAlarmStays = fill != FillLevel::HasRoom || self.config.memory.is_some()
+        );
         if is_full != self.budgets.is_full.load(Relaxed) {
             self.budgets.is_full.store(is_full, Relaxed);
         }

@@ -41,7 +41,7 @@ use crate::{
     },
     watch::hubs::{self, HubLoop, WatchHubs},
 };
-use detcd_core::{Config, Effect, Effects, Replica, Rng, SeededBug, watch::HubConfig};
+use detcd_core::{Config, Effect, Effects, Replica, Rng, seeded, watch::HubConfig};
 use std::sync::Arc;
 
 /// Starts a member from its data directory, or as part of a new cluster if the directory is empty.
@@ -66,11 +66,11 @@ pub async fn start_with<R: Runtime>(
         "peers",
         arrivals::listen(rt.clone(), node.inner.incarnations.clone(), node.inner.stopping.clone()),
     );
-    if node.config().bugs.has(SeededBug::CoreSharesServingThread) {
-        rt.spawn("turns", event_loop::run(turns));
-    } else {
-        rt.spawn_turns(event_loop::run(turns));
-    }
+    seeded!(
+        rt.spawn_turns(event_loop::run(turns)),
+        node.config().bugs,
+        CoreSharesServingThread = rt.spawn("turns", event_loop::run(turns))
+    );
     Ok(node)
 }
 

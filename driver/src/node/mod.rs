@@ -19,13 +19,13 @@ use crate::{
 use archiver::Archiver;
 use credentials::{Caller, Credentials};
 use detcd_core::{
-    AdminRequest, ClientError, Config, Input, Line, MemberId, Moment, Outcome, Reply, SeededBug, Span,
-    StateUpdate, View, auth::Principal, checkpoint::LogPosition, saved::CollectionSizes, state::counters,
+    AdminRequest, ClientError, Config, Input, Line, MemberId, Moment, Outcome, Reply, Span, StateUpdate,
+    View, auth::Principal, checkpoint::LogPosition, saved::CollectionSizes, seeded, state::counters,
 };
 use detcd_proto::etcdserverpb as pb;
 use pool::WorkerPool;
 use renewals::Renewals;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, atomic::Ordering::Relaxed};
 
 /// How long a removed member keeps running (at least two election timeouts), unless its peers confirm the removal
 /// sooner. They may still need its vote.
@@ -125,6 +125,24 @@ impl<R: Runtime> Node<R> {
         }
     }
 
+    /// How much of each budget and queue is taken. Without calls, all of it is free.
+    pub fn capacity_in_use(&self) -> Vec<(&'static str, u64)> {
+        let NodeInner { budgets, pool, renewals, load, .. } = &*self.inner;
+        let mut used = vec![
+            ("the budget of unread responses", budgets.unread.used_bytes()),
+            ("the budget of writes in flight", budgets.writes_in_flight.used_bytes()),
+            (
+                "the budget of incoming requests",
+                budgets.incoming_request_bytes.iter().map(|bytes| bytes.load(Relaxed)).sum(),
+            ),
+            ("the memory for large responses", budgets.reserved_bytes.load(Relaxed)),
+            ("the worker pool", pool.slots_in_use()),
+            ("the keep-alive streams", renewals.lock().streams.len() as u64),
+        ];
+        used.extend(load.get().into_iter().flat_map(|load| load.capacity_in_use()));
+        used
+    }
+
     /// Asks the core and the watch hubs to measure their collections after their next turn. That visits the whole
     /// state, so only tests do it.
     pub fn request_sizes(&self) {
@@ -175,23 +193,30 @@ impl<R: Runtime> Node<R> {
     pub async fn stop(&self) {
         let (rt, pending) = (&self.inner.rt, &self.inner.pending_requests);
         pending.close();
-        let refuses_proposed = self.config().bugs.has(SeededBug::StopRefusesProposed);
-        if !refuses_proposed {
-            let timeout = rt.sleep_until(rt.now() + self.config().request_timeout());
-            // A removed member does not wait for its requests: its peers no longer respond to it.
-            let drained = pending.drained();
-            let waited =
-                self.inner.removed_from_cluster.run_until_open(drained.run_until_open(timeout)).await;
-            if waited.flatten().is_some() {
-                self.warn_of_slow_stop("requests");
-            }
-        }
+        seeded!(
+            {
+                let timeout = rt.sleep_until(rt.now() + self.config().request_timeout());
+                // A removed member does not wait for its requests: its peers no longer respond to it.
+                let drained = pending.drained();
+                let waited =
+                    self.inner.removed_from_cluster.run_until_open(drained.run_until_open(timeout)).await;
+                if waited.flatten().is_some() {
+                    self.warn_of_slow_stop("requests");
+                }
+            },
+            self.config().bugs,
+            StopRefusesProposed = ()
+        );
         self.inner.archiver.iter().for_each(|archiver| archiver.close());
         self.transfer_leadership_at_stop().await;
         if let Some(archiver) = &self.inner.archiver {
             archiver.wait_for_exit(rt).await;
         }
-        pending.stop(if refuses_proposed { &ClientError::Stopped } else { &ClientError::Timeout });
+        pending.stop(seeded!(
+            &ClientError::Timeout,
+            self.config().bugs,
+            StopRefusesProposed = &ClientError::Stopped
+        ));
         self.inner.stopping.open();
         self.inner.inbox.close();
         self.inner.stopped.wait().await;

@@ -11,7 +11,7 @@ use crate::{
     },
     sync::latch::Latch,
 };
-use detcd_core::{ClientError, Limits, SeededBug, Span};
+use detcd_core::{ClientError, Limits, Span, seeded};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use std::{
     future::{Future, poll_fn},
@@ -40,6 +40,13 @@ pub struct WorkerPool {
 }
 
 impl WorkerPool {
+    pub(super) fn slots_in_use(&self) -> u64 {
+        [&self.long_job_slots, &self.brief_job_slots, &self.slice_turns, &self.password_slots]
+            .into_iter()
+            .map(FairQueue::in_use)
+            .sum()
+    }
+
     pub fn new(limits: &Limits, cpus: usize) -> WorkerPool {
         let [long_job_slots, brief_job_slots] = [limits.pool_jobs as u64; 2].map(FairQueue::new);
         let [slice_turns, password_slots] = [(cpus as u64 / 2).max(1); 2].map(FairQueue::new);
@@ -114,8 +121,8 @@ impl<R: Runtime> Node<R> {
         let claim = self.wait_for_slot(slots, waiting_max).await?;
         let (payer, mut turn) = (self.caller.call().map(|_| self.clone()), None);
         let (cancelled, job_ended) = (Latch::default(), Latch::default());
-        let outlives_caller = self.config().bugs.has(SeededBug::ReadOutlivesCaller);
-        let _cancel = (!outlives_caller).then(|| OpenOnDrop(cancelled.clone()));
+        let _cancel =
+            seeded!(Some(OpenOnDrop(cancelled.clone())), self.config().bugs, ReadOutlivesCaller = None);
         let ended = OpenOnDrop(job_ended.clone());
         self.inner.rt.spawn_worker("pool-job", async move {
             let _held = (claim, ended);
@@ -132,7 +139,7 @@ impl<R: Runtime> Node<R> {
     }
 
     fn job_bid(&self) -> Bid {
-        let call = self.caller.call().filter(|_| !self.config().bugs.has(SeededBug::JobsInArrivalOrder));
+        let call = seeded!(self.caller.call(), self.config().bugs, JobsInArrivalOrder = None);
         let light_demand = call.and_then(|call| call.light_demand(Resource::HeavyReads));
         Bid {
             is_light: light_demand.is_some_and(|demand| demand <= 2 * cost::HEAVY_READ),

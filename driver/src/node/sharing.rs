@@ -9,7 +9,7 @@ use crate::{
     node::admission::CALL_OVERHEAD_BYTES,
 };
 use core::net::SocketAddr;
-use detcd_core::{ClientError, Moment, Outcome, SeededBug, Span};
+use detcd_core::{ClientError, Moment, Outcome, Span, seeded};
 use std::{future::poll_fn, sync::Arc};
 
 /// Clients of other members count as light while this member proposes this many times as much.
@@ -140,9 +140,9 @@ impl<R: Runtime> Node<R> {
         let mut turn =
             WriteTurn { node: self, call, cost, claim: None, has_waited: false, admitted_at: None };
         self.load().note_leader_changes(self.inner.meters.leader_changes.get());
-        let is_fifo = self.config().bugs.has(SeededBug::WritesInArrivalOrder);
-        let light_demand = call.light_demand(Resource::Writes).filter(|_| !is_fifo);
-        let key = if is_fifo { Default::default() } else { call.share_key() };
+        let light_demand =
+            seeded!(call.light_demand(Resource::Writes), self.config().bugs, WritesInArrivalOrder = None);
+        let key = seeded!(call.share_key(), self.config().bugs, WritesInArrivalOrder = Default::default());
         let bid = Bid { key, cost, is_urgent: bytes == 0, is_light: false };
         if light_demand.is_some_and(|demand| demand <= limits.write_window_us as u64)
             && let Some(claim) = self.load().light_writes.claim(bid, 0)

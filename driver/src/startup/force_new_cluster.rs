@@ -5,7 +5,7 @@
 //! marker file in the data directory records that the flag took effect, until a start without either flag.
 use super::{FailStop, Files, Host, OpenMode, files::parent_of};
 use crate::Level;
-use detcd_core::{Line, SeededBug, Span};
+use detcd_core::{Line, Span, seeded};
 use std::path::{Path, PathBuf};
 
 /// The marker file of a forced cluster, relative to the data directory. etcd ignores it.
@@ -86,9 +86,13 @@ impl ForceNewCluster {
 }
 
 fn write_marker(fs: Files, marker: &Path) -> Result<(), String> {
-    if fs.bugs.has(SeededBug::ForcedMarkNotSynced) && fs.open(marker, OpenMode::Create).is_ok() {
-        return Ok(());
-    }
+    seeded!(
+        (),
+        fs.bugs,
+        ForcedMarkNotSynced = if fs.open(marker, OpenMode::Create).is_ok() {
+            return Ok(());
+        }
+    );
     fs.create_dir_all(parent_of(marker))?;
     fs.create_marker(marker)
 }

@@ -2,8 +2,8 @@
 use super::{Files, wal_dir};
 use bytes::Bytes;
 use detcd_core::{
-    SeededBug,
     checkpoint::{Image, MemberFiles, snap},
+    seeded,
     wal::SegmentName,
 };
 use std::path::Path;
@@ -30,10 +30,14 @@ pub fn check_target_dirs(fs: Files, data_dir: &Path, wal_path: &Path) -> Result<
 
 /// Writes a data directory, with its WAL in `wal_path`.
 pub fn write(fs: Files, member: MemberFiles, data_dir: &Path, wal_path: &Path) -> Result<(), String> {
-    if fs.bugs.has(SeededBug::RestoreWritesWalFirst) {
-        fs.create_dir_all(&data_dir.join("member"))?;
-        PendingWal(member.segment.0, member.segment.1.clone()).write(fs, data_dir, wal_path)?;
-    }
+    seeded!(
+        (),
+        fs.bugs,
+        RestoreWritesWalFirst = {
+            fs.create_dir_all(&data_dir.join("member"))?;
+            PendingWal(member.segment.0, member.segment.1.clone()).write(fs, data_dir, wal_path)?;
+        }
+    );
     write_state(fs, member, &data_dir.join(snap::SNAP_DIR))?.write(fs, data_dir, wal_path)
 }
 

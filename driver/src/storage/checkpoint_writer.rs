@@ -15,8 +15,9 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{
-    Config, Input, Line, Moment, SeededBug, Span, View,
+    Config, Input, Line, Moment, Span, View,
     checkpoint::{Checksummer, Checksums, Image, LogPosition, snap},
+    seeded,
     store::BlockPacker,
     wal::{SegmentName, obsolete_segments},
 };
@@ -85,8 +86,8 @@ impl<R: Runtime> CheckpointWriter<R> {
     async fn write_and_report(&self, view: View, log_position: &LogPosition) {
         let index = log_position.index;
         match self.write(view, log_position).await {
-            Ok(Some(_)) if self.config.bugs.has(SeededBug::SnapWalOrder) => {}
             Ok(Some(WrittenImage { checksums, packer, .. })) => {
+                seeded!((), self.config.bugs, SnapWalOrder = return);
                 let mapped = match self.rt.disk().open(&files::image_path(index)).await {
                     Ok(mut file) => image::mmap_cold_values(&mut file, &self.config).await,
                     Err(_) => None,
@@ -101,9 +102,7 @@ impl<R: Runtime> CheckpointWriter<R> {
             // The member is stopping. The next start removes the temporary file.
             Ok(None) => {}
             Err(error) => {
-                if self.config.bugs.has(SeededBug::SnapWalOrder) {
-                    return;
-                }
+                seeded!((), self.config.bugs, SnapWalOrder = return);
                 self.rt.log(
                     Level::Warn,
                     Line::new("failed to save snapshot")
@@ -126,9 +125,11 @@ impl<R: Runtime> CheckpointWriter<R> {
         let is_complete = names
             .is_none_or(|names| names.iter().any(|name| snap_path == format!("{}/{name}", files::SNAP_DIR)));
         for name in [snap_path, files::checksums_path(index), files::image_path(index)] {
-            if !self.config.bugs.has(SeededBug::FailedCheckpointStays) {
-                self.remove(&files::temp_path(&name)).await;
-            }
+            seeded!(
+                self.remove(&files::temp_path(&name)).await,
+                self.config.bugs,
+                FailedCheckpointStays = false
+            );
             if !is_complete {
                 self.remove(&name).await;
             }
@@ -194,10 +195,14 @@ impl<R: Runtime> CheckpointWriter<R> {
                 }
             }
         }
-        if self.config.bugs.has(SeededBug::SnapWalOrder) {
-            let (index, bytes) = (log_position.index, checksums.bytes_fed());
-            self.inbox.push_completion(Input::CheckpointDone { index, bytes, cold: None });
-        }
+        seeded!(
+            (),
+            self.config.bugs,
+            SnapWalOrder = {
+                let (index, bytes) = (log_position.index, checksums.bytes_fed());
+                self.inbox.push_completion(Input::CheckpointDone { index, bytes, cold: None });
+            }
+        );
         self.meters.snap_db_fsync.observe(self.timed_sync(&mut file).await?);
         Ok(Some(WrittenImage { started_at, message, checksums: checksums.finish(), packer }))
     }
@@ -215,9 +220,7 @@ impl<R: Runtime> CheckpointWriter<R> {
         let sync_duration =
             self.save(&files::snap(log_position.term, log_position.index), Bytes::from(snap)).await?;
         self.meters.snap_fsync.observe(sync_duration);
-        if !self.config.bugs.has(SeededBug::SnapRenameNoDirsync) {
-            disk.sync_dir(files::SNAP_DIR).await?;
-        }
+        seeded!(disk.sync_dir(files::SNAP_DIR).await?, self.config.bugs, SnapRenameNoDirsync = ());
         self.meters.snap_save.observe(self.rt.now() - started_at);
         Ok(())
     }
@@ -262,8 +265,11 @@ impl<R: Runtime> CheckpointWriter<R> {
         for name in self.list(files::SNAP_DIR).await {
             let path = format!("{}/{name}", files::SNAP_DIR);
             if let Some(FileKind::Checkpoint(index)) = FileKind::parse(&name)
-                && index < below
-                && !(self.config.bugs.has(SeededBug::OldSumsStay) && path == files::checksums_path(index))
+                && seeded!(
+                    index < below,
+                    self.config.bugs,
+                    OldSumsStay = index < below && path != files::checksums_path(index)
+                )
             {
                 self.remove(&path).await;
             }

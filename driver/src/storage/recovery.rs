@@ -14,7 +14,7 @@ use crate::{
     },
 };
 use detcd_core::{
-    ClusterId, Config, Line, MemberId, SeededBug,
+    ClusterId, Config, Line, MemberId,
     checkpoint::{
         Checksums, LoadedState,
         choose::{
@@ -23,6 +23,7 @@ use detcd_core::{
         members_in_wal, snap,
     },
     replica::{RecoveredData, RestoredState},
+    seeded,
     wal::{self, CheckpointPosition, Reader, ReplayedWal, SegmentName, contiguous_segments},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,9 +69,7 @@ pub async fn recover<R: Runtime>(
         }
     };
 
-    if !config.bugs.has(SeededBug::WalTailNotZeroed) {
-        wal_files.truncate_tail(rt, wal.tail).await?;
-    }
+    seeded!(wal_files.truncate_tail(rt, wal.tail).await?, config.bugs, WalTailNotZeroed = ());
     let (mut open, name) = (wal_files.open, segment_path(last));
     // If only the process crashed, the WAL may have records that are in the page cache but were never fsynced. Make
     // them durable before relying on them.
@@ -282,14 +281,14 @@ async fn load_checkpoint<R: Runtime>(
     if is_lost {
         wal.discard_entries();
     }
-    let emptied = match disposition.filter(|_| !config.bugs.has(SeededBug::StaleBackendStays)) {
+    let emptied = match seeded!(disposition, config.bugs, StaleBackendStays = None) {
         Some(disposition) => backend_file::replace_with_empty(rt.disk(), disposition).await,
         // The previous process may have died after it emptied `db`, and before it made that durable.
         None if has_files => rt.disk().sync_dir(files::SNAP_DIR).await,
         None => Ok(()),
     };
     match emptied {
-        Ok(()) if has_backend_checksums && !config.bugs.has(SeededBug::StaleBackendStays) => {
+        Ok(()) if seeded!(has_backend_checksums, config.bugs, StaleBackendStays = false) => {
             remove(rt, &files::backend_checksums_path()).await?;
         }
         Ok(()) => {}
@@ -359,11 +358,11 @@ async fn load<R: Runtime>(
         if bytes != checksums.image_len() {
             return Err(damaged(&format!("it has {bytes} bytes of {}", checksums.image_len())));
         }
-        let image = if config.bugs.has(SeededBug::ImageSumsIgnored) {
-            Image::new(image, None)
-        } else {
-            Image::open(rt, &name, checksums).await?
-        };
+        let image = seeded!(
+            Image::open(rt, &name, checksums).await?,
+            config.bugs,
+            ImageSumsIgnored = Image::new(image, None)
+        );
         (image, bytes)
     };
     let (excess, LoadedState { view, mut log_position, .. }) =

@@ -7,7 +7,7 @@ use crate::{
     sync::{latch::Latch, mailbox::Mailbox},
 };
 use bytes::Bytes;
-use detcd_core::{Input, Line, SeededBug, SeededBugs, Span, wal::SegmentName};
+use detcd_core::{Input, Line, SeededBugs, Span, seeded, wal::SegmentName};
 use std::{io, sync::Arc};
 
 /// etcd's WAL directory, relative to the data directory.
@@ -131,10 +131,13 @@ impl<R: Runtime> WalWriter<R> {
                 }
                 let written = rt.now();
                 meters.wal_write.observe(written - started_at);
-                match file.sync().await {
-                    Err(_) if self.bugs.has(SeededBug::FsyncErrorRetry) => file.sync().await?,
-                    synced => synced?,
-                }
+                seeded!(
+                    file.sync().await?,
+                    self.bugs,
+                    FsyncErrorRetry = if file.sync().await.is_err() {
+                        file.sync().await?
+                    }
+                );
                 *length += write.bytes.len() as u64;
                 meters.wal_fsync.observe(rt.now() - written);
             }
@@ -172,9 +175,13 @@ impl<R: Runtime> WalWriter<R> {
         file.sync().await?;
         drop(file);
         disk.rename(&temporary, &name).await?;
-        if write.segment.seq == 0 || !self.bugs.has(SeededBug::RenameNoDirsync) {
-            disk.sync_dir(WAL_DIR).await?;
-        }
+        seeded!(
+            disk.sync_dir(WAL_DIR).await?,
+            self.bugs,
+            RenameNoDirsync = if write.segment.seq == 0 {
+                disk.sync_dir(WAL_DIR).await?
+            }
+        );
         if write.segment.seq == 0 {
             // The parent directories were created with the first segment, so fsync them too.
             disk.sync_dir("member").await?;

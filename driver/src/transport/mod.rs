@@ -17,7 +17,7 @@ pub use wire::{ConnectionId, Failure, Note, Refusal, Wire};
 
 use crate::{PeerEvent, observe::meters::LinkMeters};
 use bytes::Bytes;
-use detcd_core::{Member, MemberId, Moment, SeededBug};
+use detcd_core::{Member, MemberId, Moment, seeded};
 use detcd_proto::{Message as _, raftpb::Message};
 use peer::Peer;
 use settings::HEARTBEAT_TICKS;
@@ -207,7 +207,7 @@ impl<W: Wire> Transport<W> {
             || self.is_removed(*id);
         let settings = &self.local.settings;
         let has_room = self.peers.len().saturating_sub(self.configured_peers.len()) < settings.learned_peers;
-        if !is_known && has_room && !urls.is_empty() && !settings.bugs.has(SeededBug::StrangersStayUnknown) {
+        if seeded!(!is_known && has_room && !urls.is_empty(), settings.bugs, StrangersStayUnknown = false) {
             self.add(*id, urls, true);
         }
     }

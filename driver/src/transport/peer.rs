@@ -8,7 +8,7 @@ use super::{
 };
 use crate::PeerEvent;
 use bytes::Bytes;
-use detcd_core::{MemberId, Moment, SeededBug};
+use detcd_core::{MemberId, Moment, seeded};
 use detcd_proto::{
     Message as _,
     raftpb::{Message, MessageType},
@@ -166,7 +166,7 @@ impl Peer {
         }
         self.next_loss_report = now + local.settings.report_interval;
         local.wire.deliver(PeerEvent::Lost(self.id));
-        if self.is_linked() && !local.settings.bugs.has(SeededBug::LossEndsLink) {
+        if seeded!(self.is_linked(), local.settings.bugs, LossEndsLink = false) {
             local.wire.deliver(PeerEvent::Linked(self.id));
         }
     }
@@ -226,9 +226,13 @@ impl Peer {
         } else if let Some(post) = self.end_post(local, id) {
             self.avoid_url(&post.url);
             self.report_lost(local, 1);
-            if local.settings.bugs.has(SeededBug::PostRetried) && self.is_linked() {
-                self.post(local, post.body);
-            }
+            seeded!(
+                (),
+                local.settings.bugs,
+                PostRetried = if self.is_linked() {
+                    self.post(local, post.body);
+                }
+            );
             self.start_posts(local);
         } else {
             self.fail_reader(local, id, reason, false);

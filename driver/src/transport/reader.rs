@@ -4,7 +4,7 @@ use super::{
     frame::{Decoder, FrameError},
 };
 use crate::PeerEvent;
-use detcd_core::{MemberId, Moment, SeededBug};
+use detcd_core::{MemberId, Moment, seeded};
 use detcd_proto::raftpb::MessageType;
 
 pub struct Reader {
@@ -92,7 +92,7 @@ impl Reader {
         connection.idle_ticks += 1;
         let settings = &local.settings;
         let is_silent = settings.has_timed_out(settings.read_timeout, connection.idle_ticks);
-        (is_silent && !settings.bugs.has(SeededBug::SilentStreamStays)).then_some(connection.id)
+        seeded!(is_silent, settings.bugs, SilentStreamStays = false).then_some(connection.id)
     }
 
     /// Closes the connection and returns it.

@@ -350,6 +350,7 @@ impl World {
         assert!(!self.is_up(member), "a running machine is not wiped");
         let before = std::mem::take(&mut self.members[member].disk);
         self.members[member].disk.knobs = before.knobs;
+        self.members[member].disk.space.size = before.space.size;
         self.record(&Event::Disk { member, what: "wiped", name: "" });
         self.observe(&WorldEvent::Wiped { member });
     }

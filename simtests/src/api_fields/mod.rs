@@ -2,6 +2,7 @@
 //!
 //! For the KV, Lease and Watch services, the test reads requests that the workload and the watchers really make. The
 //! requests of other clients are listed in [`OTHERS`].
+mod arguments;
 mod schema;
 
 use self::schema::{Schema, Sent};
@@ -59,7 +60,7 @@ const OTHERS: &[&str] = &[
     "AuthUserListRequest",
     "AuthRoleGetRequest",
     "AuthRoleListRequest",
-    // The scenarios of `check/scenarios/api`.
+    // The properties in `driver/properties/src/api`.
     "CompactionRequest",
     "HashKVRequest",
     "MemberListRequest",

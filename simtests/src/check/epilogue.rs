@@ -1,15 +1,17 @@
 //! Plays an [`Epilogue`] and judges it. A lost disk breaks the assumptions of Raft, so no other checker applies meanwhile.
 use crate::{
-    plan::epilogue::Epilogue, world::cluster::Cluster, world::nemesis::BOOTED, world::origin::try_load,
-    world::shared::Shared,
+    plan::epilogue::Epilogue,
+    world::{cluster::Cluster, nemesis::BOOTED},
 };
 use bytes::Bytes;
-use detcd_core::{KeyRange, checkpoint::snap, store::Keyspace};
+use detcd_core::{KeyRange, store::Keyspace};
 use detcd_proto::{
     etcdserverpb::{PutRequest, RangeRequest},
     raftpb::{Message, MessageType},
 };
-use detcd_runtime_sim::{Concern, Rng, Slot, World, observer};
+use detcd_runtime_sim::{Concern, Rng, Slot, World, observer, oneshot};
+use detcd_testkit::wal::backend;
+use detcd_testkit::{origin::try_load, shared::Shared};
 
 const CHECKER: &str = "lost-data";
 
@@ -71,13 +73,6 @@ observer! {
     }
 }
 
-pub(super) fn backend(world: &World, member: Slot) -> &[u8] {
-    let mut files = world.disk(member).cached(snap::SNAP_DIR);
-    files
-        .find(|(name, _)| name.rsplit('/').next() == Some(snap::BACKEND_FILE))
-        .map_or(&[], |(_, bytes)| bytes)
-}
-
 struct Play<'a> {
     cluster: &'a Cluster,
     rng: Rng,
@@ -111,6 +106,9 @@ pub async fn play(epilogue: Epilogue, cluster: &Cluster, seed: u64) {
     let outcome = match epilogue {
         Epilogue::OneLostVolume => play.one_lost_volume().await.map(|()| "judged: one lost disk"),
         Epilogue::TwoLostVolumes => play.two_lost_volumes().await.map(|()| "judged: two lost disks"),
+        Epilogue::RolledBackVolume => {
+            play.rolled_back_volume().await.map(|()| "judged: a disk that was rolled back")
+        }
         Epilogue::CopiedBackend => play.copied_backend().await.map(|()| "judged: a copy of member/snap/db"),
     };
     cluster.handle().enter(|world| match outcome {
@@ -241,6 +239,47 @@ impl Play<'_> {
             let is_right = matches!(&lines[..], [(_, line)] if line.contains(&holder));
             require(is_right, || {
                 format!("m{} must name m{} once, and has logged {lines:?}", slot + 1, survivor + 1)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The member may exit, as etcd does. If it runs, it catches up, and serves no linearizable read before.
+    async fn rolled_back_volume(&mut self) -> Outcome {
+        let (ids, handle) = (self.cluster.member_ids(), self.cluster.handle());
+        let slot = *self.slots.iter().find(|slot| Some(ids[**slot]) != self.cluster.leader()).ok_or(None)?;
+        let earlier = handle.enter(|world| world.disk(slot).files());
+        for _ in 0..=self.rng.below(10) {
+            self.put(slot, "filler").await?;
+        }
+        self.put(slot, "paid").await?;
+        // Raft promises nothing for a write whose quorum needs the lost copy.
+        let has_all =
+            async || self.slots.iter().try_for_each(|slot| self.keyspace(*slot)?.get(b"paid", 0).map(drop));
+        self.until(has_all).await.ok_or(None)?;
+        let life = handle.enter(|world| {
+            world.crash(slot);
+            world.replace_files(slot, earlier);
+            world.start(slot);
+            world.life_of(slot)
+        });
+        for &reader in &self.slots {
+            let read = async || {
+                if reader == slot && handle.enter(|world| world.life_of(slot)) != life {
+                    return Some(true);
+                }
+                let (node, (done, mut count)) = (self.cluster.node(reader)?.0, oneshot());
+                let request = RangeRequest { key: Bytes::from_static(b"paid"), ..RangeRequest::default() };
+                handle.spawn_on(reader, "request", async move {
+                    done.send(node.range(request).await.map(|found| found.count))
+                });
+                Some(count.until(handle, handle.now() + 1_000_000_000).await?.ok()? == 1)
+            };
+            let has_write = self.until(read).await.ok_or_else(|| {
+                format!("after the rollback of m{}, m{} serves no read", slot + 1, reader + 1)
+            })?;
+            require(has_write, || {
+                format!("after the rollback of m{}, m{} lacks an acknowledged write", slot + 1, reader + 1)
             })?;
         }
         Ok(())

@@ -9,13 +9,15 @@ use crate::{
         Plan,
         burst::Burst,
         faults::{FaultKind, PermanentFailures},
-        keys,
     },
-    world::client::{Client, Ended},
-    world::cluster::Cluster,
+    world::{
+        client::{Client, Ended},
+        cluster::Cluster,
+    },
 };
 use detcd_jepsen_like::history::{Outcome, Request};
 use detcd_runtime_sim::{Event, Latency, Receiver, Slot, disk::Knobs, links::Weather, observer, oneshot};
+use detcd_testkit::keys;
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},

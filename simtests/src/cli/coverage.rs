@@ -42,6 +42,9 @@ impl Coverage {
             }
             println!();
         }
+        if !summary.pairs.is_empty() {
+            println!("{}\n", summary.pairs);
+        }
         println!("{} answers judged, {} requests answered", summary.checked, summary.acked);
         println!("{} of {} seeds gave some checker almost nothing to check", summary.vacuous, summary.seeds);
         Ok(verdict(&summary))
@@ -49,14 +52,20 @@ impl Coverage {
 }
 
 fn verdict(summary: &Summary) -> u8 {
-    let missing = summary.never();
+    let mut missing = Vec::from_iter(summary.never().into_iter().map(str::to_owned));
+    if summary.has_profile(Profile::Features) {
+        missing.extend(summary.pairs.missing());
+    }
     if missing.is_empty() {
         println!("everything expected has happened");
         return CLEAN;
     }
     println!("never happened: {}", missing.join(", "));
-    if !summary.has_profile(Profile::All) && !summary.has_profile(Profile::Swarm) {
-        println!("only the profiles all and swarm promise everything, and neither was run");
+    if ![Profile::All, Profile::Swarm, Profile::Features]
+        .into_iter()
+        .any(|profile| summary.has_profile(profile))
+    {
+        println!("only the profiles all, swarm and features promise everything, and none was run");
         return CLEAN;
     }
     if summary.seeds < SEEDS_ENOUGH {

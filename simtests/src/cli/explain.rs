@@ -5,6 +5,7 @@ use super::{
     subject::Subject,
 };
 use crate::{
+    check::scenarios,
     report::explain::{Detail, explain},
     run::{
         self, Options, Verdict,
@@ -45,7 +46,7 @@ impl Explain {
         let options = Options { record: true, ..case.options };
         let ran = run::run_plan_with(case.plan.clone(), options, case.choices.clone());
         let outcome = ran.outcome;
-        if !matches!(outcome.verdict, Verdict::Fail { .. }) {
+        if !matches!(outcome.verdict, Verdict::Fail { .. }) && options.lone_property().is_none() {
             println!("{}", case.plan);
         }
         match (&outcome.verdict, &outcome.recording) {
@@ -66,7 +67,16 @@ impl Explain {
             (Verdict::Clean, _) => println!("No checker found a violation."),
             (Verdict::Unknown(why), _) => println!("Undecided: {why}"),
             (Verdict::Broken(why), _) => println!("The simulator broke: {why}"),
-            (Verdict::Fail { checker, text }, None) => println!("FAIL {checker}: {text}"),
+            (Verdict::Fail { checker, text }, None) => {
+                println!("FAIL {checker}: {text}");
+                if let Some(property) = scenarios::named(checker) {
+                    println!("  Rule:   {}", property.rule);
+                    println!(
+                        "This property test has no plan to reduce. `replay {} --scenario {checker} --trace` prints its events.",
+                        outcome.seed
+                    );
+                }
+            }
         }
         if let Some(diverged) = ran.diverged {
             println!("\nThe replay differs from the recording: {diverged}");

@@ -71,7 +71,10 @@ impl Replay {
         }
         let Case { plan, options, flags, saved, choices } = self.subject.case()?;
         let options = Options { trace: self.trace, record: self.outputs.is_any(), ..options };
-        println!("{plan}");
+        match options.lone_property() {
+            Some(property) => println!("property  {}\nrule      {}\n", property.name, property.rule),
+            None => println!("{plan}"),
+        }
         let ran = run::run_plan_with(plan, options, choices);
         let outcome = ran.outcome;
         self.show(&outcome);
@@ -102,6 +105,12 @@ impl Replay {
             recording.replay = failure
                 .map_or_else(|| format!("{} replay {token}", RunFlags::default().tool()), |f| f.replay);
             print!("{}", self.outputs.make(&recording, |other| self.other(other))?);
+        } else if self.outputs.is_any() && !matches!(outcome.verdict, Verdict::Broken(_)) {
+            return Err(
+                "a property test of a component has no page, export or diff; --trace prints its events"
+                    .to_owned()
+                    .into(),
+            );
         }
         Ok(if differs.is_some() { BROKEN } else { exit::of_verdict(&outcome.verdict) })
     }
@@ -122,12 +131,16 @@ impl Replay {
         for (what, n) in &outcome.counts {
             println!("{what:<34} {n:>8}");
         }
-        println!(
-            "{} events, {} requests answered, {:.1} simulated seconds",
-            outcome.events,
-            outcome.acked,
-            outcome.simulated_ns as f64 / 1e9
-        );
+        if outcome.members > 0 {
+            println!(
+                "{} events, {} requests answered, {:.1} simulated seconds",
+                outcome.events,
+                outcome.acked,
+                outcome.simulated_ns as f64 / 1e9
+            );
+        } else if outcome.events > 0 {
+            println!("{} events", outcome.events);
+        }
         if let Verdict::Fail { text, .. } = &outcome.verdict {
             println!("{text}");
         }

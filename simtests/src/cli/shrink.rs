@@ -5,6 +5,7 @@ use super::{
     subject::Subject,
 };
 use crate::{
+    check::scenarios,
     plan::token::Engine,
     report::{Failure, files},
     run::{self, Verdict},
@@ -37,9 +38,16 @@ impl Shrink {
     /// Returns `BROKEN` if the small run is not deterministic.
     pub(super) fn run(&self) -> Result<u8, Error> {
         let mut case = self.subject.case()?;
+        let verdict = run::run_plan(case.plan.clone(), case.options).verdict;
+        if matches!(&verdict, Verdict::Fail { checker, .. } if scenarios::named(checker).is_some()) {
+            return Err("this is the failure of a property test, which has no plan to shrink"
+                .to_owned()
+                .into());
+        }
+        (case.options.with_properties, case.options.property) = (false, case.options.lone_property());
         if self.stable
             && case.options.engine == Engine::Member
-            && let Verdict::Fail { checker, .. } = run::run_plan(case.plan.clone(), case.options).verdict
+            && let Verdict::Fail { checker, .. } = verdict
         {
             case.options.engine = Engine::Queue;
             case.plan =

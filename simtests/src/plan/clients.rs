@@ -22,6 +22,9 @@ pub struct ClientSettings {
     /// A client that gives up cancels its request, as gRPC does. Otherwise the member never learns of it.
     #[serde(default)]
     pub cancels: bool,
+    /// If not 0, the workload sends only at multiples of this time. Its requests then overlap, and share messages and fsyncs.
+    #[serde(default)]
+    pub wave_ns: u64,
 }
 
 impl ClientSettings {
@@ -52,6 +55,9 @@ impl fmt::Display for ClientSettings {
             self.stay_permille,
             self.speed_spread_permille
         )?;
+        if self.wave_ns > 0 {
+            write!(f, ", in waves every {} ms", self.wave_ns / 1_000_000)?;
+        }
         if self.cancels { f.write_str(", requests that are given up are cancelled") } else { Ok(()) }
     }
 }
@@ -72,5 +78,23 @@ impl fmt::Display for Contest {
             Contest::Lock => "a lock",
             Contest::Election => "an election",
         })
+    }
+}
+
+/// The limit that the operator sets for every client during the storm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientLimit {
+    pub calls_per_second: u64,
+    pub calls_in_flight: u64,
+    pub watchers: u64,
+}
+
+impl fmt::Display for ClientLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ClientLimit { calls_per_second, calls_in_flight, watchers } = self;
+        write!(
+            f,
+            "each client may have {calls_per_second} calls per second, {calls_in_flight} in flight, and {watchers} watchers"
+        )
     }
 }

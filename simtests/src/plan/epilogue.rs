@@ -11,6 +11,8 @@ pub enum Epilogue {
     TwoLostVolumes,
     /// A member stops, and its `member/snap/db` is read as a backup.
     CopiedBackend,
+    /// A follower's disk returns to an earlier state, as from a volume snapshot.
+    RolledBackVolume,
 }
 
 impl Epilogue {
@@ -23,6 +25,7 @@ impl Epilogue {
             Epilogue::OneLostVolume => is_plain && members >= 3 && members % 2 == 1,
             Epilogue::TwoLostVolumes => is_plain && members == 3,
             Epilogue::CopiedBackend => is_plain,
+            Epilogue::RolledBackVolume => plan.settings.spares == 0 && members >= 3,
         }
     }
 }
@@ -33,6 +36,7 @@ impl fmt::Display for Epilogue {
             Epilogue::OneLostVolume => "one member loses its disk",
             Epilogue::TwoLostVolumes => "two members lose their disks",
             Epilogue::CopiedBackend => "member/snap/db of a stopped member is copied",
+            Epilogue::RolledBackVolume => "the disk of a follower is rolled back",
         })
     }
 }

@@ -9,21 +9,22 @@ pub mod crowd;
 mod draw;
 pub mod epilogue;
 pub mod faults;
+pub mod feature;
 pub mod heavy;
-pub mod keys;
 mod limits;
 pub mod links;
+pub mod machine;
 pub mod membership;
 pub mod memory;
 pub mod mix;
-pub mod origin;
+pub mod operation;
 pub(crate) mod parts;
 pub mod profile;
 pub mod settings;
 pub mod token;
 pub mod watch;
 
-pub use draw::plan;
+pub use draw::{plan, with_features};
 
 use self::{
     archive::Archive,
@@ -36,11 +37,11 @@ use self::{
     heavy::Heavy,
     membership::PlannedChange,
     mix::Mix,
-    origin::Origin,
     settings::Settings,
     watch::WatchOptions,
 };
 use detcd_runtime_sim::{clock::Clock, disk::Knobs, links::Weather};
+use detcd_testkit::origin::plan::Origin;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -126,6 +127,25 @@ pub struct Plan {
     /// Members account and queue requests by client, as they do behind a real transport.
     #[serde(default)]
     pub accounts_calls: bool,
+    /// The storm goes on until this many requests have succeeded, and every checker has had work. 0: it ends on time.
+    #[serde(default)]
+    pub answers_min: u64,
+    #[serde(default)]
+    pub operations: Vec<operation::PlannedOperation>,
+    #[serde(default)]
+    pub lasting_fault: Option<faults::LastingFault>,
+    /// Clients use lease IDs and lock keys again after their end.
+    #[serde(default)]
+    pub has_stale_handles: bool,
+    /// Users and the intruder also send the requests of the workload, and get permissions for its keys.
+    #[serde(default)]
+    pub users_share_workload: bool,
+    /// The live data may exceed a limit. If NOSPACE outlasts the storm, the operator deletes everything and compacts.
+    #[serde(default)]
+    pub may_overfill: bool,
+    /// The check for leaks includes open calls, and the capacity of queues and budgets.
+    #[serde(default)]
+    pub checks_capacity: bool,
 }
 
 impl Plan {
@@ -181,6 +201,15 @@ impl fmt::Display for Plan {
             writeln!(f, "links     {links}")?;
         }
         writeln!(f, "disk      append {}; sync {}", self.disk.append, self.disk.sync)?;
+        for (member, size) in (1..).zip(&self.settings.sizes) {
+            writeln!(f, "machine   m{member} has {size}")?;
+        }
+        if let Some(limit) = self.settings.client_limit {
+            writeln!(f, "limits    {limit}")?;
+        }
+        if self.has_stale_handles {
+            writeln!(f, "handles   lease IDs and lock keys are used again after their end")?;
+        }
         writeln!(f, "clients   {} on {} keys: {}", self.clients, self.keys, self.mix)?;
         if !self.idle_clients.is_empty() {
             let names: Vec<String> = self.idle_clients.iter().map(|client| format!("c{client}")).collect();
@@ -208,6 +237,9 @@ impl fmt::Display for Plan {
             writeln!(f, "model     members are compared with it")?;
         }
         writeln!(f, "storm     {} ms", self.storm_ns / 1_000_000)?;
+        if self.answers_min > 0 {
+            writeln!(f, "until     {} requests have succeeded", self.answers_min)?;
+        }
         writeln!(f, "permanent {}", self.permanent)?;
         for fault in &self.faults {
             writeln!(f, "fault     {fault}")?;
@@ -217,6 +249,12 @@ impl fmt::Display for Plan {
         }
         for step in &self.membership_changes {
             writeln!(f, "change    {step}")?;
+        }
+        for planned in &self.operations {
+            writeln!(f, "operator  at {} ms: {}", planned.at_ns / 1_000_000, planned.operation)?;
+        }
+        if let Some(fault) = self.lasting_fault {
+            writeln!(f, "lasting   {fault}")?;
         }
         if self.burst.requests > 0 {
             writeln!(f, "burst     {}", self.burst)?;

@@ -20,6 +20,7 @@ pub enum PlanPart {
     Fault(usize),
     TriggeredFault(usize),
     MembershipChange(usize),
+    Operation(usize),
     /// A member that fails permanently at the end of the storm.
     Leaving(Slot),
     FinalFault,
@@ -49,7 +50,7 @@ const fn setting(name: &'static str, relax: fn(&mut Plan)) -> Setting {
     Setting { name, relax }
 }
 
-pub const SETTINGS: [Setting; 34] = [
+pub const SETTINGS: &[Setting] = &[
     setting("slow or lossy links", |plan| plan.weather = Weather::FINE),
     setting("slow disks", |plan| plan.disk = Knobs::default()),
     setting("clocks that differ", |plan| plan.clocks.fill(Clock::TRUE)),
@@ -94,6 +95,12 @@ pub const SETTINGS: [Setting; 34] = [
     setting("the epilogue", |plan| plan.epilogue = None),
     setting("clients that cancel requests", |plan| plan.client_settings.cancels = false),
     setting("small queues and short timeouts of links", |plan| plan.links = None),
+    setting("small disks", |plan| plan.settings.sizes.iter_mut().for_each(|size| size.disk_bytes = None)),
+    setting("little memory", |plan| plan.settings.sizes.iter_mut().for_each(|size| size.memory_bytes = None)),
+    setting("client limits", |plan| plan.settings.client_limit = None),
+    setting("a lasting fault", |plan| plan.lasting_fault = None),
+    setting("lease IDs and lock keys that are used again", |plan| plan.has_stale_handles = false),
+    setting("a storm that lasts until enough is judged", |plan| plan.answers_min = 0),
 ];
 
 /// Everything that can be left out of a plan.
@@ -110,6 +117,7 @@ pub fn parts(plan: &Plan) -> Vec<PlanPart> {
     parts.extend((0..plan.faults.len()).map(PlanPart::Fault));
     parts.extend((0..plan.triggered_faults.len()).map(PlanPart::TriggeredFault));
     parts.extend((0..plan.membership_changes.len()).map(PlanPart::MembershipChange));
+    parts.extend((0..plan.operations.len()).map(PlanPart::Operation));
     parts.extend(plan.permanent.leaving.iter().copied().map(PlanPart::Leaving));
     parts.extend((plan.permanent.final_fault != FinalFault::None).then_some(PlanPart::FinalFault));
     parts
@@ -131,12 +139,14 @@ pub fn without(plan: &Plan, left_out: &[PlanPart]) -> Plan {
             | PlanPart::Watcher(_)
             | PlanPart::Fault(_)
             | PlanPart::TriggeredFault(_)
-            | PlanPart::MembershipChange(_) => {}
+            | PlanPart::MembershipChange(_)
+            | PlanPart::Operation(_) => {}
         }
     }
     reduced.idle_clients.sort_unstable();
     retain(&mut reduced.lock_clients, |i| is_kept(PlanPart::LockClient(i)));
     retain(&mut reduced.watchers, |i| is_kept(PlanPart::Watcher(i)));
+    retain(&mut reduced.operations, |i| is_kept(PlanPart::Operation(i)));
     retain(&mut reduced.faults, |i| is_kept(PlanPart::Fault(i)));
     retain(&mut reduced.triggered_faults, |i| is_kept(PlanPart::TriggeredFault(i)));
     retain(&mut reduced.membership_changes, |i| is_kept(PlanPart::MembershipChange(i)));

@@ -32,10 +32,12 @@ pub enum Profile {
     Learners,
     /// The plans of `All` that have heavy clients.
     Heavy,
+    /// Every feature is drawn independently, and every check is on.
+    Features,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 14] = [
+    pub const ALL: [Profile; 15] = [
         Profile::All,
         Profile::Swarm,
         Profile::Quick,
@@ -50,6 +52,7 @@ impl Profile {
         Profile::Archive,
         Profile::Learners,
         Profile::Heavy,
+        Profile::Features,
     ];
 
     /// The versions whose plans can be drawn. Tokens name one of them.
@@ -58,6 +61,7 @@ impl Profile {
             Profile::All => 9..=15,
             Profile::Archive | Profile::Learners => 9..=10,
             Profile::Heavy => 10..=10,
+            Profile::Features => 16..=16,
             _ => 7..=7,
         }
     }
@@ -83,6 +87,7 @@ impl Profile {
             Profile::Archive => "archive",
             Profile::Learners => "learners",
             Profile::Heavy => "heavy",
+            Profile::Features => "features",
         }
     }
 
@@ -104,6 +109,7 @@ impl Profile {
             Profile::Archive => "the plans of `all`, each with an archive on a store that fails",
             Profile::Learners => "three voters, and two learners that serve reads and watches",
             Profile::Heavy => "heavy clients, on members whose work costs time",
+            Profile::Features => "experimental: every feature, drawn independently, with every check",
         }
     }
 }

@@ -1,5 +1,7 @@
 //! The settings of the members, and the configuration that follows from them.
-use super::{auto_compaction::AutoCompaction, limits, memory::Memory};
+use super::{
+    auto_compaction::AutoCompaction, clients::ClientLimit, limits, machine::MachineSize, memory::Memory,
+};
 use detcd_core::{ClusterId, Config, Limits, Member, MemberId, SeededBugs, Span};
 use detcd_runtime_sim::{Slot, founder};
 use serde::{Deserialize, Serialize};
@@ -76,6 +78,11 @@ pub struct Settings {
     pub compaction_pause: Span,
     #[serde(with = "limits", default)]
     pub limits: Limits,
+    /// By slot. Machines without an entry are endless.
+    #[serde(default)]
+    pub sizes: Vec<MachineSize>,
+    #[serde(default)]
+    pub client_limit: Option<ClientLimit>,
     /// The seeded bugs are not saved: the same plan runs with and without them.
     #[serde(skip)]
     pub bugs: SeededBugs,
@@ -197,6 +204,10 @@ impl Settings {
     /// The first members, with the names and URLs that they will publish.
     pub fn founders(&self) -> Vec<Member> {
         (0..self.members).map(founder).collect()
+    }
+
+    pub fn size(&self, slot: Slot) -> MachineSize {
+        self.sizes.get(slot).copied().unwrap_or_default()
     }
 
     /// The number of machines.

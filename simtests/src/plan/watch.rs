@@ -1,10 +1,10 @@
 //! The options of a watcher, and the requests that follow from them.
-use super::keys;
 use detcd_proto::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
     watch_create_request::FilterType, watch_request::RequestUnion,
 };
 use detcd_runtime_sim::Rng;
+use detcd_testkit::keys;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

@@ -1,13 +1,11 @@
 //! The simulator's invariants, checked on the recordings of one or several members. They compare terms and indexes, so
 //! the members' clocks need not agree.
-use crate::{
-    check::invariants::{is_of_leader, state_fault},
-    world::wal::{Record, records},
-};
+use crate::check::invariants::{is_of_leader, state_fault};
 use detcd_core::{Effect, Input, MemberId};
 use detcd_driver::recorder::{ReplayedTurn, Replayer, Turn};
 use detcd_proto::raftpb::{Entry, HardState, Message, MessageType};
 use detcd_runtime_sim::transcript::StableHasher;
+use detcd_testkit::wal::{Record, records};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum number of entries that are remembered for comparison with other members.

@@ -2,6 +2,7 @@
 use crate::{
     check::scenarios,
     plan::{
+        feature::PRESETS,
         profile::Profile,
         token::{Engine, Token},
     },
@@ -33,7 +34,7 @@ pub struct RunFlags {
     #[arg(long, value_name = "EVENT", hide = true)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub canary: Option<u64>,
-    /// Compare Raft with its specification in every run, not only in a fifth of them
+    /// Compare Raft with its specification in every run, whatever the profile
     #[arg(long)]
     #[serde(skip_serializing_if = "Not::not")]
     pub spec: bool,
@@ -41,7 +42,7 @@ pub struct RunFlags {
     #[arg(long, conflicts_with = "spec")]
     #[serde(skip_serializing_if = "Not::not")]
     pub spec_only: bool,
-    /// Play only this scenario, in every seed
+    /// Run only this property test, in every seed. The profile `features` first runs its preset of plans, if it has one
     #[arg(long, value_name = "NAME", value_parser = Vec::from_iter(scenarios::all().map(|scenario| scenario.name)))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scenario: Option<String>,
@@ -54,11 +55,13 @@ impl RunFlags {
             None => SeededBugs::NONE,
             Some(name) => seeded(name)?,
         };
-        let named = |name| {
-            scenarios::all().find(|it| it.name == name).ok_or_else(|| format!("there is no scenario {name}"))
-        };
+        let named = |name| scenarios::named(name).ok_or_else(|| format!("there is no scenario {name}"));
         Ok(Options {
-            scenario: self.scenario.as_deref().map(named).transpose()?,
+            with_properties: profile != Profile::Features,
+            preset: PRESETS
+                .iter()
+                .find(|preset| Some(preset.name) == self.scenario.as_deref() && profile == Profile::Features),
+            property: self.scenario.as_deref().map(named).transpose()?,
             engine,
             profile,
             bugs,
@@ -117,6 +120,7 @@ impl RunFlags {
     /// The flags as command-line arguments.
     pub fn arguments(&self) -> String {
         let mut arguments = String::new();
+
         if let Some(name) = &self.scenario {
             arguments.push_str(&format!(" --scenario {name}"));
         }

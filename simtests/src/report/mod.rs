@@ -11,6 +11,7 @@ mod junit;
 mod never;
 mod outputs;
 pub mod page;
+mod pairs;
 mod progress;
 mod summary;
 mod text;

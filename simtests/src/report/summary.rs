@@ -1,5 +1,8 @@
 //! The summary of many runs. Summaries can be merged in any order, also across machines.
-use super::failure::{Failure, Kind};
+use super::{
+    failure::{Failure, Kind},
+    pairs::Pairs,
+};
 use crate::check::scenarios;
 use crate::run::{Outcome, Verdict};
 use detcd_runtime_sim::Digest;
@@ -73,6 +76,8 @@ pub struct Summary {
     /// Writes with unknown outcome.
     pub unknown_fate: u64,
     pub counts: BTreeMap<String, Count>,
+    #[serde(default)]
+    pub pairs: Pairs,
     /// The failures by their fingerprint.
     pub failures: BTreeMap<String, Group>,
     /// The longest wall time among merged summaries, which may have run in parallel.
@@ -109,6 +114,7 @@ impl Summary {
         self.simulated_ns += outcome.simulated_ns;
         let (simulated_ns, cpu_ns) = (outcome.simulated_ns, outcome.cpu_ns);
         self.paces.entry(outcome.members).or_default().add(Pace { seeds: 1, simulated_ns, cpu_ns });
+        self.pairs.add(&outcome.counts);
         self.events += outcome.events;
         self.acked += outcome.acked;
         self.checked += outcome.stats.checked;
@@ -167,6 +173,7 @@ impl Summary {
         self.interrupted |= part.interrupted;
         self.digest = self.digest.merge(part.digest);
         self.simulated_ns += part.simulated_ns;
+        self.pairs.merge(&part.pairs);
         self.events += part.events;
         self.acked += part.acked;
         self.checked += part.checked;
@@ -232,6 +239,7 @@ pub fn is_fault(what: &str) -> bool {
             | "raft: leader elected"
             | "member: stopped in good order"
     ) && !what.starts_with("client: ")
+        && !what.starts_with("operator: ")
         && !what.starts_with("seen: ")
         && !what.starts_with("seen together: ")
         && !what.starts_with("judged: ")

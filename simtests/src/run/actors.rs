@@ -1,25 +1,28 @@
 //! The actors of a run: clients, an operator, and the nemesis. To add a kind, write a function that starts it, and list
 //! it.
 use crate::{
+    plan::heavy::PUTS_PER_TXN,
     run::harness::Harness,
-    world::client::{
-        crowd::CrowdClient,
-        heavy::HeavyClient,
-        intruder::Intruder,
-        lease_keeper::LeaseKeeper,
-        lock_client::LockClient,
-        restricted_user::{Administrator, RestrictedUser, Rules},
-        status_poller::StatusPoller,
-        watcher::Watcher,
+    world::{
+        client::{
+            crowd::CrowdClient,
+            heavy::HeavyClient,
+            intruder::Intruder,
+            lease_keeper::LeaseKeeper,
+            lock_client::LockClient,
+            restricted_user::{Administrator, RestrictedUser, Rules},
+            status_poller::StatusPoller,
+            watcher::Watcher,
+        },
+        membership::Operator,
+        nemesis,
+        workload::Workload,
     },
-    world::membership::Operator,
-    world::nemesis,
-    world::workload::Workload,
 };
 use detcd_runtime_sim::{Concern, Rng};
 
 /// Each starts the actors of one kind that the plan wants. Seeds depend on the order: add new kinds at the end.
-const ACTORS: [fn(&Harness); 15] = [
+const ACTORS: [fn(&Harness); 17] = [
     workload_clients,
     status_poller,
     lock_clients,
@@ -35,15 +38,19 @@ const ACTORS: [fn(&Harness); 15] = [
     crowd,
     archive_sampler,
     heavy_client,
+    operations,
+    space_keeper,
 ];
 
 /// Client numbers. Clients of the workload count from 0.
 pub const FIRST_LOCK_CLIENT: u32 = 500;
+const SPACE_KEEPER: u32 = 538;
+const FIRST_OPERATION: u32 = 540;
 const CROWD: u32 = 560;
 const HEAVY_CLIENT: u32 = 570;
 const FIRST_LEASE_KEEPER: u32 = 590;
 const STATUS_POLLER: u32 = 597;
-const OPERATOR: u32 = 598;
+pub const OPERATOR: u32 = 598;
 const ADMINISTRATOR: u32 = 599;
 const FIRST_RESTRICTED_USER: u32 = 600;
 const INTRUDER: u32 = 650;
@@ -57,7 +64,8 @@ pub fn start(harness: &Harness) {
 fn workload_clients(harness: &Harness) {
     let plan = &harness.plan;
     for number in (0..plan.clients).filter(|number| !plan.idle_clients.contains(number)) {
-        let workload = Workload::new(number, plan.keys, plan.large_permille, plan.mix.clone());
+        let mut workload = workload(harness, number);
+        workload.reuses_lease_ids = plan.has_stale_handles;
         let client = harness.client(number);
         harness.cluster.handle().spawn(client.work(workload, harness.clients_stop.reader()));
     }
@@ -73,7 +81,7 @@ fn status_poller(harness: &Harness) {
 
 fn lock_clients(harness: &Harness) {
     for (number, &contest) in (FIRST_LOCK_CLIENT..).zip(&harness.plan.lock_clients) {
-        let client = LockClient::new(harness.client(number), contest, harness.plan.services);
+        let client = LockClient::new(harness.client(number), contest, &harness.plan);
         harness.cluster.handle().spawn(client.work(harness.clients_stop.reader()));
     }
 }
@@ -84,7 +92,7 @@ fn user_names(harness: &Harness) -> Vec<String> {
 
 fn restricted_users(harness: &Harness) {
     for (number, name) in (FIRST_RESTRICTED_USER..).zip(user_names(harness)) {
-        let user = RestrictedUser::new(harness.client(number), name);
+        let user = RestrictedUser::new(harness.client(number), name, users_workload(harness, number));
         harness.cluster.handle().spawn(user.work(harness.clients_stop.reader()));
     }
 }
@@ -92,7 +100,7 @@ fn restricted_users(harness: &Harness) {
 fn administrator(harness: &Harness) {
     let users = user_names(harness);
     if !users.is_empty() {
-        let rules = Rules::new(users, harness.plan.has_intruder);
+        let rules = Rules::new(users, harness.plan.has_intruder, harness.plan.users_share_workload);
         let administrator = Administrator { client: harness.client(ADMINISTRATOR), rules };
         harness.cluster.handle().spawn(administrator.work(harness.clients_stop.reader()));
     }
@@ -100,7 +108,11 @@ fn administrator(harness: &Harness) {
 
 fn intruder(harness: &Harness) {
     if harness.plan.has_intruder && harness.plan.users > 0 {
-        let intruder = Intruder::new(harness.client(INTRUDER), user_names(harness));
+        let intruder = Intruder::new(
+            harness.client(INTRUDER),
+            user_names(harness),
+            users_workload(harness, INTRUDER + 1),
+        );
         harness.cluster.handle().spawn(intruder.work(harness.clients_stop.reader()));
     }
 }
@@ -111,7 +123,15 @@ fn watchers(harness: &Harness) {
         let rng = Rng::split(harness.plan.seed, Concern::Workload, 1_900 + number as u64);
         let (cluster, observers) = (harness.cluster.clone(), harness.observers(harness.leases.clone()));
         let closes_streams = harness.plan.checks_leaks;
-        let watcher = Watcher { number, cluster, observers, rng, histories: group.to_vec(), closes_streams };
+        let watcher = Watcher {
+            number,
+            cluster,
+            observers,
+            rng,
+            histories: group.to_vec(),
+            closes_streams,
+            drops_requests: harness.plan.checks_capacity,
+        };
         number += group.len();
         harness.cluster.handle().spawn(watcher.work(harness.observers_stop.reader()));
     }
@@ -168,5 +188,28 @@ fn heavy_client(harness: &Harness) {
     if let Some(heavy) = harness.plan.heavy {
         let client = HeavyClient::new(harness.client(HEAVY_CLIENT), heavy, harness.plan.record_ns.clone());
         harness.cluster.handle().spawn(client.work());
+    }
+}
+
+fn operations(harness: &Harness) {
+    // The bounds on the work of a turn allow for no larger request.
+    let puts_per_txn = if harness.plan.heavy.is_some() { PUTS_PER_TXN as usize } else { 128 };
+    for (number, &planned) in (FIRST_OPERATION..).zip(&harness.plan.operations) {
+        let operation = harness.client(number).operate(planned, puts_per_txn);
+        harness.cluster.handle().spawn(async { operation.await.unwrap_or_default() });
+    }
+}
+
+fn workload(Harness { plan, .. }: &Harness, number: u32) -> Workload {
+    Workload::new(number, plan.keys, plan.large_permille, plan.mix.clone())
+}
+
+fn users_workload(harness: &Harness, number: u32) -> Option<Workload> {
+    harness.plan.users_share_workload.then(|| workload(harness, number))
+}
+
+fn space_keeper(harness: &Harness) {
+    if harness.plan.may_overfill {
+        harness.cluster.handle().spawn(harness.client(SPACE_KEEPER).keep_space());
     }
 }

@@ -1,19 +1,29 @@
 //! The end of a run: everything heals, then every member must answer, all must hold the same, and watchers must have
 //! heard all there is to hear. To add a check, write a function that does it, and list it.
-use super::{actors::FIRST_WATCHER, harness::Harness, model_origin};
+use super::{
+    actors::{FIRST_WATCHER, OPERATOR},
+    harness::Harness,
+    model_origin,
+};
 use crate::{
-    check::archive,
-    check::checkers::{self, watches},
-    check::leaks::Leaks,
-    check::pace::{self, Pace},
-    check::salvage,
-    check::verdict::Verdict,
-    plan::{auto_compaction::AutoCompaction, faults::FinalFault, keys},
+    check::{
+        archive,
+        checkers::{self, watches},
+        leaks::Leaks,
+        pace::{self, Pace},
+        salvage,
+        verdict::Verdict,
+    },
+    plan::{
+        auto_compaction::AutoCompaction,
+        faults::{Ailment, FinalFault},
+    },
     world::{client::events::Finding, membership, nemesis, workload::Workload},
 };
 use detcd_core::Limits;
 use detcd_jepsen_like::history::Request;
-use detcd_runtime_sim::Event;
+use detcd_runtime_sim::{Event, Slot};
+use detcd_testkit::keys;
 use std::{
     cell::Cell,
     future::{Future, ready},
@@ -23,7 +33,7 @@ use std::{
 type Check = for<'a> fn(&'a FinalChecks<'a>) -> Pin<Box<dyn Future<Output = Option<Finding>> + 'a>>;
 
 /// The checks run in this order until one finds a violation.
-const CHECKS: [Check; 21] = [
+const CHECKS: &[Check] = &[
     |run| Box::pin(links_recover(run)),
     |run| Box::pin(membership_converges(run)),
     |run| Box::pin(members_answer(run)),
@@ -32,7 +42,9 @@ const CHECKS: [Check; 21] = [
     // Again, for the members that were still booting.
     |run| Box::pin(links_recover(run)),
     |run| Box::pin(cluster_keeps_pace(run)),
+    |run| Box::pin(quorum_outlasts_fault(run)),
     |run| Box::pin(leases_expire(run)),
+    |run| Box::pin(history_is_compacted(run)),
     |run| Box::pin(members_are_equal(run)),
     |run| Box::pin(members_showed_one_state(run)),
     |run| Box::pin(ready(named("membership", run.membership.lost_change(&run.cluster)))),
@@ -57,6 +69,9 @@ struct FinalChecks<'a> {
     harness: &'a Harness,
     /// The time by which the members must have converged.
     deadline: Cell<u64>,
+    /// How long the cluster may need to recover from a fault.
+    patience_ns: u64,
+    healed_ns: u64,
     /// How long a request of a check may take.
     timeout_ns: u64,
 }
@@ -88,6 +103,7 @@ pub async fn check(harness: &Harness) -> Verdict {
     let waits_for_timeout = harness.changes_members()
         || cluster.serves_when_ready
         || has_little_room
+        || harness.plan.may_overfill
         || auto_compaction != AutoCompaction::None;
     let recovery_ns =
         if waits_for_timeout { 24 * election_ns + 9_000_000_000 } else { 12 * election_ns + 3_000_000_000 };
@@ -95,10 +111,12 @@ pub async fn check(harness: &Harness) -> Verdict {
     let patience_ns = recovery_ns
         + 2 * snapshot_ns(harness)
         + pace::backlog_ns(&harness.plan)
-        + auto_compaction.patience_ns();
+        + if cluster.settings().quota_bytes > 0 { auto_compaction.patience_ns() } else { 0 };
     let run = FinalChecks {
         harness,
         deadline: Cell::new(cluster.handle().now() + patience_ns),
+        patience_ns,
+        healed_ns: cluster.handle().now(),
         timeout_ns: 3 * election_ns + 200_000_000,
     };
     for check in CHECKS {
@@ -156,6 +174,10 @@ impl FinalChecks<'_> {
         deadline
     }
 
+    fn last_operator(&self) -> u32 {
+        self.plan.clients + self.cluster.len() as u32
+    }
+
     async fn converge(&self, deadline: u64) -> Option<Finding> {
         named("convergence", checkers::converge(&self.cluster, deadline).await)
     }
@@ -185,16 +207,22 @@ async fn membership_converges(run: &FinalChecks<'_>) -> Option<Finding> {
 
 /// Every voter must answer a write and a read.
 async fn members_answer(run: &FinalChecks<'_>) -> Option<Finding> {
+    let silent = first_silent(run, run.cluster.living(), "closing").await?;
+    Some(("liveness", format!("m{} did not answer in time after everything healed", silent + 1)))
+}
+
+/// The first of these voters that answers no write of this value, or no read, until the deadline.
+async fn first_silent(run: &FinalChecks<'_>, members: Vec<Slot>, value: &str) -> Option<Slot> {
     let (cluster, deadline) = (&run.cluster, run.deadline.get());
     let handle = cluster.handle();
-    for member in cluster.living() {
+    for member in members {
         if !cluster.votes(member) {
             continue;
         }
         let number = run.plan.clients + member as u32;
         let mut client = run.final_client(number, member, 1000 + member as u64, run.timeout_ns);
         let key = keys::key(0);
-        for request in [Request::put(key, format!("closing-{member}")), Request::Range(Workload::all_keys())]
+        for request in [Request::put(key, format!("{value}-{member}")), Request::Range(Workload::all_keys())]
         {
             let mut answered = false;
             while !answered {
@@ -207,24 +235,72 @@ async fn members_answer(run: &FinalChecks<'_>) -> Option<Finding> {
                 if is_over || !cluster.votes(member) {
                     break;
                 }
+                if !answered && run.plan.may_overfill && cluster.has_alarm() {
+                    client.free_space().await;
+                }
             }
             if !answered {
                 if handle.enter(|world| world.has_failed_permanently(member)) || !cluster.votes(member) {
                     break;
                 }
-                let text = format!("m{} did not answer in time after everything healed", member + 1);
-                return Some(("liveness", text));
+                return Some(member);
             }
         }
     }
     None
 }
 
+/// While one voter has a lasting fault, the other voters serve. Afterwards it catches up.
+async fn quorum_outlasts_fault(run: &FinalChecks<'_>) -> Option<Finding> {
+    let (fault, cluster, handle) = (run.plan.lasting_fault?, &run.cluster, run.cluster.handle());
+    // The end of an earlier fault would heal a part of this one. A triggered partition may last half as long again as planned.
+    let triggered = run
+        .plan
+        .triggered_faults
+        .iter()
+        .flat_map(|fault| fault.actions())
+        .map(|(_, lasting_ns)| run.healed_ns + 2 * lasting_ns);
+    let ends = run.plan.faults.iter().map(|fault| fault.at_ns + fault.lasting_ns).chain(triggered);
+    handle.sleep_until(ends.fold(handle.now(), u64::max) + LINKS_RECHECK_NS).await;
+    let leader = cluster.leader().and_then(|leader| handle.enter(|world| world.slot_of(leader)))?;
+    let voters = cluster.update(leader)?.view.members.iter().filter(|member| !member.is_learner).count();
+    let mut others = Vec::from_iter(cluster.living().into_iter().filter(|slot| cluster.votes(*slot)));
+    let victim = others.remove(others.iter().position(|slot| (*slot == leader) == fault.hits_leader)?);
+    // Without pre-vote, a member that hears no peer deposes every leader, as in etcd.
+    if others.len() <= voters / 2 || fault.ailment == Ailment::Deaf && !cluster.settings().pre_vote {
+        return None;
+    }
+    let kind = fault.ailment.fault(victim, cluster.len());
+    handle.enter(|world| {
+        world.keep_down(victim, true);
+        nemesis::begin(world, &kind, run.patience_ns);
+    });
+    run.deadline.set(handle.now() + run.patience_ns);
+    if let Some(silent) = first_silent(run, others, "despite").await {
+        return Some((
+            "liveness",
+            format!("m{} has a quorum, and does not answer while {fault}", silent + 1),
+        ));
+    }
+    handle.enter(|world| {
+        if fault.ailment == Ailment::HungDisk {
+            // The write in flight never returns.
+            world.lose_power(victim);
+        }
+        world.keep_down(victim, false);
+        nemesis::end(world, &kind);
+        world.start(victim);
+        world.count("judged: a quorum during a lasting fault");
+    });
+    run.deadline.set(handle.now() + run.patience_ns);
+    links_recover(run).await.or(run.converge(run.deadline.get()).await)
+}
+
 async fn members_can_change(run: &FinalChecks<'_>) -> Option<Finding> {
     if !run.changes_members() {
         return None;
     }
-    let number = run.plan.clients + run.cluster.len() as u32;
+    let number = run.last_operator();
     let client = run.final_client(number, 0, 1000 + u64::from(number), run.timeout_ns);
     let can = membership::can_still_change(client, run.deadline.get()).await;
     (!can).then(|| ("liveness", "the members cannot be changed any more".to_string()))
@@ -243,6 +319,29 @@ async fn cluster_keeps_pace(run: &FinalChecks<'_>) -> Option<Finding> {
 
 async fn leases_expire(run: &FinalChecks<'_>) -> Option<Finding> {
     named("lease-late", checkers::await_expiry(&run.cluster, &run.leases, snapshot_ns(run.harness)).await)
+}
+
+/// Without writes, automatic compaction removes all that it may. Only plans with a quota have intervals short enough.
+async fn history_is_compacted(run: &FinalChecks<'_>) -> Option<Finding> {
+    let (cluster, settings) = (&run.cluster, run.cluster.settings());
+    let kept = match settings.auto_compaction {
+        _ if !run.plan.checks_capacity || settings.quota_bytes == 0 => return None,
+        AutoCompaction::None => return None,
+        AutoCompaction::Period { .. } => 0,
+        AutoCompaction::Revisions { kept, .. } => kept,
+    };
+    let deadline = cluster.handle().now() + run.patience_ns;
+    let due = cluster.updates().next()?.1.view.keyspace.revision() - kept;
+    while due > 1 && cluster.updates().all(|(_, update)| update.view.keyspace.compact_revision() < due) {
+        if cluster.handle().now() >= deadline {
+            return Some((
+                "compaction",
+                format!("revision {due} is never compacted, although {}", settings.auto_compaction),
+            ));
+        }
+        cluster.handle().sleep(settings.election.as_nanos()).await;
+    }
+    None
 }
 
 async fn members_are_equal(run: &FinalChecks<'_>) -> Option<Finding> {
@@ -313,8 +412,10 @@ fn state_follows_from_log(run: &FinalChecks<'_>, has_model: bool) -> Option<Find
     if auto_compaction == AutoCompaction::None {
         return None;
     }
-    let config = run.cluster.config(0);
-    let check = |history: &_| run.retention.check(&config, &log, auto_compaction, history);
+
+    let check = |history: &_| {
+        run.retention.check(run.written_logs.first_state(&run.cluster), &log, auto_compaction, history)
+    };
     named("retention", run.recorder.read(check))
 }
 
@@ -370,5 +471,10 @@ async fn nothing_leaks(run: &FinalChecks<'_>) -> Option<Finding> {
     }
     run.observers_stop.set(true);
     let patience_ns = 24 * plan.settings.election.as_nanos() + 9_000_000_000;
-    named("leak", Leaks::new(&run.cluster, &run.written_logs, &run.folders).check(patience_ns).await)
+    // As in etcd, a membership change has no timeout.
+    let patient_clients = plan.checks_capacity.then_some([OPERATOR, run.last_operator()]);
+    named(
+        "leak",
+        Leaks::new(&run.cluster, &run.written_logs, &run.folders, patient_clients).check(patience_ns).await,
+    )
 }

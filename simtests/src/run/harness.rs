@@ -1,21 +1,29 @@
 //! One running cluster, with everything that its actors and checkers share.
 use crate::{
-    check::archive::ArchiveCheck,
-    check::checkers::{
-        Access, Expected, Leases, LockGrants, Membership, ModelComparison, Permissions, Queues, Retention,
-        ShownRevisions, Statuses, Work, WrittenLogs, guarded_writes, watches::NoBrokenWatch,
+    check::{
+        archive::ArchiveCheck,
+        checkers::{
+            Access, Expected, Leases, LockGrants, Membership, ModelComparison, Permissions, Queues,
+            Retention, ReusedLeases, ShownRevisions, Statuses, Work, WrittenLogs, guarded_writes,
+            watches::NoBrokenWatch,
+        },
+        leaks::Folders,
+        pace::{CLIENT_LINK, Traffic},
+        probes::ClientProbes,
+        stalls::NoLostLease,
     },
-    check::leaks::Folders,
-    check::pace::{CLIENT_LINK, Traffic},
-    check::probes::ClientProbes,
-    check::stalls::NoLostLease,
     plan::{Plan, clients::ClientSettings},
-    world::client::{Client, HistoryRecorder, events::ClientObservers, watcher::WatchHistory},
-    world::cluster::Cluster,
-    world::flag::Flag,
-    world::origin::{InitialData, InitialStore},
+    world::{
+        client::{Client, HistoryRecorder, events::ClientObservers, watcher::WatchHistory},
+        cluster::Cluster,
+    },
 };
+use detcd_jepsen_like::history::{Operation, Outcome};
 use detcd_runtime_sim::{Concern, Latency, Rng, Slot};
+use detcd_testkit::{
+    flag::Flag,
+    origin::{InitialData, InitialStore},
+};
 use std::sync::Arc;
 
 /// The client under whose number requests from before the run are recorded.
@@ -29,6 +37,7 @@ pub struct Harness {
     pub revisions: ShownRevisions,
     pub membership: Membership,
     pub leases: Leases,
+    pub reused_leases: ReusedLeases,
     pub lock_grants: LockGrants,
     pub statuses: Statuses,
     pub permissions: Permissions,
@@ -81,6 +90,7 @@ impl Harness {
             recorder,
             membership: Membership::default(),
             leases,
+            reused_leases: ReusedLeases::default(),
             lock_grants: LockGrants::default(),
             statuses: Statuses::default(),
             permissions: Permissions::default(),
@@ -125,6 +135,7 @@ impl Harness {
             stay_permille: 1000,
             speed_spread_permille: 0,
             cancels: false,
+            wave_ns: 0,
         };
         Client {
             number,
@@ -147,9 +158,11 @@ impl Harness {
             Box::new(self.revisions.clone()),
             Box::new(self.membership.clone()),
             Box::new(leases),
+            Box::new(self.reused_leases.clone()),
             Box::new(self.statuses.clone()),
             Box::new(self.lock_grants.clone()),
             Box::new(self.queues.clone()),
+            Box::new(self.model_comparison.clone()),
             Box::new(NoBrokenWatch),
             Box::new(NoLostLease { is_fault_free: self.plan.is_fault_free() }),
         ]))
@@ -170,6 +183,15 @@ impl Harness {
             users: plan.users > 0,
             membership_changes: self.changes_members(),
         }
+    }
+
+    /// Whether the plan asks for more judged work than there is so far.
+    pub fn lacks_work(&self) -> bool {
+        let is_write = |op: &&Operation| op.request.can_write() && matches!(op.outcome, Outcome::Ok(_));
+        let writes = || self.recorder.read(|history| history.ops().iter().filter(is_write).count() as u64);
+        self.plan.answers_min > 0
+            && (self.recorder.acked() < self.plan.answers_min
+                || !Work { writes: writes(), ..self.work() }.idle(&self.expected()).is_empty())
     }
 
     /// How much each checker had to check.

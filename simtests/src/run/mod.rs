@@ -16,26 +16,33 @@ pub use options::{Options, SpecChecks};
 pub use outcome::Outcome;
 
 use crate::{
-    check::checkers::{self, Linearizability, RevisionRecords, RunHistory},
-    check::epilogue::{self, EmptyBackend},
-    check::invariants::{
-        Canary, Checkpoints, ConfirmedReads, Durability, HaltsWithReason, LeaderRules, NoCorruption,
-        NoForgetfulVote, NoVoteWithoutTail, OneLeaderPerTerm, UnsafeChanges,
+    check::{
+        checkers::{self, Linearizability, RevisionRecords, RunHistory},
+        epilogue::{self, EmptyBackend},
+        invariants::{
+            Canary, Checkpoints, ConfirmedReads, Durability, HaltsWithReason, LeaderRules, NoCorruption,
+            NoForgetfulVote, NoVoteWithoutTail, OneLeaderPerTerm, UnsafeChanges,
+        },
+        probes::{Probes, together},
+        recovery::{ElectionPace, ProbePace},
+        spec::{self, RaftSpec},
+        stalls::{BoundedWork, NoElection},
+        verdict::depth,
     },
-    check::probes::{Probes, together},
-    check::recovery::{ElectionPace, ProbePace},
-    check::spec::{self, RaftSpec},
-    check::stalls::{BoundedWork, NoElection},
-    check::{scenarios, verdict::depth},
     plan::{Plan, auto_compaction::AutoCompaction, links::TightLinks, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
-    world::cluster::Cluster,
-    world::nemesis::{Supervisor, Triggers},
-    world::origin::{InitialData, InitialStore},
+    world::{
+        cluster::Cluster,
+        nemesis::{Resizer, Supervisor, Triggers},
+    },
 };
 use detcd_jepsen_like::history::History;
 use detcd_runtime_sim::{
-    HAS_MADSIM, Keep, RecordedChoices, World, WorldHandle, choices, perform, perform_queued, perform_tasks,
+    HAS_MADSIM, Keep, RecordedChoices, World, choices, perform, perform_queued, perform_tasks,
+};
+use detcd_testkit::{
+    origin::{InitialData, InitialStore},
+    property::{Played, Property},
 };
 use std::sync::Arc;
 
@@ -49,7 +56,10 @@ pub fn run(seed: u64, options: Options) -> Outcome {
 
 /// The plan of a seed under these options.
 pub fn plan(seed: u64, options: Options) -> Plan {
-    let mut plan = crate::plan::plan(seed, options.profile, options.token(seed).version);
+    let mut plan = match options.preset {
+        Some(preset) => crate::plan::with_features(seed, preset.features),
+        None => crate::plan::plan(seed, options.profile, options.token(seed).version),
+    };
     plan.settings.bugs = options.bugs;
     if options.aims { plan } else { plan.without_aim() }
 }
@@ -93,10 +103,8 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
     if let Err(gap) = plan.check() {
         return broken(format!("the plan cannot be run: {gap}"));
     }
-    if options.scenario.is_some() {
-        let mut outcome = Outcome { seed, ..Outcome::default() };
-        play_scenarios(&mut outcome, options);
-        let outcome = Outcome { digest: outcome.scenario_digest, ..outcome };
+    if let Some(property) = options.lone_property() {
+        let outcome = check_property(property, seed, options);
         return RecordedRun { outcome, choices: None, diverged: None };
     }
     let records = matches!(source, Choices::Record);
@@ -128,8 +136,18 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
     };
     let before = thread_cpu_ns();
     check_history(&mut outcome, evidence.seen(compacts), options.spec == SpecChecks::Only);
-    if outcome.verdict == Verdict::Clean && options.spec != SpecChecks::Only && !options.skips_scenarios {
-        play_scenarios(&mut outcome, options);
+    if outcome.verdict == Verdict::Clean && options.spec != SpecChecks::Only {
+        for property in options.properties(seed) {
+            let checked = check_property(property, seed, options);
+            if checked.verdict != Verdict::Clean {
+                // The token and the digest stay those of the run, which saved failures hold.
+                outcome =
+                    Outcome { verdict: checked.verdict, text: checked.text, recording: None, ..outcome };
+                break;
+            }
+            outcome.counts.extend(checked.counts);
+            outcome.scenario_digest = outcome.scenario_digest.join(seed, checked.digest);
+        }
     }
     if let Some(recording) = &mut outcome.recording {
         recording.conclude(&outcome.verdict, outcome.digest);
@@ -140,13 +158,12 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
     RecordedRun { outcome, choices: recorded.filter(|_| records), diverged: diverged.flatten() }
 }
 
-fn play_scenarios(outcome: &mut Outcome, options: Options) {
-    let played = scenarios::play(outcome.seed, options.scenario, options.bugs, options.trace);
-    if played.verdict != Verdict::Clean || options.scenario.is_some() {
-        outcome.text = played.transcript;
-    }
-    outcome.counts.extend(played.counts);
-    (outcome.verdict, outcome.scenario_digest) = (played.verdict, played.digest);
+fn check_property(property: &Property, seed: u64, options: Options) -> Outcome {
+    let (result, Played { counts, digest, events, transcript }) =
+        property.check(seed, options.bugs, options.trace);
+    let verdict =
+        result.err().map_or(Verdict::Clean, |text| Verdict::Fail { checker: property.name.into(), text });
+    Outcome { seed, verdict, counts, digest, events, text: transcript, ..Outcome::default() }
 }
 
 /// The CPU time of this thread, in nanoseconds.
@@ -210,7 +227,7 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
         }
     });
     actors::start(&harness);
-    storm(&handle, harness.plan.storm_ns).await;
+    storm(&harness).await;
     let mut verdict = Verdict::Clean;
     if handle.enter(|world| world.violations().is_empty()) {
         let checked = final_checks::check(&harness).await;
@@ -281,7 +298,11 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     let (plan, members) = (&harness.plan, harness.cluster.len());
     let past = initial_data.map_or(&[][..], |initial_data| &initial_data.entries);
     world.add_observer(OneLeaderPerTerm::of_changing(harness.cluster.membership_log().clone()));
-    world.add_observer(HaltsWithReason::new(members, options.causes));
+    world.add_observer(HaltsWithReason::new(
+        members,
+        options.causes,
+        plan.settings.sizes.iter().any(|size| size.memory_bytes.is_some()),
+    ));
     world.add_observer(if harness.changes_members() {
         let membership_log = harness.cluster.membership_log().clone();
         Durability::of_changing(membership_log, plan.settings.members, members, options.causes)
@@ -337,6 +358,9 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
         world.add_observer(no_election);
     }
     world.add_observer(EmptyBackend::default());
+    if !plan.settings.sizes.is_empty() {
+        world.add_observer(Resizer(harness.cluster.clone()));
+    }
     world.link_settings = plan.links.map(TightLinks::settings).unwrap_or_default();
     world.link_settings.bugs = options.bugs;
     world.keeps_half_open = plan.links.is_some();
@@ -351,6 +375,7 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     }
     for member in 0..members {
         world.disk_mut(member).knobs = plan.disk.clone();
+        world.disk_mut(member).space.size = plan.settings.size(member).disk_bytes;
         world.start(member);
     }
 }
@@ -371,9 +396,19 @@ fn excuse(verdict: &mut Verdict, world: &mut World) {
     }
 }
 
-/// Waits for the end of the storm, or for the first violation.
-async fn storm(handle: &WorldHandle, until: u64) {
-    while handle.now() < until && handle.enter(|world| world.violations().is_empty()) {
-        handle.sleep_until(until.min(handle.now() + 50_000_000)).await;
+/// A cluster that cannot serve gets this many more election timeouts, and this time for requests that wait.
+const OVERTIME_ELECTIONS: u64 = 30;
+const OVERTIME_NS: u64 = 6_000_000_000;
+
+/// Waits until the faults are over and enough is judged, or for the first violation.
+async fn storm(harness: &Harness) {
+    const STEP_NS: u64 = 50_000_000;
+    let (handle, plan) = (harness.cluster.handle(), &harness.plan);
+    while handle.now() < plan.storm_ns && !harness.cluster.has_violation() {
+        handle.sleep_until(plan.storm_ns.min(handle.now() + STEP_NS)).await;
+    }
+    let deadline = plan.storm_ns + OVERTIME_ELECTIONS * plan.settings.election.as_nanos() + OVERTIME_NS;
+    while harness.lacks_work() && handle.now() < deadline && !harness.cluster.has_violation() {
+        handle.sleep(STEP_NS).await;
     }
 }

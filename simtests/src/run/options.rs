@@ -1,10 +1,14 @@
 //! The options of a run: all that decides it besides the seed.
-use crate::check::scenarios::Scenario;
-use crate::plan::{
-    profile::Profile,
-    token::{Engine, Token},
+use crate::{
+    check::scenarios,
+    plan::{
+        feature::Preset,
+        profile::Profile,
+        token::{Engine, Token},
+    },
 };
 use detcd_core::SeededBugs;
+use detcd_testkit::property::Property;
 
 /// How a seed is run.
 #[derive(Clone, Copy, Debug)]
@@ -26,10 +30,11 @@ pub struct Options {
     pub canary: Option<u64>,
     /// Compare every step of Raft with its specification.
     pub spec: SpecChecks,
-    /// Play only this scenario, without the seed's cluster.
-    pub scenario: Option<&'static Scenario>,
-    /// Run only the seed's cluster.
-    pub skips_scenarios: bool,
+    pub preset: Option<&'static Preset>,
+    /// Follows the run of the preset. Without a preset, no cluster runs.
+    pub property: Option<&'static Property>,
+    /// Follow a clean run with the properties that have the seed in their share.
+    pub with_properties: bool,
 }
 
 /// When Raft is compared with its specification.
@@ -44,6 +49,18 @@ pub enum SpecChecks {
 }
 
 impl Options {
+    /// The property that runs in place of a cluster.
+    pub fn lone_property(self) -> Option<&'static Property> {
+        self.property.filter(|_| self.preset.is_none())
+    }
+
+    /// The properties that follow the clean run of a cluster.
+    pub fn properties(self, seed: u64) -> impl Iterator<Item = &'static Property> {
+        let has_share =
+            self.property.is_none() && (self.with_properties || scenarios::are_needed_for(self.bugs));
+        scenarios::all().filter(move |property| has_share && property.is_in(seed)).chain(self.property)
+    }
+
     /// The token of a seed under these options.
     pub fn token(self, seed: u64) -> Token {
         let newest = Token::now(seed, self.profile, self.engine);
@@ -64,8 +81,9 @@ impl Default for Options {
             causes: true,
             canary: None,
             spec: SpecChecks::Planned,
-            scenario: None,
-            skips_scenarios: false,
+            preset: None,
+            property: None,
+            with_properties: false,
         }
     }
 }

@@ -4,10 +4,9 @@
 //! Removing a fault changes everything after it. So each candidate runs with its own seed and a few others, and one
 //! that fails is kept. The result is run twice more to see whether it is deterministic.
 use crate::{
-    plan::faults::{FinalFault, PermanentFailures},
     plan::{
         Plan,
-        origin::Origin,
+        faults::{FinalFault, PermanentFailures},
         parts::{PlanPart, parts, reduce, without},
     },
     run::{
@@ -17,6 +16,7 @@ use crate::{
 };
 use detcd_core::Limits;
 use detcd_runtime_sim::Latency;
+use detcd_testkit::origin::plan::Origin;
 use std::time::Duration;
 
 #[derive(Debug)]
@@ -37,6 +37,7 @@ pub fn faults(plan: &Plan) -> u64 {
     plan.faults.len() as u64
         + plan.triggered_faults.iter().map(|triggered| triggered.actions().count() as u64).sum::<u64>()
         + permanent_failures
+        + u64::from(plan.lasting_fault.is_some())
 }
 
 pub fn in_one_line(plan: &Plan) -> String {
@@ -60,6 +61,12 @@ pub fn in_one_line(plan: &Plan) -> String {
     }
     for step in &plan.membership_changes {
         line += &format!("; {step}");
+    }
+    for planned in &plan.operations {
+        line += &format!("; {}", planned.operation);
+    }
+    if let Some(fault) = plan.lasting_fault {
+        line += &format!("; {fault}");
     }
     if plan.permanent != PermanentFailures::default() {
         line += &format!("; {}", plan.permanent);
@@ -207,6 +214,7 @@ impl<P: FnMut(&Plan, u64)> Shrinker<P> {
             let fits = |plan: &mut Plan| {
                 plan.settings.members = members;
                 plan.clocks.truncate(plan.settings.slots());
+                plan.settings.sizes.truncate(plan.clocks.len());
                 plan.permanent.damaged.retain(|&member| member < members);
                 plan.permanent.leaving.retain(|&member| member < members);
                 plan.permanent.liar = plan.permanent.liar.filter(|&member| member < members);
@@ -248,5 +256,6 @@ fn drop_late_faults(plan: &mut Plan) {
     let ends = plan.storm_ns;
     plan.faults.retain(|fault| fault.at_ns < ends);
     plan.triggered_faults.retain(|triggered| triggered.armed_at_ns < ends);
+    plan.operations.retain(|planned| planned.at_ns < ends);
     plan.membership_changes.retain(|step| step.at_ns < ends);
 }

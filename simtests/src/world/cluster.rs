@@ -2,8 +2,6 @@
 use super::{
     connections::Connections,
     membership_log::{ListedMember, MembershipLog},
-    shared::Shared,
-    wal::{self, FOLDER},
 };
 use crate::plan::settings::Settings;
 use detcd_core::{Config, MemberId, Moment, Span, StateUpdate, auth::ROOT};
@@ -14,6 +12,10 @@ use detcd_proto::{
 };
 use detcd_runtime_sim::{
     Keep, Nodes, Setup, Sim, Slot, World, WorldHandle, clock::Clock, founder, links::Weather, peer_url,
+};
+use detcd_testkit::{
+    shared::Shared,
+    wal::{self, FOLDER},
 };
 use std::sync::Arc;
 
@@ -28,6 +30,7 @@ struct Machine {
     used: bool,
     /// Whether the member starts with --force-new-cluster.
     alone: bool,
+    memory_doublings: u32,
 }
 
 #[derive(Clone)]
@@ -95,8 +98,17 @@ impl Cluster {
 
     /// The configuration of the member's next boot.
     pub fn config(&self, slot: Slot) -> Config {
-        let Machine { joined, alone, .. } = self.machine(slot);
-        Config { force_new_cluster: alone, ..self.settings.config(slot, joined) }
+        let Machine { joined, alone, memory_doublings, .. } = self.machine(slot);
+        let mut config = Config { force_new_cluster: alone, ..self.settings.config(slot, joined) };
+        let mut size = self.settings.size(slot);
+        size.memory_bytes = size.memory_bytes.map(|bytes| bytes << memory_doublings);
+        size.configure(&mut config);
+        config
+    }
+
+    /// Takes effect at the member's next boot.
+    pub fn double_memory(&self, slot: Slot) {
+        self.edit_machine(slot, |machine| machine.memory_doublings += 1);
     }
 
     pub fn settings(&self) -> &Settings {
@@ -297,6 +309,10 @@ impl Cluster {
         self.living().into_iter().filter_map(|slot| Some((slot, self.update(slot)?)))
     }
 
+    pub fn has_alarm(&self) -> bool {
+        self.updates().any(|(_, update)| !update.view.alarms.is_empty())
+    }
+
     /// Whether a check has reported a violation. The run need not go on then.
     pub fn has_violation(&self) -> bool {
         self.handle.enter(|world| !world.violations().is_empty())
@@ -305,7 +321,7 @@ impl Cluster {
     /// Ends the run; see [`WorldHandle::end`].
     pub async fn end(&self) {
         self.nodes.clear();
-        self.connections.iter().for_each(|connections| connections.lock().clear());
+        self.connections.iter().for_each(|connections| *connections.lock() = Default::default());
         self.handle.end().await;
     }
 }

@@ -1,37 +1,88 @@
-//! The clients' connections, by which members account and queue requests.
-use super::{cluster::Cluster, shared::Shared};
+//! The clients' connections, by which members account, limit and queue requests.
+use super::cluster::Cluster;
+use crate::plan::clients;
+use detcd_core::ClientError;
 use detcd_driver::{
     Caller, Node,
-    load::{CallGuard, Connection, Method},
+    load::{CallGuard, ClientLimit, ClientLimits, Connection, Method},
 };
 use detcd_runtime_sim::{Sim, Slot};
+use detcd_testkit::shared::Shared;
 use std::{
     collections::BTreeMap,
+    future::poll_fn,
     net::{Ipv4Addr, SocketAddr},
+    sync::{Arc, Weak},
+    task::Poll,
 };
 
-/// By client, member and life of the member.
-pub type Connections = Shared<BTreeMap<(u32, Slot, u64), Connection>>;
+/// By member and life of the member.
+pub type Connections = Shared<BTreeMap<(Slot, u64), Listener>>;
+
+#[derive(Default)]
+pub struct Listener {
+    by_client: BTreeMap<u32, Connection>,
+    limit: Option<clients::ClientLimit>,
+    calls: Vec<Weak<CallName>>,
+}
+
+/// A client and a method.
+type CallName = (u32, &'static str);
+
+/// A call runs until this is dropped.
+pub struct OpenCall(Option<(CallGuard, Arc<CallName>)>);
+
+impl OpenCall {
+    /// Waits until an admin ends the call.
+    pub async fn terminated(&self) {
+        poll_fn(|cx| self.0.as_ref().map_or(Poll::Pending, |(guard, _)| guard.poll_terminated(cx))).await;
+    }
+}
 
 const CLIENTS_PER_HOST: u32 = 2;
 
 impl Cluster {
-    /// Like [`Cluster::node`], for one call of a client, which runs until its guard is dropped. The default caller is root.
+    /// Like [`Cluster::node`], for one call of a client. The default caller is root. The error is a limit's refusal, or
+    /// `None` if the member does not serve.
     pub(super) fn begin_call(
         &self,
         client: u32,
         member: Slot,
         caller: Option<Caller>,
         method: &'static str,
-    ) -> Option<(Node<Sim>, u64, Option<CallGuard>)> {
-        let ((node, life), caller) = (self.node(member)?, caller.unwrap_or_else(|| self.root.clone()));
+    ) -> Result<(Node<Sim>, u64, OpenCall), Option<ClientError>> {
+        let ((node, life), caller) =
+            (self.node(member).ok_or(None)?, caller.unwrap_or_else(|| self.root.clone()));
+        let limit = self.settings().client_limit.filter(|_| !self.handle().enter(|world| world.is_calm));
         let Some(mut connections) = self.connections.as_ref().map(Shared::lock) else {
-            return Some((node.with_caller(caller), life, None));
+            return Ok((node.with_caller(caller), life, OpenCall(None)));
         };
+        let listener = connections.entry((member, life)).or_default();
+        if std::mem::replace(&mut listener.limit, limit) != limit {
+            let default = ClientLimit {
+                calls_per_second: limit.map(|limit| limit.calls_per_second),
+                calls_in_flight: limit.map(|limit| limit.calls_in_flight),
+                watchers: limit.map(|limit| limit.watchers),
+                ..ClientLimit::default()
+            };
+            node.set_client_limits(ClientLimits { default, ..ClientLimits::default() });
+        }
         let address = SocketAddr::from((Ipv4Addr::from(client / CLIENTS_PER_HOST), client as u16));
-        let connection =
-            connections.entry((client, member, life)).or_insert_with(|| node.accept(Some(address), None));
-        let guard = node.begin_call(connection, &caller, Method::new(method)).expect("no client has a limit");
-        Some((node.with_caller(caller.with_call(guard.call().clone())), life, Some(guard)))
+        let connection = listener.by_client.entry(client).or_insert_with(|| node.accept(Some(address), None));
+        let (guard, name) =
+            (node.begin_call(connection, &caller, Method::new(method))?, Arc::new((client, method)));
+        listener.calls.push(Arc::downgrade(&name));
+        Ok((node.with_caller(caller.with_call(guard.call().clone())), life, OpenCall(Some((guard, name)))))
+    }
+
+    /// The calls that this life of a member has neither answered nor dropped.
+    pub fn open_calls(&self, member: Slot, life: u64) -> Vec<CallName> {
+        let connections = self.connections.as_ref().map(Shared::lock);
+        let listener = connections.as_ref().and_then(|connections| connections.get(&(member, life)));
+        listener
+            .iter()
+            .flat_map(|listener| &listener.calls)
+            .filter_map(|call| Some(*call.upgrade()?))
+            .collect()
     }
 }

@@ -1,12 +1,12 @@
 //! The members of the cluster as its committed entries name them: a second implementation of the rules for membership
 //! changes. The operator picks members from it, and checkers compare the members' own lists with it.
-use crate::world::shared::Shared;
 use detcd_core::{MemberId, state::member_json};
 use detcd_proto::{
     Message as _,
     raftpb::{ConfChange, ConfChangeType},
 };
 use detcd_runtime_sim::Slot;
+use detcd_testkit::shared::Shared;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,

@@ -16,15 +16,17 @@ use detcd_runtime_sim::{
     Keep, Setup, Violation, World, WorldEvent, WorldHandle, clock::Clock, links::Weather, perform,
 };
 use detcd_simtests::{
-    check::checkers::{
-        self, Answered, Expected, Leases, Linearizability, RunHistory, ShownRevisions, Work, fenced,
-        watches::{self, has_reached},
+    check::{
+        checkers::{
+            self, Answered, Expected, Leases, Linearizability, RunHistory, ShownRevisions, Work, fenced,
+            watches::{self, has_reached},
+        },
+        invariants::{Durability, OneLeaderPerTerm},
     },
-    check::invariants::{Durability, OneLeaderPerTerm},
     plan::watch::{Start, WatchOptions},
     world::client::{HistoryRecorder, watcher::WatchHistory},
-    world::origin::InitialStore,
 };
+use detcd_testkit::origin::InitialStore;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

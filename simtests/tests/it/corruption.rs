@@ -19,7 +19,8 @@ fn a_corrupt_member_is_named_by_the_alarm() {
     use detcd_simtests::{plan::settings::Settings, world::cluster::Cluster};
 
     let plans = (0..).map(|seed| run::plan(seed, Options::default()));
-    let plan = plans.into_iter().find(|plan| plan.settings.members == 3).unwrap();
+    let plan =
+        plans.into_iter().find(|plan| (plan.settings.members, plan.settings.spares) == (3, 0)).unwrap();
     let settings = Settings {
         corrupt_check_ms: 50,
         bugs: SeededBugs::only(SeededBug::PutsAnotherValue),

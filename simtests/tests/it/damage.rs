@@ -5,8 +5,8 @@ use detcd_proto::{etcdserverpb::Metadata, raftpb};
 use detcd_simtests::{
     plan::{Plan, faults::Fault},
     run::{self, Options, Verdict},
-    world::wal::entry_data,
 };
+use detcd_testkit::wal::entry_data;
 
 fn segment() -> Vec<u8> {
     let mut writer = Writer::create(&Metadata { node_id: 1, cluster_id: 2 }, u64::MAX);

@@ -15,6 +15,7 @@ mod plans;
 mod recordings;
 mod report;
 mod restore;
+mod scenarios;
 mod spec;
 mod support;
 mod tokens;

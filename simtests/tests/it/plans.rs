@@ -40,7 +40,7 @@ fn a_smaller_plan_gives_another_transcript() {
     plan.faults.clear();
     plan.triggered_faults.clear();
     plan.clients = 1;
-    plan.storm_ns /= 2;
+    (plan.storm_ns, plan.answers_min) = (plan.storm_ns / 2, 0);
     let (whole, part) = (run::run(seed, Options::default()), run::run_plan(plan, Options::default()));
     assert_eq!(part.verdict, Verdict::Clean);
     assert!(part.simulated_ns < whole.simulated_ns && part.digest != whole.digest);
@@ -55,7 +55,7 @@ fn an_inconsistent_plan_is_rejected() {
         })
         .expect("there are many");
     let mut plan = run::plan(seed, Options::default());
-    plan.settings.members = 1;
+    (plan.settings.members, plan.settings.spares) = (1, 0);
     assert!(plan.check().is_err());
     plan.clocks.truncate(1);
     let verdict = run::run_plan(plan, Options::default()).verdict;

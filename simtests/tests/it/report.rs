@@ -57,7 +57,12 @@ fn a_recording_lists_every_counted_fault() {
     for seed in SEEDS {
         let (outcome, recording) = recorded(seed);
         let plan = run::plan(seed, Options::default());
-        let faults: BTreeSet<&str> = plan.faults.iter().map(|fault| fault.kind.name()).collect();
+        let faults: BTreeSet<&str> = plan
+            .faults
+            .iter()
+            .map(|fault| fault.kind.name())
+            .chain(plan.lasting_fault.map(|fault| fault.ailment.fault(0, 1).name()))
+            .collect();
         let is_fault = |what: &str| what.starts_with("aimed") || faults.contains(what);
         let counted: u64 = outcome.counts.iter().filter(|(what, _)| is_fault(what)).map(|(_, n)| n).sum();
         assert_eq!(recording.faults.len() as u64, counted, "seed {seed}: {:#?}", recording.faults);
@@ -85,7 +90,12 @@ fn derived_messages_and_roles_agree_with_the_counters() {
             assert!(track.roles.windows(2).all(|pair| pair[0].upto == pair[1].from));
             assert_eq!(track.roles.last().map(|span| span.upto), Some(recording.simulated_ns));
         }
-        let asked: Vec<_> = recording.calls.iter().filter(|call| call.client < 1_000).collect();
+        // Services and the operator also leave requests in the history that no client has sent.
+        let asked: Vec<_> = recording
+            .calls
+            .iter()
+            .filter(|call| call.client < 1_000 && !call.response.contains("asked for it"))
+            .collect();
         assert!(asked.iter().all(|call| call.member.is_some() && call.call_event.is_some()));
         for call in &asked {
             let (Some(ret), Some(point)) = (call.ret, call.point) else { continue };

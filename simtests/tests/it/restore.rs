@@ -1,13 +1,15 @@
 //! Clusters that start from a restored snapshot or imported directories.
 use detcd_core::SeededBugs;
 use detcd_simtests::{
-    plan::{origin::Origin, profile::Profile, token::Engine},
+    plan::{profile::Profile, token::Engine},
     run::{self, Options, SpecChecks, Verdict},
 };
+use detcd_testkit::origin::plan::Origin;
 
 const OPTIONS: Options = Options {
-    scenario: None,
-    skips_scenarios: false,
+    preset: None,
+    property: None,
+    with_properties: false,
     engine: Engine::Replica,
     profile: Profile::Restore,
     version: None,

@@ -29,6 +29,10 @@ const HOT: &[&str] = &[
     "detcd-proto",
     "detcd-runtime-sim",
     "detcd-sim-client",
+    "detcd-archive-properties",
+    "detcd-core-properties",
+    "detcd-driver-properties",
+    "detcd-testkit",
     "detcd-simtests",
     "madsim",
 ];

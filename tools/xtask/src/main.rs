@@ -13,6 +13,7 @@ mod kills;
 mod kubernetes;
 mod mutants;
 mod package;
+mod patches;
 mod pgo;
 mod portability;
 mod purity;
@@ -90,6 +91,9 @@ enum Task {
     /// Break core, driver and archive in small ways, and see whether the simulator notices
     #[command(after_help = mutants::HELP)]
     Mutants(mutants::Options),
+    /// Seed the bugs of simtests/patches in a scratch copy, and see whether the simulator finds them
+    #[command(after_help = patches::HELP)]
+    Patches(patches::Options),
     /// Run test programs of common etcd clients against this server or a released etcd
     #[command(after_help = clients::HELP)]
     Clients(clients::Options),
@@ -168,6 +172,7 @@ fn main() -> ExitCode {
         Task::Codegen { check } => steps::codegen(&root, check),
         Task::Coverage(options) => coverage::run(&root, &options),
         Task::Mutants(options) => mutants::run(&root, &options),
+        Task::Patches(options) => patches::run(&root, &options),
         Task::Clients(options) => clients::run(&root, &options),
         Task::Applications(options) => clients::applications::run(&root, &options),
         Task::Archive(options) => archive::run(&root, &options),

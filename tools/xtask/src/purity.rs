@@ -31,6 +31,10 @@ struct Rule {
 
 const RUNTIMES: &[&str] = &["tokio", "tonic", "madsim"];
 
+const NOT_IN_PURE_CRATES: &[&str] = &["tokio", "madsim", "rand", "getrandom", "log", "tracing"];
+/// Property tests run on the simulated runtime.
+const REAL_IO: &[&str] = &["tonic", "hyper", "mio"];
+
 const RULES: &[Rule] = &[
     Rule {
         package: "detcd-proto",
@@ -56,8 +60,8 @@ const RULES: &[Rule] = &[
             "triomphe",
         ]),
         never_declares: &[],
-        never: &["hyper", "rand", "getrandom", "log", "tracing"],
-        never_in_tests: RUNTIMES,
+        never: NOT_IN_PURE_CRATES,
+        never_in_tests: REAL_IO,
     },
     Rule {
         package: "detcd-archive",
@@ -74,8 +78,8 @@ const RULES: &[Rule] = &[
             "sha2",
         ]),
         never_declares: &[],
-        never: &["hyper", "rand", "getrandom", "log", "tracing"],
-        never_in_tests: RUNTIMES,
+        never: NOT_IN_PURE_CRATES,
+        never_in_tests: REAL_IO,
     },
     Rule {
         package: "detcd-pods",
@@ -122,8 +126,8 @@ const RULES: &[Rule] = &[
             "sha2",
         ]),
         never_declares: &[],
-        never: &["hyper", "rand", "getrandom", "log", "tracing"],
-        never_in_tests: RUNTIMES,
+        never: NOT_IN_PURE_CRATES,
+        never_in_tests: REAL_IO,
     },
     Rule {
         package: "detcd-go-x509",

@@ -1,12 +1,12 @@
 //! The parsed sources of core, driver and archive, without tests, test features and seeded bugs.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
+use syn::punctuated::Punctuated;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
-use syn::{Attribute, BinOp, Expr, Item, UnOp};
+use syn::{Attribute, BinOp, Expr, Item};
 
 use crate::Failure;
 
@@ -81,23 +81,10 @@ fn is_for_tests(attributes: &[Attribute]) -> bool {
     })
 }
 
-/// The value of a condition in a build without seeded bugs, if that decides it.
-fn without_bugs(condition: &Expr, variables: &BTreeMap<String, bool>) -> Option<bool> {
-    let without_bugs = |condition| without_bugs(condition, variables);
-    match condition {
-        Expr::Path(variable) => variables.get(&variable.path.get_ident()?.to_string()).copied(),
-        Expr::Paren(inner) => without_bugs(&inner.expr),
-        Expr::Unary(not) if matches!(not.op, UnOp::Not(_)) => without_bugs(&not.expr).map(|value| !value),
-        Expr::MethodCall(call) if call.method == "has" => {
-            call.args.span().source_text()?.contains("SeededBug::").then_some(false)
-        }
-        Expr::Binary(both) => {
-            let decisive = short_circuits_on(both.op)?;
-            let (left, right) = (without_bugs(&both.left), without_bugs(&both.right));
-            if [left, right].contains(&Some(decisive)) { Some(decisive) } else { left.and(right) }
-        }
-        _ => None,
-    }
+/// The first argument of `seeded!`, which is the one that ships.
+pub fn correct_expression(call: &syn::Macro) -> Option<Expr> {
+    let call = Some(call).filter(|call| call.path.is_ident("seeded"))?;
+    call.parse_body_with(Punctuated::<Expr, syn::Token![,]>::parse_terminated).ok()?.into_iter().next()
 }
 
 /// False for `&&`, true for `||`.
@@ -113,8 +100,7 @@ pub fn short_circuits_on(operator: BinOp) -> Option<bool> {
 struct Outline {
     /// The type of the current `impl` block, followed by `::`.
     owner: String,
-    /// The variables of the current function that are constant without seeded bugs.
-    variables: BTreeMap<String, bool>,
+
     functions: Vec<(String, Range<usize>)>,
     unshipped: Vec<Range<usize>>,
 }
@@ -123,7 +109,7 @@ impl Outline {
     fn add_function(&mut self, attributes: &[Attribute], name: &syn::Ident, range: Range<usize>) {
         let is_for_bugs = name.to_string().starts_with("seeded_");
         self.unshipped.extend((is_for_tests(attributes) || is_for_bugs).then(|| range.clone()));
-        self.variables.clear();
+
         self.functions.push((format!("{}{name}", self.owner), range));
     }
 }
@@ -159,43 +145,11 @@ impl Visit<'_> for Outline {
         visit::visit_trait_item_fn(self, item);
     }
 
-    fn visit_local(&mut self, local: &syn::Local) {
-        visit::visit_local(self, local);
-        if let (syn::Pat::Ident(name), Some(init)) = (&local.pat, &local.init) {
-            match without_bugs(&init.expr, &self.variables).filter(|_| name.mutability.is_none()) {
-                Some(value) => self.variables.insert(name.ident.to_string(), value),
-                None => self.variables.remove(&name.ident.to_string()),
-            };
+    fn visit_macro(&mut self, call: &syn::Macro) {
+        if let Some(correct) = correct_expression(call) {
+            self.unshipped.push(range(&correct).end..range(call).end);
+            self.visit_expr(&correct);
         }
-    }
-
-    fn visit_arm(&mut self, arm: &syn::Arm) {
-        if arm.guard.as_ref().is_some_and(|(_, guard)| without_bugs(guard, &self.variables) == Some(false)) {
-            self.unshipped.push(range(arm));
-        }
-        visit::visit_arm(self, arm);
-    }
-
-    fn visit_expr(&mut self, expr: &Expr) {
-        let condition = match expr {
-            Expr::MethodCall(call) if call.method == "then" => &call.receiver,
-            _ => expr,
-        };
-        if without_bugs(condition, &self.variables) == Some(false)
-            || without_bugs(expr, &self.variables).is_some()
-        {
-            self.unshipped.push(range(expr));
-        }
-        if let Expr::If(branch) = expr {
-            let then = range(&branch.then_branch);
-            match without_bugs(&branch.cond, &self.variables) {
-                Some(false) => self.unshipped.push(then),
-                // The region of an omitted `else` is the closing brace.
-                Some(true) => self.unshipped.push(then.end - 1..range(branch).end),
-                None => {}
-            }
-        }
-        visit::visit_expr(self, expr);
     }
 }
 
@@ -206,11 +160,8 @@ mod tests {
     #[test]
     fn seeded_bugs_and_tests_are_not_shipped() {
         let text = "impl Raft { fn step() {
-            if no() && bugs.has(SeededBug::A) { no() } else { yes() }
-            if !bugs.has(SeededBug::A) { yes() } else { no() }
-            let is_buggy = bugs.has(SeededBug::A); if is_buggy { no() }
-            if yes() || bugs.has(SeededBug::A) { yes() }
-            match yes() { 1 if bugs.has(SeededBug::A) => no(), _ if set.has(key) => yes() }
+            seeded!(yes(), bugs, A = no(), B = { no() });
+            if seeded!(yes(), bugs, A = no()) { yes() }
         } }
         #[cfg(test)] mod tests { fn test() { no() } }";
         let source = Source::parse(String::new(), text.to_owned()).unwrap();

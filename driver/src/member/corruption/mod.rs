@@ -7,8 +7,9 @@ mod lagging;
 
 use crate::{CallFailed, Fault, Level, Net, Node, PeerCall, PeerResponse, Runtime};
 use detcd_core::{
-    ClientError, Config, Line, MemberId, Moment, SeededBug, StateUpdate,
+    ClientError, Config, Line, MemberId, Moment, StateUpdate,
     corruption::{CorruptionVerdict, PeerState, find_corrupt},
+    seeded,
 };
 use detcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, HashKvResponse, InternalRaftRequest, alarm_request::AlarmAction,
@@ -242,8 +243,8 @@ fn compare_hashes<R: Runtime>(
     theirs: &HashKvResponse,
     may_be_empty: bool,
 ) -> PeerState {
-    let is_bound_ignored = node.config().bugs.has(SeededBug::HashBoundIgnored);
-    if ours.compact_revision != theirs.compact_revision && !is_bound_ignored {
+    if seeded!(ours.compact_revision != theirs.compact_revision, node.config().bugs, HashBoundIgnored = false)
+    {
         PeerState::Unknown
     } else if ours.hash == theirs.hash {
         PeerState::Same

@@ -10,7 +10,7 @@ use detcd_archive::{
     ChainId, ChainName, Marker, Owner, Point,
     takeover::{self, Survey, Tail},
 };
-use detcd_core::{Line, Moment, SeededBug, Span, StateUpdate};
+use detcd_core::{Line, Moment, Span, StateUpdate, seeded};
 use std::cmp::Reverse;
 
 /// A shorter retention period takes effect after so many audits of the previous writer, which may still be running.
@@ -20,7 +20,7 @@ impl<R: Runtime> Uploader<'_, R> {
     /// Continues an existing chain if it provably matches this member's history. Otherwise starts a new chain.
     pub(super) async fn connect(&mut self) -> Result<UploadSession, SessionEnded> {
         let (config, feed) = (self.node.config(), &self.archiver.feed);
-        let me = Some(self.upkeep.writer()).filter(|_| !config.bugs.has(SeededBug::ArchiveIgnoresClaims));
+        let me = seeded!(Some(self.upkeep.writer()), config.bugs, ArchiveIgnoresClaims = None);
         let survey = takeover::survey(self.store, config.cluster_id, me).await;
         let survey = survey.map_err(|error| self.record_failure("cannot read the archive", error))?;
         // Read the state after the listing, so that a chain that is ahead of the state must belong to a different
@@ -32,12 +32,11 @@ impl<R: Runtime> Uploader<'_, R> {
         let branch_end =
             survey.forked.iter().filter(|tail| is_in_log(tail)).map(|tail| tail.last.index).max();
         let is_ours = |tail: &&Tail| {
-            let is_trusted = config.bugs.has(SeededBug::ArchiveTrustsIndex);
             self.may_continue()
                 && self.damaged_chain.is_none_or(|damaged| tail.chain > damaged)
                 && feed.backlog_after(tail.last.index) != UploadBacklog::Evicted
                 && Some(tail.last.index) >= branch_end
-                && (is_trusted || is_in_log(tail))
+                && seeded!(is_in_log(tail), config.bugs, ArchiveTrustsIndex = true)
         };
         let tail = survey.tails.iter().filter(is_ours).min_by_key(|tail| Reverse(tail.last.index));
         let ahead = survey.floor(tail).saturating_sub(wall_ms(self.rt()));

@@ -6,7 +6,7 @@ use super::{ArchiveSettings, ArchiveStatus};
 use crate::{Runtime, sync::mailbox::Mailbox};
 use bytes::Bytes;
 use detcd_archive::{Link, Timed};
-use detcd_core::{MemberId, Moment, Replica, SeededBug, Span, StateUpdate, wal::LearnerLimit};
+use detcd_core::{MemberId, Moment, Replica, Span, StateUpdate, seeded, wal::LearnerLimit};
 use detcd_proto::raftpb::Entry;
 use std::{
     collections::VecDeque,
@@ -253,9 +253,7 @@ impl FeedWriter {
     /// Creates the feed, and fills it with the entries replayed from the WAL.
     pub fn new(rt: &impl Runtime, replica: &mut Replica, settings: ArchiveSettings) -> FeedWriter {
         let (mut entries, learner_limits) = replica.enable_entry_feed();
-        if replica.config().bugs.has(SeededBug::FeedEmptyAfterRestart) {
-            entries.clear();
-        }
+        seeded!((), replica.config().bugs, FeedEmptyAfterRestart = entries.clear());
         let shared = FeedState {
             ring: Mutex::default(),
             uploader_wakeup: Mailbox::bounded(1),

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use detcd_archive::{
     ChainName, EntryFile, Link, Marker, Owner, Packing, Point, Store, StoreError, audit::Fault,
 };
-use detcd_core::{Input, Line, Moment, Rng, SeededBug, Span, StateUpdate};
+use detcd_core::{Input, Line, Moment, Rng, Span, StateUpdate, seeded};
 use detcd_proto::{Message as _, etcdserverpb::AlarmType};
 use std::{fmt::Display, sync::Arc};
 
@@ -261,9 +261,7 @@ impl<R: Runtime> Uploader<'_, R> {
                 session.copy_in_progress.is_some(),
             )
             .await;
-        if !config.bugs.has(SeededBug::ArchiveSkipsUnconfirmed) {
-            uploaded?;
-        }
+        seeded!(uploaded?, config.bugs, ArchiveSkipsUnconfirmed = ());
         (session.uploaded, session.link) = (name.last, link);
         self.publish(session);
         Ok(())
@@ -347,15 +345,17 @@ impl<R: Runtime> Uploader<'_, R> {
             if is_limited && attempts >= self.node.config().limits.full_copy_attempts as u32 {
                 return Err(ended);
             }
-            if (self.should_stop() && attempts > 1)
-                || self.node.config().bugs.has(SeededBug::ArchiveSkipsUnconfirmed)
-            {
+            if seeded!(
+                self.should_stop() && attempts > 1,
+                self.node.config().bugs,
+                ArchiveSkipsUnconfirmed = true
+            ) {
                 return Err(ended);
             }
             self.back_off().await;
             result = self.store.put(name, bytes.clone()).await;
             if let Err(error) = &result
-                && !self.node.config().bugs.has(SeededBug::ArchiveRetryOverwrites)
+                && seeded!(true, self.node.config().bugs, ArchiveRetryOverwrites = false)
             {
                 // A write-once bucket refuses to replace an object, which an earlier attempt may have stored.
                 match self.store.get(name).await {

@@ -4,7 +4,7 @@
 //! the receiver's expected incarnation in its low 32 bits. Followers exchange no messages, so the leader gossips one
 //! peer's incarnation in `reject_hint` of each append and heartbeat.
 use super::{Incarnation, file::KnownIncarnations};
-use detcd_core::{Member, MemberId, SeededBug, SeededBugs, wal::BOOTSTRAP_TERM};
+use detcd_core::{Member, MemberId, SeededBugs, seeded, wal::BOOTSTRAP_TERM};
 use detcd_proto::raftpb::{Message, MessageType as T};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,7 +117,7 @@ impl IncarnationGuard {
                 .peers
                 .iter()
                 .nth(peer.gossip_count % self.known_incarnations.peers.len().max(1));
-            let other = other.filter(|_| !self.bugs.has(SeededBug::FollowersStayStrangers));
+            let other = seeded!(other, self.bugs, FollowersStayStrangers = None);
             message.reject_hint = other.map_or(0, |(id, incarnation)| pack_incarnation(*id, *incarnation));
         }
         true
@@ -176,7 +176,7 @@ impl IncarnationGuard {
             self.known_incarnations.peers.get(&low_bits(from)).is_some_and(|first| sender.replaces(*first));
         let conflict = is_own_lost.then_some(IncarnationConflict::OwnDataLost);
         let conflict = conflict.or(is_peer_lost.then_some(IncarnationConflict::PeerDataLost));
-        conflict.filter(|_| !self.bugs.has(SeededBug::EmptyMemberVotes))
+        seeded!(conflict, self.bugs, EmptyMemberVotes = None)
     }
 
     /// Checks a message without incarnations, sent by etcd or an older detcd.

@@ -11,8 +11,9 @@ use super::{
 };
 use crate::Level;
 use detcd_core::{
-    Line, Member, MemoryBudget, SeededBug,
+    Line, Member, MemoryBudget,
     checkpoint::{Image, LoadedState, MemberFiles, import_etcd_member, is_v2_write, snap},
+    seeded,
     version::{PEER_VERSION_MIN, Version},
     wal::ReplayedWal,
 };
@@ -128,9 +129,7 @@ impl StoppedMember {
             fs.write(&snap_dir.join(name), &snap_bytes)?;
         }
         fs.write(&snap_dir.join(snap::BACKEND_FILE), &[])?;
-        if !fs.bugs.has(SeededBug::ImportNoDirsync) {
-            fs.fsync_dir(snap_dir)?;
-        }
+        seeded!(fs.fsync_dir(snap_dir)?, fs.bugs, ImportNoDirsync = ());
         // Write the WAL last: a directory without a WAL does not count as a member.
         let (segment, bytes) = segment;
         fs.write(&wal_dir.join(segment.file_name()), &bytes)?;

@@ -1,11 +1,10 @@
 //! A member continues the chain of its own history whenever it has the entries for that, and never that of another.
-use super::{CHECKER, at_once};
+use super::CHECKER;
 use crate::{
     plan::archive::Archive,
     world::{
         archive::{OnUpload, SimStore},
         cluster::Cluster,
-        shared::Shared,
     },
 };
 use detcd_archive::{Link, takeover::survey};
@@ -13,6 +12,7 @@ use detcd_core::{ClusterId, Replica};
 use detcd_driver::{ArchiveSettings, Milestone};
 use detcd_proto::raftpb::Entry;
 use detcd_runtime_sim::{Slot, World, observer};
+use detcd_testkit::{at_once, shared::Shared};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

@@ -7,18 +7,15 @@ use self::{gaps::Gaps, restores::Restores};
 use super::checkers::ModelComparison;
 use crate::{
     plan::archive::Archive,
-    world::{archive::SimStore, cluster::Cluster, shared::Shared},
+    world::{archive::SimStore, cluster::Cluster},
 };
 use detcd_archive::{Chain, Marker, Memory, chains, verify::verify};
 use detcd_core::Span;
 use detcd_proto::raftpb::Entry;
 use detcd_runtime_sim::{Concern, Rng, Slot, World};
-use std::{
-    collections::BTreeMap,
-    future::Future,
-    pin::pin,
-    task::{Context, Poll, Waker},
-};
+use detcd_testkit::at_once;
+use detcd_testkit::shared::Shared;
+use std::collections::BTreeMap;
 
 pub const CHECKER: &str = "archive";
 /// Moments of the storm at which the archive is copied, to be restored from later.
@@ -33,16 +30,6 @@ pub struct ArchiveCheck {
     samples: Shared<Vec<Memory>>,
     /// Reported after the checks of the members: a wrong state also makes a wrong archive.
     early_finding: Shared<Option<String>>,
-}
-
-/// The result of a future that only uses a store in memory.
-pub fn at_once<T>(future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    loop {
-        if let Poll::Ready(done) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            return done;
-        }
-    }
 }
 
 impl ArchiveCheck {

@@ -1,11 +1,11 @@
 //! Restores to random entries, revisions and times, and checks that each stops where it should.
-use super::at_once;
 use detcd_archive::{
     Chain, EntryFile, Error, Memory,
     restore::{Request, Restored, Target, restore},
 };
 use detcd_core::SeededBugs;
 use detcd_runtime_sim::Rng;
+use detcd_testkit::at_once;
 
 pub struct Restores {
     rng: Rng,

@@ -1,7 +1,7 @@
 //! Access: a member refuses what the caller has no right to, and a refused change leaves no trace.
 //!
 //! The checker notes the calls of clients that are not root, and all changes of users and roles. After the run, the
-//! [reference model](crate::check::reference) applies the log, and so knows users, tokens and leases at every index.
+//! [reference model](detcd_testkit::reference) applies the log, and so knows users, tokens and leases at every index.
 //!
 //! - **Rights.** A member decides on a call in one of the states that it shows between arrival and answer. If the call
 //!   passed, the token must be alive in one of them, and one must give the right. If it was denied, one must lack the
@@ -16,23 +16,20 @@ mod needs;
 mod tests;
 
 use self::{changes::Change, needs::Need};
-use crate::{
-    check::reference::Model,
-    world::{
-        client::{
-            Short,
-            auth_call::{AuthCall, AuthResult, User},
-            events::{Answer, AuthAnswer, Call, ClientEvent, ClientObserver, Finding},
-        },
-        cluster::Cluster,
-        shared::Shared,
+use crate::world::{
+    client::{
+        Short,
+        auth_call::{AuthCall, AuthResult, User},
+        events::{Answer, AuthAnswer, Call, ClientEvent, ClientObserver, Finding},
     },
+    cluster::Cluster,
 };
 use detcd_core::ClientError;
 use detcd_driver::Caller;
 use detcd_jepsen_like::history::{self, Outcome, Request};
 use detcd_proto::raftpb::Entry;
 use detcd_runtime_sim::Slot;
+use detcd_testkit::{reference::Model, shared::Shared};
 use std::collections::BTreeMap;
 
 type Log = BTreeMap<u64, Entry>;

@@ -7,9 +7,9 @@ use crate::world::{
     client::events::{ClientEvent, ClientObserver, Finding},
     cluster::Cluster,
     membership_log::Change,
-    shared::Shared,
 };
 use detcd_core::ClientError;
+use detcd_testkit::shared::Shared;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Default)]

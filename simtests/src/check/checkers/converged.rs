@@ -1,10 +1,10 @@
 //! Liveness and equality: after everything healed, every member answers soon, and all hold the same state.
-use super::difference::difference;
-use crate::{check::quoted::Quoted, world::cluster::Cluster};
+use crate::world::cluster::Cluster;
 use detcd_core::MemberId;
 use detcd_jepsen_like::history::{History, Outcome, Request, Response};
 use detcd_proto::{etcdserverpb as pb, mvccpb};
 use detcd_runtime_sim::Slot;
+use detcd_testkit::{difference::difference, quoted::Quoted};
 
 /// Waits until every living member runs, they agree on a leader, and all have applied the same entries; at most until
 /// `deadline` (simulated nanoseconds). Returns the obstacle if they have not converged by then.
@@ -101,6 +101,8 @@ pub async fn equal_state(cluster: &Cluster) -> Option<String> {
             key: vec![0].into(),
             range_end: vec![0].into(),
             serializable: true,
+            // A memory limit may refuse the pairs. The hash covers them.
+            count_only: cluster.settings().sizes.iter().any(|size| size.memory_bytes.is_some()),
             ..Default::default()
         };
         let (range, hash) =

@@ -22,9 +22,11 @@
 //! **`lease-keys`**: in every state that a member shows, the keys attached to a lease are those that carry its id, and
 //! no key carries the id of a lease that does not exist.
 use crate::world::{
-    client::events::{Answer, Call, ClientEvent, ClientObserver, Finding},
+    client::{
+        events::{Answer, Call, ClientEvent, ClientObserver, Finding},
+        operations::LONG_TTL,
+    },
     cluster::Cluster,
-    shared::Shared,
 };
 use detcd_core::{KeyRange, Moment, Span, StateUpdate};
 use detcd_jepsen_like::{
@@ -33,6 +35,7 @@ use detcd_jepsen_like::{
 };
 use detcd_proto::etcdserverpb::LeaseTimeToLiveResponse;
 use detcd_runtime_sim::Slot;
+use detcd_testkit::shared::Shared;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most simulated time that passes while the slowest clock counts 1000.
@@ -56,6 +59,8 @@ struct Inner {
     /// The last state of each member, by life and applied index, whose leases were compared with the keys and with
     /// those before.
     last_checked: BTreeMap<Slot, (u64, u64)>,
+    /// The IDs of all grants, and whether each was used before. `reused_leases` judges the promises of those.
+    is_reused: BTreeMap<i64, bool>,
     /// When a grant or a renewal of a lease can have been applied last.
     renewed: BTreeMap<i64, u64>,
     /// Grants and renewals in flight, per lease.
@@ -182,7 +187,9 @@ impl Leases {
 
     /// A client asked at `asked_ns` and was told that the lease has time left. Returns why that cannot be.
     pub fn renewed(&self, lease: i64, asked_ns: u64) -> Option<String> {
-        let before = self.0.with(|inner| inner.promises.gone_before(lease, asked_ns))? / 1_000_000;
+        let before = self.0.with(|inner| {
+            inner.promises.gone_before(lease, asked_ns).filter(|_| inner.is_reused.get(&lease) != Some(&true))
+        })? / 1_000_000;
         Some(format!(
             "lease {lease} was gone for {before} ms when somebody asked for it, and was told that it lives"
         ))
@@ -257,6 +264,11 @@ impl ClientObserver for Leases {
                 {
                     self.revoke(id);
                 }
+                if let Call::Request(request) = call
+                    && let Request::LeaseGrant { id, .. } = **request
+                {
+                    self.0.lock().grant_sent(id);
+                }
                 self.extension_sent(extended_by(call)?);
             }
             ClientEvent::Answering(&Answer { member, life, arrived_ns, state, led_write, .. }) => {
@@ -303,6 +315,13 @@ fn nanoseconds(clocks: &[Moment]) -> Vec<u64> {
 }
 
 impl Inner {
+    fn grant_sent(&mut self, lease: i64) {
+        let was_shown = self.shown.keys().any(|member| self.shown_since.contains_key(&(*member, lease)));
+        if *self.is_reused.entry(lease).and_modify(|is_reused| *is_reused = true).or_insert(was_shown) {
+            self.promises.revoke(lease);
+        }
+    }
+
     /// Compares the leases with those that the member showed before.
     fn early(
         &mut self,
@@ -478,7 +497,8 @@ pub async fn await_expiry(cluster: &Cluster, leases: &Leases, snapshot_ns: u64) 
             Some(_) => {}
             None => late_ns = None,
         }
-        if updates.iter().all(|(_, update)| update.view.leases.is_empty()) {
+        if updates.iter().all(|(_, update)| update.view.leases.iter().all(|(_, lease)| lease.ttl == LONG_TTL))
+        {
             return None;
         }
         handle.sleep(50_000_000).await;

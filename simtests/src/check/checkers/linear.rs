@@ -1,12 +1,12 @@
 //! Linearizability of the clients' history, with etcd's revisions: the checker of `detcd-jepsen-like`, which also gets
 //! the keys that each revision changed.
 use super::RevisionRecords;
-use crate::world::origin::InitialStore;
 use detcd_core::store::Record;
 use detcd_jepsen_like::{
     check::{Stats, Verdict, check_all, etcd},
     history::{History, OpId},
 };
+use detcd_testkit::origin::InitialStore;
 
 pub enum Linearizability {
     Legal(Stats),

@@ -6,13 +6,13 @@ use crate::world::{
         lock_client::{GUARDED, PREFIX},
     },
     cluster::Cluster,
-    shared::Shared,
 };
 use detcd_core::store::Record;
 use detcd_jepsen_like::check::{
     lock::{self, Granted, Keys, Violation},
     watch,
 };
+use detcd_testkit::shared::Shared;
 
 const KEYS: Keys<'static> = Keys { queue: PREFIX, guarded: GUARDED };
 

@@ -5,10 +5,10 @@ use crate::world::{
     client::events::{ClientEvent, ClientObserver, Finding},
     cluster::Cluster,
     membership_log::{Acknowledged, ListedMember},
-    shared::Shared,
 };
 use detcd_core::{Member, MemberId, StateUpdate};
 use detcd_runtime_sim::Slot;
+use detcd_testkit::shared::Shared;
 
 #[derive(Clone, Default)]
 pub struct Membership(Shared<Inner>);

@@ -10,7 +10,6 @@ use crate::world::{
         restricted_user::KEYS,
     },
     cluster::Cluster,
-    shared::Shared,
 };
 use detcd_core::{
     KeyRange, StateUpdate,
@@ -18,6 +17,7 @@ use detcd_core::{
 };
 use detcd_jepsen_like::history::{ClientError, Outcome, Request, TxnRequest};
 use detcd_proto::authpb::permission::Type;
+use detcd_testkit::shared::Shared;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Default)]
@@ -58,7 +58,7 @@ impl Permissions {
     fn check(&self, asked: &Asked<'_>) -> Option<String> {
         let mut inner = self.0.lock();
         let (before, after) = (&asked.before.view.auth, &asked.after.view.auth);
-        let needs = needs(asked.request)?;
+        let needs = needs(asked.request).filter(|needs| needs.iter().all(|need| !need.keys.is_empty()))?;
         let revisions = before.revision()..=after.revision();
         let tables: Vec<&Table> = inner.tables.range(revisions).map(|(_, table)| table).collect();
         let is_whole = tables.len() as u64 == after.revision() - before.revision() + 1;

@@ -1,16 +1,15 @@
 //! Automatic compaction: leaders compact nothing that the retention protects. The checker sees every log being written,
 //! so it knows the earliest time at which a revision can have been made, and the latest at which its compaction was
 //! proposed.
-use crate::{
-    plan::auto_compaction::AutoCompaction,
-    world::cluster::read_clocks,
-    world::shared::Shared,
-    world::wal::{Record, is_log, records},
-};
-use detcd_core::{Config, Moment, Span, state::State};
+use crate::{plan::auto_compaction::AutoCompaction, world::cluster::read_clocks};
+use detcd_core::{Moment, Span, state::State};
 use detcd_jepsen_like::history::{History, Operation, Request};
 use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest, raftpb};
-use detcd_runtime_sim::{World, observer};
+use detcd_runtime_sim::{Slot, World, observer};
+use detcd_testkit::{
+    shared::Shared,
+    wal::{FOLDER, Record, is_log, read, records},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The revisions that clients have asked to compact.
@@ -49,16 +48,15 @@ impl Retention {
     /// `log` has all committed entries, and `history` the clients' requests.
     pub fn check(
         &self,
-        config: &Config,
+        (mut state, from): (State, u64),
         log: &BTreeMap<u64, raftpb::Entry>,
         auto_compaction: AutoCompaction,
         history: &History,
     ) -> Option<String> {
         let asked = compactions(history);
         self.0.with(|inner| {
-            let mut state = State::new(config);
             let mut made: BTreeMap<i64, &Vec<Moment>> = BTreeMap::new();
-            for (&index, entry) in log {
+            for (&index, entry) in log.range(from..) {
                 let before = (state.store.keyspace().revision(), state.store.keyspace().compact_revision());
                 state.apply(entry, &mut Vec::new());
                 let after = (state.store.keyspace().revision(), state.store.keyspace().compact_revision());
@@ -89,6 +87,14 @@ impl Retention {
         })
     }
 
+    /// The entries of an imported directory are older than any write of the run.
+    fn booting(&self, member: Slot, world: &World) {
+        for entry in read(world.disk(member).cached(FOLDER)).flatten().into_iter().flat_map(|log| log.entries)
+        {
+            self.0.lock().written.entry((entry.term, entry.index)).or_insert_with(|| read_clocks(world));
+        }
+    }
+
     fn appending(&self, bytes: &[u8], world: &World) {
         for entry in records(bytes).iter().filter_map(Record::entry) {
             let request = InternalRaftRequest::decode(entry.data.clone().unwrap_or_default());
@@ -104,5 +110,6 @@ impl Retention {
 observer! {
     impl Observer for Retention (&mut self, world) {
         Appending { name, bytes, .. } if is_log(name) => { self.appending(bytes, world) }
+        Booting { member } => { self.booting(member, world) }
     }
 }

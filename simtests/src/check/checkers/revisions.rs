@@ -3,21 +3,28 @@
 //!
 //! This checker is also a client. It reads every key that a revision changed, soon after the change, so that the
 //! linearizability checker has evidence even for writes without an answer.
-use super::difference::{alarms as describe_alarms, changes};
 use crate::world::{
     client::{
         HistoryRecorder,
         events::{ClientEvent, ClientObserver, Finding},
     },
     cluster::Cluster,
-    shared::Shared,
 };
-use detcd_core::{StateUpdate, store::Record};
+use detcd_core::{
+    StateUpdate,
+    saved::{Reader, Saved},
+    store::Record,
+};
 use detcd_jepsen_like::history::{
     Change, Event, KeyValue, Outcome, RangeRequest, RangeResponse, Request, Response, messages::key_value,
 };
 use detcd_proto::etcdserverpb::AlarmMember;
 use detcd_runtime_sim::{Slot, transcript::StableHasher};
+use detcd_testkit::{
+    difference::{alarms as describe_alarms, changes},
+    saved,
+    shared::Shared,
+};
 use std::{collections::BTreeMap, hash::Hasher, sync::Arc};
 
 /// The client number of these reads in the history.
@@ -130,7 +137,7 @@ impl Inner {
             sum.write(record.key());
             sum.write(record.value());
             if at > newest {
-                records.entry(at).or_default().push(record.clone());
+                records.entry(at).or_default().push(on_heap(record));
             }
         }
         for (at, records) in records.range(newest + 1..) {
@@ -160,6 +167,11 @@ impl Inner {
         self.newest = newest.max(revision);
         None
     }
+}
+
+/// A clone would pin the member's file, and so take the space of a small disk.
+fn on_heap(record: &Record) -> Record {
+    Record::load(&mut Reader::new(&saved(record))).expect("a record loads as it was saved")
 }
 
 fn read_at(record: &Record, revision: i64) -> Request {

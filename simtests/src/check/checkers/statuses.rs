@@ -3,10 +3,10 @@
 use crate::world::{
     client::events::{ClientEvent, ClientObserver, Finding},
     cluster::Cluster,
-    shared::Shared,
 };
 use detcd_proto::etcdserverpb::StatusResponse;
 use detcd_runtime_sim::Slot;
+use detcd_testkit::shared::Shared;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Default)]

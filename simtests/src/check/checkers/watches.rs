@@ -1,21 +1,19 @@
 //! Watches: every watcher is told exactly the wanted changes of the revisions that members showed, and soon after
 //! everything has healed it has been told all of them.
 use super::revisions::{ShownRevisions, event};
-use crate::{
-    check::quoted::Quoted,
-    world::{
-        client::{
-            events::{ClientEvent, ClientObserver, Finding},
-            watcher::WatchHistory,
-        },
-        cluster::Cluster,
+use crate::world::{
+    client::{
+        events::{ClientEvent, ClientObserver, Finding},
+        watcher::WatchHistory,
     },
+    cluster::Cluster,
 };
 use detcd_core::store::Record;
 use detcd_jepsen_like::{
     check::watch::Made,
     history::{Change, Event, KeyValue},
 };
+use detcd_testkit::quoted::Quoted;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// No correct member sends a reply that makes a watcher leave its stream.

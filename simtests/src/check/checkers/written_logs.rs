@@ -1,16 +1,16 @@
 //! Replay: every member's state is the one that the log makes from its first entry on, whether the member read the log
 //! or a checkpoint. The checker records the log while members write it, so it has the entries that they have removed
 //! since.
-use super::difference::difference;
-use crate::{
-    world::cluster::Cluster,
-    world::origin::InitialData,
-    world::shared::Shared,
-    world::wal::{FOLDER, Record, is_log, read, records},
-};
+use crate::world::cluster::Cluster;
 use detcd_core::{StateUpdate, View, state::State};
 use detcd_proto::raftpb;
 use detcd_runtime_sim::{Slot, World, observer};
+use detcd_testkit::{
+    difference::difference,
+    origin::InitialData,
+    shared::Shared,
+    wal::{FOLDER, Record, is_log, read, records},
+};
 use std::{collections::BTreeMap, sync::Arc};
 
 type Log = BTreeMap<u64, raftpb::Entry>;

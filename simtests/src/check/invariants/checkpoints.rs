@@ -1,12 +1,12 @@
 //! Checkpoints: the log names only checkpoints that are complete on the disk, and a member removes nothing that its
 //! next start could need (Raft paper, section 7).
 use super::images::Images;
-use crate::world::wal::{CHECKPOINTS, FOLDER, Record, has_entry, is_log, outline, read, records};
 use detcd_core::{
     checkpoint::snap,
     wal::{CheckpointPosition, ReplayedWal},
 };
 use detcd_runtime_sim::{Slot, World, disk::DiskContents, observer};
+use detcd_testkit::wal::{CHECKPOINTS, FOLDER, Record, has_entry, is_log, outline, read, records};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The checkpoints that must be there before the log that leads to the older one may go.
@@ -107,7 +107,8 @@ impl Checkpoints {
         let needed = match (is_damaged, images) {
             (true, 0 | 1) => 0,
             (true, _) => 1,
-            (false, _) if has_jumped => 1,
+            // A small disk gives up the older checkpoint.
+            (false, _) if has_jumped || disk.space.size.is_some() => 1,
             (false, _) => KEPT,
         };
         (indexes.len() < needed).then_some(indexes)

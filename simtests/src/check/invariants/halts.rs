@@ -1,12 +1,10 @@
 //! A member halts only if its disk fails, and always if its disk destroyed synced data. Then it names the file, and
 //! never goes on with the rest. A member that finds any other damage has caused it itself, or cannot read the files
 //! that a crash leaves.
-use crate::{
-    world::nemesis::{BOOTED, names_damage, names_flip},
-    world::wal::is_log,
-};
-use detcd_core::store::CORRUPT_VALUE_MESSAGE;
+use crate::world::nemesis::{BOOTED, lacks_memory, names_damage, names_flip};
+use detcd_core::{replica::RESTART_FOR_SNAPSHOT, store::CORRUPT_VALUE_MESSAGE};
 use detcd_runtime_sim::{Slot, World, observer};
+use detcd_testkit::wal::is_log;
 
 /// The error text of a failed disk. A full disk has another one, and is no reason to halt.
 const EXCUSE: &str = "input/output error";
@@ -16,11 +14,13 @@ pub struct HaltsWithReason {
     damaged: Vec<bool>,
     /// Also report a start with a flipped bit, not only what is lost by it.
     causes: bool,
+    /// A member may halt for data that does not fit.
+    has_little_memory: bool,
 }
 
 impl HaltsWithReason {
-    pub fn new(members: usize, causes: bool) -> HaltsWithReason {
-        HaltsWithReason { damaged: vec![false; members], causes }
+    pub fn new(members: usize, causes: bool, has_little_memory: bool) -> HaltsWithReason {
+        HaltsWithReason { damaged: vec![false; members], causes, has_little_memory }
     }
 
     fn booting(&mut self, member: Slot, world: &World) {
@@ -64,6 +64,7 @@ observer! {
     impl Observer for HaltsWithReason (&mut self, world) {
         Booting { member } => { self.booting(member, world) }
         Noted { member, line } => { self.noted(member, line, world) }
+        Halted { why, .. } if self.has_little_memory && (lacks_memory(why) || why == RESTART_FOR_SNAPSHOT) => {}
         Halted { member, why } => { halted(member, why, world) }
     }
 }

@@ -1,14 +1,12 @@
 //! Durability: a member writes its votes and entries to disk before it tells others of them, and entries on a majority
 //! of disks stay (Raft paper, sections 5.3 and 5.4, and figure 2).
 use super::unsynced::unsynced;
-use crate::{
-    world::membership_log::MembershipLog,
-    world::wal::{EntryHash, FOLDER, Log, Record, hash, is_log, records},
-};
+use crate::world::membership_log::MembershipLog;
 use bytes::Bytes;
 use detcd_core::MemberId;
 use detcd_proto::raftpb::{Entry, EntryType, HardState, Message, MessageType};
 use detcd_runtime_sim::{Slot, World, observer};
+use detcd_testkit::wal::{EntryHash, FOLDER, Log, Record, hash, is_log, records};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// A part of a member's note that no checkpoint is left to start from, so that the next leader's replaces its log.

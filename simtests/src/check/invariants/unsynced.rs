@@ -1,6 +1,6 @@
 //! The part of a member's log that its disk does not have yet, for the texts of violations.
-use crate::world::wal::FOLDER;
 use detcd_runtime_sim::disk::DiskContents;
+use detcd_testkit::wal::FOLDER;
 use std::collections::BTreeMap;
 
 /// Returns `(not synced: the name 1.wal, 120 bytes of 2.wal)`, or `(no write waits for a sync)`.

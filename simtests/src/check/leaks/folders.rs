@@ -4,12 +4,12 @@
 //! A crash can interrupt the removal of old files, and the next checkpoint makes up for it. So the rules for
 //! checkpoints and segments follow from what the member did in its present life.
 use super::Surplus;
-use crate::world::{
+use detcd_core::{checkpoint::snap, wal::SegmentName};
+use detcd_runtime_sim::{Slot, disk::DiskContents, observer};
+use detcd_testkit::{
     shared::Shared,
     wal::{self, Record},
 };
-use detcd_core::{checkpoint::snap, wal::SegmentName};
-use detcd_runtime_sim::{Slot, disk::DiskContents, observer};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A checkpoint consists of an image, its checksums, and etcd's `.snap` file.

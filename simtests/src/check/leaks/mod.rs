@@ -61,14 +61,21 @@ pub struct Leaks<'a> {
     cluster: &'a Cluster,
     logs: &'a WrittenLogs,
     folders: &'a Folders,
+    /// If set, budgets must be free and calls must end, except those of these clients.
+    patient_clients: Option<[u32; 2]>,
     suspects: Suspects,
     /// The applied index, and the sizes of the state that the log makes up to there, if the whole log is known.
     fresh: Option<(u64, Option<CollectionSizes>)>,
 }
 
 impl<'a> Leaks<'a> {
-    pub fn new(cluster: &'a Cluster, logs: &'a WrittenLogs, folders: &'a Folders) -> Leaks<'a> {
-        Leaks { cluster, logs, folders, suspects: Suspects::default(), fresh: None }
+    pub fn new(
+        cluster: &'a Cluster,
+        logs: &'a WrittenLogs,
+        folders: &'a Folders,
+        patient_clients: Option<[u32; 2]>,
+    ) -> Leaks<'a> {
+        Leaks { cluster, logs, folders, patient_clients, suspects: Suspects::default(), fresh: None }
     }
 
     /// Checks a cluster that has converged and has no clients. Members get `patience_ns` to finish their work.
@@ -92,7 +99,9 @@ impl<'a> Leaks<'a> {
             world.record(&Event::Harness { line: "all clocks step forward, so that timeouts pass" });
             world.count("judged: leaks after timeouts");
             for member in 0..world.len() {
-                world.set_clock(member, |clock, now| clock.step(now, STEP_NS));
+                world.set_clock(member, |clock, now| {
+                    clock.step(now, STEP_NS.max(self.cluster.settings().auto_compaction.patience_ns()))
+                });
             }
         });
     }
@@ -124,10 +133,22 @@ impl<'a> Leaks<'a> {
         cluster.handle().sleep(2 * cluster.settings().heartbeat.as_nanos()).await;
         self.replay();
         for member in members {
-            let Some((node, _)) = cluster.node(member) else { continue };
+            let Some((node, life)) = cluster.node(member) else { continue };
             let Some(sizes) = node.collection_sizes() else { continue };
             let fresh = self.fresh.as_ref().and_then(|(_, sizes)| sizes.as_ref());
             let mut surplus = Bounds::of(cluster, &node.latest().view, fresh).surplus(&sizes);
+            if let Some(patient) = self.patient_clients {
+                let (excused, calls): (Vec<_>, Vec<_>) = cluster
+                    .open_calls(member, life)
+                    .into_iter()
+                    .partition(|(client, _)| patient.contains(client));
+                let calls =
+                    calls.iter().map(|(client, method)| format!("a call of c{client} ({method}) waiting"));
+                let used =
+                    node.capacity_in_use().into_iter().filter(|(_, used)| *used > excused.len() as u64);
+                let texts = calls.chain(used.map(|(name, _)| format!("a part of {name} taken")));
+                surplus.extend(texts.map(|text| Surplus { name: text.clone(), text, has_timeout: true }));
+            }
             let catchup_entries = node.config().snapshot_catchup_entries;
             let is_first = !self.suspects.0.contains_key(&member);
             cluster.handle().enter(|world| {

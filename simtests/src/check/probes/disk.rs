@@ -1,7 +1,7 @@
 //! Events of processes and disks.
-use crate::world::wal::{CHECKPOINTS, FOLDER, Record, records};
 use detcd_core::checkpoint::snap;
 use detcd_runtime_sim::{Slot, World, disk::SECTOR};
+use detcd_testkit::wal::{CHECKPOINTS, FOLDER, Record, records};
 
 #[derive(Default)]
 struct Member {

@@ -10,8 +10,8 @@ mod wire;
 
 pub use clients::ClientProbes;
 
-use crate::world::wal::is_log;
 use detcd_runtime_sim::observer;
+use detcd_testkit::wal::is_log;
 
 pub struct Probes {
     wire: wire::Wire,

@@ -1,6 +1,7 @@
 //! Counts runs in which two areas met, such as users and membership changes.
-use crate::plan::{Plan, origin::Origin};
+use crate::plan::Plan;
 use detcd_runtime_sim::World;
+use detcd_testkit::origin::plan::Origin;
 
 /// Called at the end of a run.
 pub fn count(plan: &Plan, world: &mut World) {
@@ -10,7 +11,12 @@ pub fn count(plan: &Plan, world: &mut World) {
     let sent_snapshot = saw("seen: a state jumps to a leader's checkpoint");
     let has_quota = plan.settings.quota_bytes > 0;
     let is_restored = plan.origin != Origin::New;
+    let founders = || (0..plan.settings.members).map(|slot| plan.settings.size(slot));
     let pairs = [
+        // No event shows these three, which the table of pairs needs.
+        ("seen: a member with a quota", has_quota),
+        ("seen: a member with a small disk", founders().any(|size| size.disk_bytes.is_some())),
+        ("seen: a member with little memory", founders().any(|size| size.memory_bytes.is_some())),
         ("seen together: users and membership changes", has_users && members_changed),
         ("seen together: users and a snapshot", has_users && sent_snapshot),
         ("seen together: a quota and a snapshot", has_quota && sent_snapshot),

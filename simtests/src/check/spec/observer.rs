@@ -1,14 +1,13 @@
 //! Observers that compare the members' steps with the specification, or record them.
 use super::{CHECKER, Server, Unmet, explain, messages::leaves, next::Next, server::EntriesInFiles};
-use crate::{
-    check::invariants::LOST_CHECKPOINTS, world::membership_log::MembershipLog, world::shared::Shared,
-};
+use crate::{check::invariants::LOST_CHECKPOINTS, world::membership_log::MembershipLog};
 use detcd_core::{
     MemberId,
     raft::trace::{Step, TracePoint},
 };
 use detcd_proto::raftpb::Message;
 use detcd_runtime_sim::{Slot, World, event::kind_name, observer};
+use detcd_testkit::shared::Shared;
 use std::collections::BTreeMap;
 
 /// Parts of a member's notes that it cannot read its newest checkpoint, and starts from older data.

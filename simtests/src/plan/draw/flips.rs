@@ -4,9 +4,9 @@ use super::{Scale, kinds};
 use crate::plan::{
     Plan,
     faults::{Fault, FaultKind, Field},
-    origin::Origin,
 };
 use detcd_runtime_sim::{Concern, Rng, Slot};
+use detcd_testkit::origin::plan::Origin;
 
 /// Thousandths of the plans that get flipped bits.
 const FLIPS_PERMILLE: u64 = 150;

@@ -57,7 +57,7 @@ pub fn add_to_some(plan: &mut Plan, profile: Profile) {
     }
 }
 
-fn add_mixed_load(plan: &mut Plan, rng: &mut Rng) {
+pub fn add_mixed_load(plan: &mut Plan, rng: &mut Rng) {
     let (keys, leases) = (*rng.pick(&[16, 32, 48]), *rng.pick(&[1, 4, 12]));
     plan.heavy = Some(Heavy { load: Load::Mixed, keys, leases, ttl: 1 });
     plan.client_settings.cancels = rng.coin();
@@ -69,7 +69,7 @@ fn add_mixed_load(plan: &mut Plan, rng: &mut Rng) {
 }
 
 /// A plan with a few polite clients, in which nothing fails and nothing is slow.
-fn fault_free(drawn: &Plan, rng: &mut Rng) -> Plan {
+pub fn fault_free(drawn: &Plan, rng: &mut Rng) -> Plan {
     let mut plan = swarm::draw(drawn.seed, Profile::All);
     (plan.has_model, plan.checks_raft_spec) = (drawn.has_model, drawn.checks_raft_spec);
     (plan.checks_leaks, plan.polls_status) = (drawn.checks_leaks, drawn.polls_status);
@@ -95,7 +95,7 @@ fn fault_free(drawn: &Plan, rng: &mut Rng) -> Plan {
     plan
 }
 
-fn add_single_load(plan: &mut Plan, rng: &mut Rng) {
+pub fn add_single_load(plan: &mut Plan, rng: &mut Rng) {
     // The load, its keys, the leases with their time to live, the cost of a record, and the storm in milliseconds.
     let (load, keys, leases, ttl, record_ns, storm_ms) = *rng.pick(&[
         (Load::Reads, 256, 2, 1, HIGH_RECORD_NS, 6_000),

@@ -5,10 +5,10 @@ use crate::plan::{
     Plan,
     burst::Burst,
     faults::{Action, FaultKind, Moment, PermanentFailures, SecondStep, TriggeredFault},
-    origin::Origin,
 };
 use detcd_core::Span;
 use detcd_runtime_sim::{Concern, Rng};
+use detcd_testkit::origin::plan::Origin;
 
 /// Draws a fault for this election timeout, in nanoseconds. It is armed later.
 type Draw = fn(&mut Rng, u64) -> TriggeredFault;

@@ -1,6 +1,7 @@
 //! Adds an intruder and the reference model to most plans with users.
-use crate::plan::{Plan, origin::Origin};
+use crate::plan::Plan;
 use detcd_runtime_sim::{Concern, Rng};
+use detcd_testkit::origin::plan::Origin;
 
 pub fn add(plan: &mut Plan) {
     let rng = &mut Rng::split(plan.seed, Concern::Plan, 320);

@@ -10,6 +10,9 @@ const COLD_PERMILLE: u64 = 350;
 /// The size of an empty keyspace in the quota.
 const EMPTY_BYTES: u64 = 4 * 4096;
 
+/// Puts a quota out of reach.
+pub const QUOTA_FACTOR: i64 = 100;
+
 pub fn add_to_some(plan: &mut Plan) {
     let rng = &mut Rng::split(plan.seed, Concern::Plan, 420);
     if !rng.permille(COLD_PERMILLE) {
@@ -33,7 +36,7 @@ pub fn add_to_some(plan: &mut Plan) {
     if let Ok(quota @ 1..) = u64::try_from(settings.quota_bytes) {
         // The memory takes the place of the quota. A record needs about half as much again of it.
         budget.index_bytes = (quota - EMPTY_BYTES) * 3 / 2;
-        settings.quota_bytes *= 100;
+        settings.quota_bytes *= QUOTA_FACTOR;
     }
     settings.memory.budget = Some(budget);
 }

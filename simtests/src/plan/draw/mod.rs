@@ -1,6 +1,6 @@
 //! Draws the plan of a seed, by the steps of its version.
 //!
-//! A released step never changes, since tokens depend on it. To draw something new, append a step with a new version and
+//! A released step never changes, since tokens depend on it. Draw something new only in a new version, and from
 //! a generator of its own ([`Rng::named`]), and raise `Profile::versions`. `tests/it/tokens.rs` pins every version.
 mod archive;
 mod areas;
@@ -8,6 +8,7 @@ mod branch;
 mod burst;
 mod epilogue;
 mod faults;
+mod features;
 mod flips;
 mod heavy;
 mod in_flight;
@@ -30,6 +31,8 @@ mod unsafe_changes;
 use self::Profiles::{Every, Except, Only};
 use super::{Plan, profile::Profile};
 use detcd_runtime_sim::{Concern, Rng};
+
+pub use features::with_features;
 
 /// Thousandths of the seeds whose members are compared with the reference model.
 const MODEL_PERMILLE: u64 = 250;
@@ -133,6 +136,9 @@ const STEPS: &[Step] = &[
 
 /// The plan of a seed in this version of a profile.
 pub fn plan(seed: u64, profile: Profile, version: u32) -> Plan {
+    if profile == Profile::Features {
+        return with_features(seed, &[]);
+    }
     let mut plan = swarm::draw(seed, profile);
     for step in STEPS.iter().filter(|step| step.applies(profile, version)) {
         (step.draw)(&mut plan, profile);

@@ -5,11 +5,11 @@ use crate::plan::{
     auto_compaction::AutoCompaction,
     faults::{FinalFault, PermanentFailures},
     membership,
-    origin::{Origin, Past},
     profile::Profile,
     watch::WatchOptions,
 };
 use detcd_runtime_sim::{Concern, Rng, links::Weather};
+use detcd_testkit::origin::plan::{Origin, Past};
 
 /// The number of the last generator that may draw faults for a plan that has none on its disks.
 const LAST_DISK_GENERATOR: u64 = 16;
@@ -19,7 +19,7 @@ pub fn adapt(plan: &mut Plan, profile: Profile, rng: &mut Rng) {
         Profile::All | Profile::Archive | Profile::Learners | Profile::Heavy => {
             super::areas::adapt(plan, profile)
         }
-        Profile::Swarm | Profile::Quick => {}
+        Profile::Swarm | Profile::Quick | Profile::Features => {}
         Profile::Disk => stress_disks(plan, rng),
         Profile::Watch => add_watchers(plan, rng),
         Profile::Lease => plan.mix.lease = rng.between(40, 150),
@@ -44,7 +44,8 @@ fn stress_disks(plan: &mut Plan, rng: &mut Rng) {
         (plan.faults, _) =
             faults::draw(&mut Rng::split(plan.seed, Concern::Faults, generator), Scale::of(plan));
     }
-    if plan.permanent == PermanentFailures::default() && rng.permille(250) {
+    let has_fixed_members = plan.settings.spares == 0 && plan.origin == Origin::New;
+    if has_fixed_members && plan.permanent == PermanentFailures::default() && rng.permille(250) {
         plan.settings.snapshot_count = *rng.pick(&[3, 10, 40]);
         plan.settings.snapshot_catchup_entries = *rng.pick(&[0, 5]);
         faults::lose_checkpoints(rng, Scale::of(plan), &mut plan.faults);

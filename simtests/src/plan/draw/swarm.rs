@@ -9,13 +9,13 @@ use crate::plan::{
     faults::{Action, Moment, PermanentFailures},
     memory::Memory,
     mix::Mix,
-    origin::Origin,
     profile::Profile,
     settings::{COMPACTION_BATCH, LOG_MEMORY_BYTES, RELOCATION_BATCH, Settings},
     watch::WatchOptions,
 };
 use detcd_core::{Limits, SeededBugs, Span};
 use detcd_runtime_sim::{Concern, Latency, Rng, clock::Clock, disk::Knobs, links::Weather};
+use detcd_testkit::origin::plan::Origin;
 
 /// More entries than any run has.
 const UNBOUNDED_ENTRIES: u64 = 1 << 32;
@@ -64,6 +64,13 @@ pub fn draw(seed: u64, profile: Profile) -> Plan {
         epilogue: None,
         links: None,
         accounts_calls: false,
+        answers_min: 0,
+        operations: Vec::new(),
+        lasting_fault: None,
+        has_stale_handles: false,
+        users_share_workload: false,
+        may_overfill: false,
+        checks_capacity: false,
     }
 }
 
@@ -115,6 +122,8 @@ fn settings(rng: &mut Rng, profile: Profile) -> Settings {
         compaction_batch: COMPACTION_BATCH,
         compaction_pause: Span::ZERO,
         limits: Limits::default(),
+        sizes: Vec::new(),
+        client_limit: None,
         bugs: SeededBugs::NONE,
     }
 }
@@ -135,6 +144,7 @@ fn client_settings(rng: &mut Rng, election_ms: u64, storm_ns: u64) -> ClientSett
         stay_permille: *rng.pick(&[0, 300, 900]),
         speed_spread_permille: *rng.pick(&[0, 0, 100, 700]),
         cancels: false,
+        wave_ns: 0,
     }
 }
 

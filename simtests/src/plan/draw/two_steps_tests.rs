@@ -124,7 +124,7 @@ fn both_steps_count_as_faults_and_can_be_tried_alone() {
 fn a_plan_shows_both_steps() {
     assert_eq!(
         sample().to_string(),
-        "from 0 ms: after 0 times Compacted + 0 us, Nothing for 0 ms, 1 times; each time, at Solicited within 10 ms \
-         + 0 us, Pause for 1 ms"
+        "when a member has applied a compaction, the 1st time; if the same member is about to be asked for its vote \
+         within 10.0 ms, then the same member is paused for 1.0 ms"
     );
 }

@@ -68,6 +68,8 @@ pub enum FaultKind {
     ImagesRot { member: Slot, place: u64 },
     /// Checkpoints are on a disk of their own, which is full.
     FullFolder { member: Slot },
+    /// Another program takes all free space of a small disk but these bytes.
+    OtherProgram { member: Slot, leaves_bytes: u64 },
     /// A disk reports syncs that it has not done, as a write cache does that ignores flushes. Then the power fails.
     LyingDisk { member: Slot },
     /// A bit flips in a field of this kind, and the member restarts. If it refuses to, the bit is corrected.
@@ -137,6 +139,7 @@ impl FaultKind {
             Self::ImageRot { .. } => "bit rot in a checkpoint",
             Self::ImagesRot { .. } => "bit rot in every checkpoint",
             Self::FullFolder { .. } => "full disk for checkpoints",
+            Self::OtherProgram { .. } => "another program fills the disk",
             Self::LyingDisk { .. } => "lying disk",
             Self::FlippedBit { .. } => "flipped bit",
             Self::ChangedPages { .. } => "changed pages",
@@ -163,6 +166,7 @@ impl FaultKind {
             Self::LeadershipTransfer { to, .. } => vec![*to],
             Self::RestartStorm { member, .. }
             | Self::Fuse { member, .. }
+            | Self::OtherProgram { member, .. }
             | Self::StepForward { member, .. }
             | Self::Freeze { member, .. }
             | Self::StepWall { member, .. }
@@ -255,6 +259,9 @@ impl fmt::Display for FaultKind {
             Self::FailingReads { member, reboots: true }
             | Self::ChangedPages { member, reboots: true, .. } => {
                 write!(f, "m{}, which boots again", member + 1)
+            }
+            Self::OtherProgram { member, leaves_bytes } => {
+                write!(f, "m{}, all but {leaves_bytes} bytes", member + 1)
             }
             Self::FlippedBit { member, field, .. } => write!(f, "m{}, {}", member + 1, field.name()),
             Self::FailingWrites { member, .. }

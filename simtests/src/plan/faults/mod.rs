@@ -1,11 +1,14 @@
 //! The faults of a plan, as plain data. A [`Fault`] begins at a time, a [`TriggeredFault`] waits for a moment.
 mod field;
 mod kind;
+mod lasting;
 mod permanent;
 mod triggered;
+pub mod words;
 
 pub use field::{Field, FileKind};
 pub use kind::{Extent, FaultKind, Shape};
+pub use lasting::{Ailment, LastingFault};
 pub use permanent::{FinalFault, PermanentFailures};
 pub(crate) use triggered::neighbour;
 pub use triggered::{Action, Moment, SecondStep, TriggeredFault};

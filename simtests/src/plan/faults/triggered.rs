@@ -1,5 +1,6 @@
 //! Triggered faults: they wait for the worst moment instead of a random one. A lost vote needs a machine to die within
 //! a millisecond of voting; faults at random times hit that once in thousands of runs.
+use super::words;
 use detcd_runtime_sim::Slot;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -154,18 +155,7 @@ impl TriggeredFault {
 
 impl fmt::Display for TriggeredFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "from {} ms: after {} times {:?} + {} us, {:?} for {} ms, {} times",
-            self.armed_at_ns / 1_000_000,
-            self.skip,
-            self.moment,
-            self.delay_ns / 1_000,
-            self.action,
-            self.lasting_ns / 1_000_000,
-            self.times
-        )?;
-        self.then.map_or(Ok(()), |then| write!(f, "; each time, {then}"))
+        f.write_str(&words::planned(self, "a member", words::milliseconds))
     }
 }
 
@@ -186,20 +176,4 @@ pub struct SecondStep {
     pub hits_leader: bool,
     pub delay_ns: u64,
     pub lasting_ns: u64,
-}
-
-impl fmt::Display for SecondStep {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(moment) = self.moment {
-            write!(f, "at {moment:?} within {} ms ", self.within_ns / 1_000_000)?;
-        }
-        let whose = if self.hits_leader { " of the leader" } else { "" };
-        write!(
-            f,
-            "+ {} us, {:?}{whose} for {} ms",
-            self.delay_ns / 1_000,
-            self.action,
-            self.lasting_ns / 1_000_000
-        )
-    }
 }

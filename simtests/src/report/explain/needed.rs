@@ -86,6 +86,7 @@ fn begins(plan: &Plan, part: PlanPart) -> Option<u64> {
         PlanPart::Fault(i) => Some(plan.faults[i].at_ns),
         PlanPart::TriggeredFault(i) => Some(plan.triggered_faults[i].armed_at_ns),
         PlanPart::MembershipChange(i) => Some(plan.membership_changes[i].at_ns),
+        PlanPart::Operation(i) => Some(plan.operations[i].at_ns),
         PlanPart::Watcher(i) => Some(plan.watchers[i].after_ns),
         PlanPart::Leaving(_) | PlanPart::FinalFault => Some(plan.storm_ns),
         PlanPart::Client(_)
@@ -186,6 +187,7 @@ pub fn kind(plan: &Plan, part: PlanPart) -> String {
             format!("triggered {}", words::kind(action))
         }
         PlanPart::MembershipChange(_) => "membership change".into(),
+        PlanPart::Operation(_) => "operation".into(),
         PlanPart::Leaving(_) => "member that fails permanently".into(),
         PlanPart::StatusPoller => "status poller".into(),
         PlanPart::Users | PlanPart::Setting(_) | PlanPart::FinalFault => phrase(plan, part, 0),
@@ -218,6 +220,11 @@ pub fn phrase(plan: &Plan, part: PlanPart, at: u64) -> String {
             let what = step.split_once(": ").map_or(&step[..], |(_, what)| what).to_owned();
             format!("membership change at {}: {what}", relative(plan.membership_changes[i].at_ns))
         }
+        PlanPart::Operation(i) => format!(
+            "the operator at {}: {}",
+            relative(plan.operations[i].at_ns),
+            plan.operations[i].operation
+        ),
         PlanPart::Leaving(slot) => format!("m{} fails permanently at the end", slot + 1),
         PlanPart::FinalFault => "the last leader fails at the end".into(),
     }

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 /// A violation that any run has after fifty events.
 const CANARY: Options = Options {
-    scenario: None,
-    skips_scenarios: false,
+    preset: None,
+    property: None,
+    with_properties: false,
     engine: Engine::Replica,
     profile: crate::plan::profile::Profile::Swarm,
     version: None,

@@ -62,9 +62,7 @@ pub fn brief(text: &str) -> String {
     words.join(" ")
 }
 
-pub fn milliseconds(ns: u64) -> String {
-    format!("{:.1} ms", ns as f64 / 1e6)
-}
+pub use crate::plan::faults::words::milliseconds;
 
 /// A time before or after the violation.
 pub fn relative(ns: u64, at: u64) -> String {

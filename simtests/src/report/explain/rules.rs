@@ -122,6 +122,7 @@ const RULES: &[Rule] = &[
     rule("wire", &[Messages], "the transport delivers only messages that were sent, and each at most once"),
     rule("links", &[Messages], "running members connect to each other when their links work"),
     rule("event-budget", &[Traffic], "a run has no storm of messages and no busy loop"),
+    rule("memory-limit", &[Start], "the memory that a member accounts for stays within its limit"),
     rule("bounded-queues", &[Messages], "no queue grows without limit"),
 ];
 
@@ -141,7 +142,7 @@ mod tests {
 
     #[test]
     fn every_promise_names_a_check_and_every_scenario_is_described() {
-        let promises = crate::source::read("docs/testing/promises.md");
+        let promises = detcd_testkit::source::read("docs/testing/promises.md");
         for row in promises.lines().filter(|line| line.starts_with("| ")).skip(1) {
             let checks = Vec::from_iter(row.split('`').skip(1).step_by(2));
             assert!(!checks.is_empty() && checks.iter().all(|name| of(name).is_some()), "{row}");
@@ -150,7 +151,7 @@ mod tests {
             let page = format!("operating/{}", page.unwrap().file_name().display());
             assert!(!page.ends_with(".md") || promises.contains(&page), "{page}");
         }
-        let manual = crate::source::read("docs/testing/scenarios.md");
+        let manual = detcd_testkit::source::read("docs/testing/scenarios.md");
         for scenario in crate::check::scenarios::all() {
             assert!(manual.contains(&format!("### `{}`", scenario.name)), "{}", scenario.name);
         }

@@ -1,5 +1,8 @@
 use super::*;
-use crate::report::explain::samples::{MS, stale_read};
+use crate::{
+    plan::faults::{Action, Moment, SecondStep},
+    report::explain::samples::{MS, stale_read},
+};
 use detcd_runtime_sim::Recorded;
 use std::{collections::BTreeSet, fmt::Debug};
 

@@ -185,3 +185,13 @@ pub const OF_ALL: &[&str] = &[
     "store: request answered",
     "store: request failed",
 ];
+
+/// The further counters of the profile `features`.
+pub const OF_FEATURES: &[&str] = &[
+    "another program fills the disk",
+    "judged: a disk that was rolled back",
+    "judged: uses of a lease with a reused ID",
+    "operator: call ended",
+    "operator: compacted physically",
+    "operator: space freed",
+];

@@ -6,7 +6,7 @@ pub use all::OF_ALL;
 pub use swarm::{FAULTS, SEEN};
 
 use super::Summary;
-use crate::{check::scenarios, plan::profile::Profile};
+use crate::plan::profile::Profile;
 
 impl Summary {
     /// Whether some of the seeds are of this profile.
@@ -16,10 +16,11 @@ impl Summary {
 
     /// The counters that a thousand seeds should have reached and did not.
     pub fn never(&self) -> Vec<&'static str> {
-        let more = if self.has_profile(Profile::All) { OF_ALL } else { &[] };
-        let expected = FAULTS.into_iter().chain(SEEN).chain(more.iter().copied());
-        let scenarios = scenarios::all().filter(|_| self.has_profile(Profile::All));
-        let expected = expected.chain(scenarios.flat_map(|scenario| scenario.expected).copied());
+        let has_features = self.has_profile(Profile::Features);
+        let more = if has_features || self.has_profile(Profile::All) { OF_ALL } else { &[] };
+        let newer = if has_features { all::OF_FEATURES } else { &[] };
+        let expected = FAULTS.into_iter().chain(SEEN).chain(more.iter().chain(newer).copied());
+
         expected.filter(|what| !self.counts.contains_key(*what)).collect()
     }
 }

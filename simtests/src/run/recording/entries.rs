@@ -1,6 +1,5 @@
 //! Log entries as text, each with the client that asked for it.
 use super::{EntryKind, requests};
-use crate::check::quoted::Quoted;
 use detcd_core::MemberId;
 use detcd_jepsen_like::history::{History, Request, Response, messages};
 use detcd_proto::{
@@ -9,6 +8,7 @@ use detcd_proto::{
     etcdserverpb::{self as pb, InternalRaftRequest},
     raftpb::{ConfChange, ConfChangeType, Entry, EntryType},
 };
+use detcd_testkit::quoted::Quoted;
 use std::collections::BTreeMap;
 
 /// Maximum length of a request's text. Nested transactions can be very long.

@@ -4,20 +4,24 @@ use super::{
     WatchStream, Watcher, derive, points::points, states::StateRecorder,
 };
 use crate::{
-    check::checkers::{self, RunHistory},
-    check::spec::StepRecorder,
+    check::{
+        checkers::{self, RunHistory},
+        spec::StepRecorder,
+    },
     run::{actors::FIRST_WATCHER, harness::Harness},
     world::client::{
         Short, ShortOutcome,
         watcher::{Stream, WatchHistory},
     },
-    world::shared::Shared,
-    world::wal::{FOLDER, Record, is_log, records},
 };
 use detcd_driver::recorder::{MemorySink, RecordingOptions as LifeRecording};
 use detcd_jepsen_like::history::{Operation, Outcome, Request, messages};
 use detcd_proto::{etcdserverpb::WatchResponse, mvccpb, raftpb::Message};
 use detcd_runtime_sim::{Recorded, Slot, World, observer};
+use detcd_testkit::{
+    shared::Shared,
+    wal::{FOLDER, Record, is_log, records},
+};
 use std::sync::Arc;
 
 pub struct RunRecorder {

@@ -3,18 +3,16 @@
 //!
 //! No state of a member is kept: it would keep that member's mapped files in use, which changes the run.
 use super::{Divergence, LoggedEntry, Skip, entries::EntryTexts};
-use crate::{
-    check::checkers::difference::{difference, is_equal, origin},
-    run::harness::Harness,
-    world::{
-        shared::Shared,
-        wal::{Record, is_log, records},
-    },
-};
+use crate::run::harness::Harness;
 use detcd_core::{StateUpdate, View, state::State};
 use detcd_jepsen_like::history::History;
 use detcd_proto::raftpb::{Entry, Message, MessageType};
 use detcd_runtime_sim::{Nodes, Slot, World, observer};
+use detcd_testkit::{
+    difference::{difference, is_equal, origin},
+    shared::Shared,
+    wal::{Record, is_log, records},
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Weak},

@@ -2,12 +2,14 @@
 //! answers or act after later ones, and listings lag.
 mod predecessor;
 
-use super::{cluster::Cluster, shared::Shared};
+use super::cluster::Cluster;
 use crate::plan::archive::{Archive, StoreFaults};
 use bytes::Bytes;
 use detcd_archive::{Answer, ChainName, Listing, Memory, Object, Store, StoreError};
 use detcd_driver::ArchiveTarget;
 use detcd_runtime_sim::{Concern, Event, Rng, Slot, World, WorldHandle, wall_nanos};
+use detcd_testkit::begins_retention;
+use detcd_testkit::shared::Shared;
 use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Clone)]
@@ -53,11 +55,6 @@ struct Fate {
     acts_ns: Option<u64>,
     answered_ns: u64,
     fault: Option<&'static str>,
-}
-
-/// Only retention lists the entry files of a whole cluster.
-pub fn begins_retention(directory: &str) -> bool {
-    directory.strip_prefix("log/").is_some_and(|cluster| !cluster.contains('/'))
 }
 
 impl SimStore {

@@ -1,5 +1,5 @@
 //! Ends the tasks that serve a stream or a request in a member when the client leaves it, as a closed connection does.
-use crate::world::shared::Shared;
+use detcd_testkit::shared::Shared;
 use std::{
     future::{Future, poll_fn},
     pin::pin,

@@ -4,12 +4,12 @@ use crate::{
     plan::{
         crowd::{Aim, Crowd},
         faults::{Fault, FaultKind, Shape},
-        keys,
     },
     world::nemesis,
 };
 use detcd_jepsen_like::history::Request;
 use detcd_runtime_sim::Slot;
+use detcd_testkit::keys;
 
 /// The time between two puts of a wave.
 const GAP_NS: u64 = 100_000;

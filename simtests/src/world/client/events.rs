@@ -54,6 +54,8 @@ pub enum ClientEvent<'a> {
     WatchReply(&'a WatchResponse),
     /// A watcher leaves its stream, because a reply does not follow from those before it.
     WatchBroken { watcher: usize, why: &'a str },
+    /// A member that had applied so many entries has sent a snapshot, which ends with its checksum.
+    SnapshotSaved { member: Slot, applied: u64, file: &'a [u8] },
     /// The operator is about to ask for a membership change.
     ChangeAsked(&'a Change),
     /// The operator has the answer to a membership change.

@@ -1,7 +1,7 @@
 //! The history of the requests of all clients, for the linearizability checker and for reports.
-use crate::world::shared::Shared;
 use detcd_jepsen_like::history::{History, OpId, Operation, Outcome, Request};
 use detcd_runtime_sim::WorldHandle;
+use detcd_testkit::shared::Shared;
 
 /// The history of all clients. Its clock counts events, so no two have the same time.
 #[derive(Clone, Default)]

@@ -31,11 +31,19 @@ pub struct Intruder {
     lease: i64,
     /// Makes values and lease ids unique.
     serial: u64,
+    workload: Option<Workload>,
 }
 
 impl Intruder {
-    pub fn new(client: Client, users: Vec<String>) -> Intruder {
-        Intruder { client, rules: Rules::new(users, true), old: Vec::new(), lease: 1, serial: 0 }
+    pub fn new(client: Client, users: Vec<String>, workload: Option<Workload>) -> Intruder {
+        Intruder {
+            client,
+            rules: Rules::new(users, true, workload.is_some()),
+            workload,
+            old: Vec::new(),
+            lease: 1,
+            serial: 0,
+        }
     }
 
     pub async fn work(mut self, stopped: impl Fn() -> bool) {
@@ -156,6 +164,7 @@ impl Intruder {
             self.client.note(format_args!("as {name:?} with token {token:?}"));
         }
         match self.client.rng.weighted(&[10, 1, 4, 8, 8]) {
+            0 if self.client.try_workload(&mut self.workload).await.is_some() => {}
             0 => {
                 let request = self.request();
                 self.client.switch_member();

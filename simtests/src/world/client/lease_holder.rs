@@ -4,12 +4,12 @@ use super::{
     closing::Closer,
     events::{Call, ClientEvent},
 };
-use crate::world::shared::Shared;
 use detcd_core::Moment;
 use detcd_driver::{KeepAliveReplies, KeepAliveRequests};
 use detcd_jepsen_like::history::Outcome;
 use detcd_proto::etcdserverpb::LeaseKeepAliveRequest;
 use detcd_runtime_sim::{Sim, oneshot};
+use detcd_testkit::shared::Shared;
 use std::collections::VecDeque;
 
 const RENEWALS_PER_TTL: u64 = 4;
@@ -73,7 +73,7 @@ impl LeaseHolder {
     /// Uses one stream until it ends or its member dies.
     async fn stream(&mut self) {
         let (handle, member) = (self.client.cluster.handle().clone(), self.client.member);
-        let Some((node, life, guard)) =
+        let Ok((node, life, guard)) =
             self.client.cluster.begin_call(self.client.number, member, None, "LeaseKeepAlive")
         else {
             return;

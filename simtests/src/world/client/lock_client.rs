@@ -5,7 +5,10 @@
 //!
 //! Or with a member's Lock or Election service, which does the same.
 use super::{Client, Ended, events::ClientEvent, respond};
-use crate::{plan::clients::Contest, world::workload::Workload};
+use crate::{
+    plan::{Plan, clients::Contest},
+    world::workload::Workload,
+};
 use detcd_core::ClientError;
 use detcd_driver::Node;
 use detcd_jepsen_like::check::lock::Granted;
@@ -29,6 +32,11 @@ pub struct LockClient {
     pub contest: Contest,
     /// The client uses the Lock or Election service.
     uses_services: bool,
+    /// The client acts on the key of its last turn, and asks for the next turn with the same lease.
+    has_stale_handles: bool,
+    former: Option<LockKey>,
+    /// Some calls have no deadline. They must end by themselves, once all leases have expired.
+    leaves_calls_open: bool,
     turns: u64,
     writes: u64,
 }
@@ -40,8 +48,17 @@ struct LockKey {
 }
 
 impl LockClient {
-    pub fn new(client: Client, contest: Contest, uses_services: bool) -> LockClient {
-        LockClient { client, contest, uses_services, turns: 0, writes: 0 }
+    pub fn new(client: Client, contest: Contest, plan: &Plan) -> LockClient {
+        LockClient {
+            client,
+            contest,
+            uses_services: plan.services,
+            has_stale_handles: plan.has_stale_handles,
+            leaves_calls_open: plan.checks_capacity,
+            former: None,
+            turns: 0,
+            writes: 0,
+        }
     }
 
     pub async fn work(mut self, stopped: impl Fn() -> bool) {
@@ -57,8 +74,13 @@ impl LockClient {
             };
             if let Some(lock_key) = lock_key {
                 self.client.count("client: turn taken");
+                if let Some(former) = self.former.take().filter(|_| self.client.rng.coin()) {
+                    self.client.count("client: former lock key used");
+                    if self.client.rng.coin() { self.hold(&former).await } else { self.leave(&former).await }
+                }
                 self.hold(&lock_key).await;
                 self.leave(&lock_key).await;
+                self.former = self.has_stale_handles.then_some(lock_key);
             }
             self.client.pause(20_000_000).await;
         }
@@ -79,6 +101,9 @@ impl LockClient {
     /// Grants a lease for the next turn.
     async fn lease(&mut self) -> Option<i64> {
         self.turns += 1;
+        if let Some(former) = self.former.as_ref().filter(|_| self.client.rng.coin()) {
+            return Some(former.lease);
+        }
         let id = Workload::lease_id(&mut self.client.rng, self.client.number, self.turns);
         let ttl = self.client.rng.between(1, 2) as i64;
         match self.ask(Request::LeaseGrant { id, ttl }).await? {
@@ -112,6 +137,15 @@ impl LockClient {
             })],
             failure: Vec::new(),
         }));
+        if self.former.is_some() && self.contest == Contest::Election {
+            // A campaign with a key that exists proclaims its value.
+            self.expect(Request::Put(PutRequest {
+                key: key.clone(),
+                value: value.clone(),
+                lease,
+                ..PutRequest::default()
+            }));
+        }
         // The service deletes the key if the client gives up.
         self.expect(Request::Delete(DeleteRequest { key: key.clone(), ..DeleteRequest::default() }));
         let renewals = if self.client.rng.coin() { self.client.rng.between(2, 10) } else { 0 };
@@ -155,13 +189,19 @@ impl LockClient {
         let lost = self.client.rng.permille(self.client.client_settings.loss_permille);
         handle.sleep(there).await;
         let member = self.client.member;
-        let (node, life, guard) =
-            self.client.cluster.begin_call(self.client.number, member, None, "Lock").filter(|_| !lost)?;
+        let (node, life, guard) = self
+            .client
+            .cluster
+            .begin_call(self.client.number, member, None, "Lock")
+            .ok()
+            .filter(|_| !lost)?;
         let (done, mut answer) = oneshot();
         let cluster = self.client.cluster.clone();
+        let cancel_ns =
+            if self.leaves_calls_open && self.client.rng.coin() { u64::MAX / 2 } else { deadline };
         handle.spawn_on(member, "request", async move {
             let _guard = guard;
-            if let Some(outcome) = unless(call(node), cluster.handle().sleep_until(deadline)).await {
+            if let Some(outcome) = unless(call(node), cluster.handle().sleep_until(cancel_ns)).await {
                 respond(&cluster, (member, life), back, done, outcome);
             }
         });
@@ -274,7 +314,14 @@ impl LockClient {
         let delete = Request::Delete(DeleteRequest { key: lock_key.key.clone(), ..DeleteRequest::default() });
         let request = match self.client.rng.weighted(&[4, 3, 3]) {
             0 if self.uses_services => {
-                self.expect(delete);
+                // Only a resignation checks that the key is still that of its turn.
+                let compares = vec![Compare::created(lock_key.key.as_slice(), lock_key.created)];
+                self.expect(match self.contest {
+                    Contest::Election if self.has_stale_handles => {
+                        Request::Txn(TxnRequest { compares, success: vec![delete], failure: Vec::new() })
+                    }
+                    Contest::Election | Contest::Lock => delete,
+                });
                 let (key, rev, contest) = (lock_key.key.clone(), lock_key.created, self.contest);
                 drop(self.ask_service(1_000_000_000, move |node| release(node, contest, key, rev)).await);
                 return;

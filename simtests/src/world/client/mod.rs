@@ -10,11 +10,13 @@ pub mod intruder;
 mod lease_holder;
 pub mod lease_keeper;
 pub mod lock_client;
+pub mod operations;
 pub mod probe;
 pub mod restricted_user;
 mod serving;
 pub mod status_poller;
 mod texts;
+mod undo;
 pub mod watcher;
 
 pub use history::HistoryRecorder;
@@ -116,8 +118,26 @@ impl Client {
             if matches!(ended, Ended::Unreachable) {
                 think = think.max(20_000_000);
             }
+            let now = self.cluster.handle().now();
+            think = (now + think).next_multiple_of(self.client_settings.wave_ns.max(1)) - now;
             self.cluster.handle().sleep(think).await;
         }
+    }
+
+    /// Sends the workload's next call with this client's credentials, half of the time. Returns how it ended.
+    async fn try_workload(&mut self, workload: &mut Option<Workload>) -> Option<Ended> {
+        let workload = workload.as_mut().filter(|_| self.rng.coin())?;
+        let ended = match workload.next(&mut self.rng) {
+            Step::Ask(request) | Step::Race { request, .. } => self.perform(request).await,
+            Step::KeepAlive(lease) | Step::AtExpiry { lease, .. } => {
+                return Some(self.keep_alive(lease).await);
+            }
+            Step::TransferLeadership => return None,
+        };
+        if let Ended::Answered(Outcome::Ok(response)) = &ended {
+            workload.saw(response);
+        }
+        Some(ended)
     }
 
     /// The same client in a second task, with a generator of its own.
@@ -248,16 +268,25 @@ impl Client {
         }
         handle.sleep(there).await;
         let caller = self.user.as_ref().map(User::caller);
-        let Some((node, life, guard)) =
-            self.cluster.begin_call(self.number, self.member, caller, api::method(&call))
-        else {
-            return Outcome::Unknown("the connection broke".into());
-        };
+        let (node, life, guard) =
+            match self.cluster.begin_call(self.number, self.member, caller, api::method(&call)) {
+                Ok(begun) => begun,
+                Err(None) => return Outcome::Unknown("the connection broke".into()),
+                Err(Some(refusal)) => {
+                    self.count("client: refused by its limit");
+                    return Outcome::from_error(&refusal.to_string());
+                }
+            };
         let (done, mut answer) = oneshot();
         let (member, user) = (self.member, self.user.clone());
         let (cluster, observers) = (self.cluster.clone(), self.observers.clone());
         let served = async move {
-            let outcome = serve(&cluster, &observers, (member, life), node, user, &call).await;
+            let outcome = lock_client::unless(
+                Box::pin(serve(&cluster, &observers, (member, life), node, user, &call)),
+                guard.terminated(),
+            )
+            .await;
+            let outcome = outcome.unwrap_or_else(|| Outcome::Unknown("an admin ended the call".into()));
             drop(guard);
             if !answer_lost {
                 respond(&cluster, (member, life), back, done, outcome);
@@ -309,7 +338,7 @@ impl Client {
         let deadline = handle.now() + self.client_settings.timeout_ns.max(ASK_TIMEOUT_NS_MIN);
         let (there, back) = self.link_delays();
         handle.sleep(there).await;
-        let (node, life, guard) = self.cluster.begin_call(self.number, self.member, caller, "Other")?;
+        let (node, life, guard) = self.cluster.begin_call(self.number, self.member, caller, "Other").ok()?;
         let (done, mut answer) = oneshot();
         let (member, cluster, called) = (self.member, self.cluster.clone(), call(node));
         let started = handle.spawn_on(member, "request", async move {

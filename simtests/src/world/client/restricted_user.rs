@@ -4,6 +4,7 @@ use super::{
     auth_call::{AuthCall, Command, TURNS, User, password},
     events::ClientEvent,
 };
+use crate::world::workload::Workload;
 use detcd_core::{ClientError, auth::ROOT};
 use detcd_jepsen_like::history::{
     Compare, DeleteRequest, Outcome, PutRequest, RangeRequest, Request, TxnRequest,
@@ -23,11 +24,12 @@ pub struct RestrictedUser {
     pub name: String,
 
     writes: u64,
+    workload: Option<Workload>,
 }
 
 impl RestrictedUser {
-    pub fn new(client: Client, name: String) -> RestrictedUser {
-        RestrictedUser { client, name, writes: 0 }
+    pub fn new(client: Client, name: String, workload: Option<Workload>) -> RestrictedUser {
+        RestrictedUser { client, name, writes: 0, workload }
     }
 
     pub async fn work(mut self, stopped: impl Fn() -> bool) {
@@ -35,7 +37,7 @@ impl RestrictedUser {
             self.client.switch_member();
             if self.client.user.is_none() {
                 self.log_in().await;
-            } else {
+            } else if self.client.try_workload(&mut self.workload).await.is_none() {
                 let request = self.request();
                 if let Ended::Answered(Outcome::Failed(why)) = self.client.perform(request).await
                     && format!("{why:?}").contains("invalid auth token")
@@ -146,12 +148,14 @@ pub struct Rules {
     users: Vec<String>,
     /// Intervals may have no end, and most revocations and some grants name an interval that was granted before.
     is_varied: bool,
+    /// Some permissions are for the keys of the workload.
+    covers_workload: bool,
     granted: Vec<(String, Permission)>,
 }
 
 impl Rules {
-    pub fn new(users: Vec<String>, is_varied: bool) -> Rules {
-        Rules { users, is_varied, granted: Vec::new() }
+    pub fn new(users: Vec<String>, is_varied: bool, covers_workload: bool) -> Rules {
+        Rules { users, is_varied, covers_workload, granted: Vec::new() }
     }
 
     pub(super) fn user(&self, rng: &mut Rng) -> String {
@@ -198,6 +202,11 @@ impl Rules {
 
     fn permission(&self, rng: &mut Rng) -> Permission {
         let perm_type = access(rng);
+        if self.covers_workload && rng.permille(400) {
+            let (key, range_end) =
+                *rng.pick(&[("k", "l"), ("k", "\0"), ("k0", ""), ("k0", "k2"), ("k1", "l")]);
+            return Permission { perm_type, key: key.into(), range_end: range_end.into() };
+        }
         let (one, two) = (*rng.pick(&KEYS), *rng.pick(&KEYS));
         let range_end = match rng.below(3) {
             0 => "",

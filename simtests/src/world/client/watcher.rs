@@ -8,17 +8,17 @@ use self::stream_watch::{Disposition, StreamWatch};
 use super::{
     closing::Closer,
     events::{ClientEvent, ClientObservers},
+    lock_client::unless,
     texts,
 };
 use crate::{
     plan::watch::{Reading, cancel, progress},
     world::cluster::Cluster,
-    world::flag::Flag,
-    world::shared::Shared,
 };
 use detcd_core::ClientError;
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use detcd_runtime_sim::{Event, Latency, Rng, Sender, Slot, oneshot};
+use detcd_testkit::{flag::Flag, shared::Shared};
 use std::{collections::VecDeque, fmt, sync::Arc};
 
 /// The client's end of a stream: replies in the order in which they were sent.
@@ -36,6 +36,8 @@ pub struct Watcher {
     pub histories: Vec<WatchHistory>,
     /// The member learns that the client has left a stream. Otherwise it serves the stream until it ends itself.
     pub closes_streams: bool,
+    /// Requests that wait for room end with their stream, as in gRPC.
+    pub drops_requests: bool,
 }
 
 impl Watcher {
@@ -57,7 +59,7 @@ impl Watcher {
     /// Reads one stream until it breaks or the client leaves it.
     async fn stream(&mut self, member: Slot, stopped: &impl Fn() -> bool, crowded: &Flag) {
         let handle = self.cluster.handle().clone();
-        let Some((node, life, guard)) = self.cluster.begin_call(self.number as u32, member, None, "Watch")
+        let Ok((node, life, guard)) = self.cluster.begin_call(self.number as u32, member, None, "Watch")
         else {
             return;
         };
@@ -67,6 +69,8 @@ impl Watcher {
         }
         let keyspace = node.latest().view.keyspace.clone();
         drop(node);
+        let has_limit =
+            self.cluster.settings().client_limit.is_some() && !handle.enter(|world| world.is_calm);
         let line = Arrived::default();
         let (ended, mut end) = oneshot();
         let mut creates = Vec::new();
@@ -122,9 +126,9 @@ impl Watcher {
             member,
             "watch",
             reads_until.run(async move {
-                let _kept = (kept_requests, guard);
+                let (_kept, guard) = (kept_requests, guard);
                 let (mut last_arrival, mut taken) = (0, 0);
-                while let Ok(reply) = replies.next().await {
+                while let Some(Ok(reply)) = unless(replies.next(), guard.terminated()).await {
                     taken += 1;
                     let mut rest = reading.pause_ns(taken);
                     // The pause is taken in pieces, because slow readers speed up once everything has healed.
@@ -157,14 +161,19 @@ impl Watcher {
         let give_up_at = handle.now() + stay_ns;
         let recreates = self.histories.iter().any(|history| history.options().recreates);
         let mut cancel_at = handle.now();
+        let request_closer = Closer::new(self.drops_requests);
         let ask = |request: WatchRequest| {
             let Some(requests) = later_requests.upgrade() else { return };
             let rejected = rejects_later.clone();
-            handle.spawn_on(member, "watch-change", async move {
-                if requests.send(request).await == Err(ClientError::TooManyRequests) {
-                    rejected.set(true);
-                }
-            });
+            handle.spawn_on(
+                member,
+                "watch-change",
+                request_closer.closed().run(async move {
+                    if requests.send(request).await == Err(ClientError::TooManyRequests) {
+                        rejected.set(true);
+                    }
+                }),
+            );
         };
         loop {
             let broken = end.until(&handle, handle.now() + 15_000_000).await.is_some();
@@ -172,6 +181,10 @@ impl Watcher {
                 let reply = line.lock().pop_front();
                 let Some(reply) = reply else { break };
                 self.note(format_args!("< {}", ShortReply(&reply)));
+                if has_limit && reply.created && reply.cancel_reason.ends_with(ClientError::Throttled.text())
+                {
+                    return handle.enter(|world| world.count("client: refused by its limit"));
+                }
                 for (at, (watch, history)) in on_stream.iter_mut().zip(&self.histories).enumerate() {
                     let watcher = self.number + at;
                     match watch.take(&reply) {

@@ -1,11 +1,11 @@
 //! Membership changes at the limits: too many, too early or all at once, and the loss of all members but one.
 use super::{Operator, command::Command, pick};
-use crate::{
-    world::client::{Client, events::ClientEvent},
-    world::membership_log::{Acknowledged, ListedMember},
-    world::shared::Shared,
+use crate::world::{
+    client::{Client, events::ClientEvent},
+    membership_log::{Acknowledged, ListedMember},
 };
 use detcd_runtime_sim::peer_url;
+use detcd_testkit::shared::Shared;
 
 /// How long a follower may lag in applying a change. Until then it answers by the old state.
 const BEHIND_NS: u64 = 20_000_000;

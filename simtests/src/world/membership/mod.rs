@@ -7,12 +7,12 @@ use self::command::{Answer, Command};
 use super::{
     client::{Client, events::ClientEvent},
     cluster::Cluster,
-    flag::Flag,
     membership_log::ListedMember,
 };
 use crate::plan::membership::{MembershipChange, PlannedChange};
 use detcd_core::{ClientError, MemberId};
 use detcd_runtime_sim::{Event, Slot, WorldEvent, peer_url};
+use detcd_testkit::flag::Flag;
 
 /// Carries out the steps in order.
 pub struct Operator {

@@ -3,12 +3,12 @@
 //!
 //! This damage stays, and hits the data of an entry that is not the last record of its segment. `flips` hits every other
 //! field.
-use crate::world::wal::{CHECKPOINTS, FOLDER, entry_data, read};
 use detcd_core::checkpoint::snap;
 use detcd_runtime_sim::{
     Slot, World,
     disk::{DiskContents, SECTOR},
 };
+use detcd_testkit::wal::{CHECKPOINTS, FOLDER, entry_data, read};
 use std::{collections::BTreeSet, ops::Range};
 
 pub fn rot_log(world: &mut World, member: Slot, place: u64) {
@@ -82,7 +82,9 @@ fn flip(world: &mut World, member: Slot, (name, bytes): (&str, &[u8]), at: u64, 
 /// Whether the member can start from an older checkpoint without losing entries. The log does not lead from older ones
 /// to a checkpoint that came from the leader.
 pub fn has_another_start(disk: &DiskContents) -> bool {
-    let Some(Some(log)) = read(disk.durable(FOLDER)) else { return false };
+    // On a small disk, a purge that is not durable yet may have removed the way from an older checkpoint.
+    let log = if disk.space.size.is_some() { read(disk.cached(FOLDER)) } else { read(disk.durable(FOLDER)) };
+    let Some(Some(log)) = log else { return false };
     let usable = log.committed_checkpoints().filter(|start| {
         let image = format!("{CHECKPOINTS}/{}", snap::image_name(start.index));
         log.check_continues_from(*start).is_ok() && (start.index == 0 || disk.exists(&image))

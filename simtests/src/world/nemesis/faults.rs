@@ -1,7 +1,8 @@
 //! Begins and ends each kind of fault.
 use super::{damage, flips};
-use crate::{plan::faults::FaultKind, world::wal::CHECKPOINTS};
+use crate::plan::faults::FaultKind;
 use detcd_runtime_sim::{Slot, World};
+use detcd_testkit::wal::CHECKPOINTS;
 
 /// Begins a fault that [`end`] will undo after `lasting_ns`.
 pub fn begin(world: &mut World, kind: &FaultKind, lasting_ns: u64) {
@@ -81,6 +82,10 @@ pub fn begin(world: &mut World, kind: &FaultKind, lasting_ns: u64) {
         FaultKind::FullFolder { member } => {
             world.disk_mut(member).knobs.full_folder = Some(CHECKPOINTS.to_owned());
         }
+        FaultKind::OtherProgram { member, leaves_bytes } => {
+            let disk = world.disk_mut(member);
+            disk.space.foreign += disk.free_bytes().unwrap_or(0).saturating_sub(leaves_bytes);
+        }
         FaultKind::LyingDisk { member } => world.disk_mut(member).knobs.sync_lies = true,
         FaultKind::FlippedBit { member, field, place } => {
             flips::flip_and_restart(world, member, field, place)
@@ -138,6 +143,7 @@ pub fn end(world: &mut World, kind: &FaultKind) {
             world.start(member);
         }
         FaultKind::FullFolder { member } => world.disk_mut(member).knobs.full_folder = None,
+        FaultKind::OtherProgram { member, .. } => world.disk_mut(member).space.foreign = 0,
         FaultKind::LyingDisk { member } => {
             // Without a power loss, the lie would have no effect.
             if !world.is_calm {
@@ -172,6 +178,7 @@ pub fn mend_disk(world: &mut World, member: Slot) {
     knobs.slowness = 1;
     knobs.stuck_until_ns = 0;
     knobs.sync_lies = false;
+    world.disk_mut(member).space.foreign = 0;
     drop_changed_pages(world, member);
 }
 

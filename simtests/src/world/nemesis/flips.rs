@@ -6,15 +6,13 @@ use super::{
     damage::has_another_start,
     fields::{self, Bits},
 };
-use crate::{
-    plan::faults::{Field, FileKind},
-    world::wal::{CHECKPOINTS, FOLDER},
-};
+use crate::plan::faults::{Field, FileKind};
 use detcd_core::checkpoint::snap;
 use detcd_runtime_sim::{
     Event, Slot, World,
     disk::{DiskContents, Flip, SECTOR},
 };
+use detcd_testkit::wal::{CHECKPOINTS, FOLDER};
 
 /// A bit of a file.
 struct Target {

@@ -8,11 +8,11 @@ mod supervisor;
 mod triggers;
 
 pub use flips::names_flip;
-pub use supervisor::{BOOTED, Supervisor, names_damage};
+pub use supervisor::{BOOTED, Resizer, Supervisor, lacks_memory, names_damage};
 pub use triggers::Triggers;
 
 use super::cluster::Cluster;
-use crate::plan::faults::Fault;
+use crate::plan::faults::{Fault, FaultKind};
 use detcd_runtime_sim::{Event, Slot, World};
 
 /// Begins each fault at its time, and ends it.
@@ -20,17 +20,22 @@ pub async fn inject(cluster: Cluster, faults: Vec<Fault>) {
     for Fault { at_ns, lasting_ns, kind } in faults {
         cluster.handle().sleep_until(at_ns).await;
         cluster.handle().enter(|world| {
-            let line = format!("{} for {} ms: {kind}", kind.name(), lasting_ns / 1_000_000);
-            world.record(&Event::Harness { line: &line });
-            world.count(kind.name());
-            faults::begin(world, &kind, lasting_ns);
-            world.after(lasting_ns, move |world| {
-                let line = format!("end of {}: {kind}", kind.name());
-                world.record(&Event::Harness { line: &line });
-                faults::end(world, &kind);
-            });
+            begin(world, &kind, lasting_ns);
+            world.after(lasting_ns, move |world| end(world, &kind));
         });
     }
+}
+
+pub fn begin(world: &mut World, kind: &FaultKind, lasting_ns: u64) {
+    let line = format!("{} for {} ms: {kind}", kind.name(), lasting_ns / 1_000_000);
+    world.record(&Event::Harness { line: &line });
+    world.count(kind.name());
+    faults::begin(world, kind, lasting_ns);
+}
+
+pub fn end(world: &mut World, kind: &FaultKind) {
+    world.record(&Event::Harness { line: &format!("end of {}: {kind}", kind.name()) });
+    faults::end(world, kind);
 }
 
 /// Ends the storm: heals every link, disk, clock and CPU, and starts every member but those that fail permanently. The

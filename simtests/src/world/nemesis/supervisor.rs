@@ -1,5 +1,6 @@
 //! Restarts members that halted, as an init system would.
 use super::flips;
+use crate::world::cluster::Cluster;
 use detcd_runtime_sim::{Concern, Rng, Slot, World, observer};
 
 /// A part of a member's note that its start has succeeded.
@@ -44,4 +45,21 @@ observer! {
 /// Whether `why` names a file that the member's disk damaged.
 pub fn names_damage(world: &World, member: Slot, why: &str) -> bool {
     world.disk(member).damaged().any(|name| why.contains(name.rsplit('/').next().unwrap_or(name)))
+}
+
+/// Whether a member has halted because its data exceeds its memory limit.
+pub fn lacks_memory(why: &str) -> bool {
+    why.contains("the data needs a memory limit of about")
+}
+
+/// Follows the advice of a member that needs a higher memory limit.
+pub struct Resizer(pub Cluster);
+
+observer! {
+    impl Observer for Resizer (&mut self, world) {
+        Halted { member, why } if lacks_memory(why) => {
+            world.count("operator: memory limit raised");
+            self.0.double_memory(member);
+        }
+    }
 }

@@ -1,15 +1,13 @@
 //! Recognises the moments that triggered faults wait for, from what members do.
 use super::actions;
-use crate::{
-    plan::faults::{Moment, SecondStep, TriggeredFault},
-    world::wal::{CHECKPOINTS, is_log, records},
-};
+use crate::plan::faults::{Moment, SecondStep, TriggeredFault};
 use detcd_proto::{
     Message as _,
     etcdserverpb::{InternalRaftRequest, LeaseCheckpoint},
     raftpb::{Entry, EntryType, Message, MessageType},
 };
 use detcd_runtime_sim::{Event, Slot, World, observer};
+use detcd_testkit::wal::{CHECKPOINTS, is_log, records};
 use std::collections::BTreeSet;
 
 /// Waits for the moments of a plan's triggered faults.

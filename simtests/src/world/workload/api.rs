@@ -1,12 +1,12 @@
 //! Requests with every field of the KV API: ranges with options, puts that keep a value or a lease, deletes of any
 //! interval, and transactions inside each other.
 use super::Workload;
-use crate::plan::keys::{self, interval};
 use detcd_jepsen_like::history::{
     Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request, SortOrder,
     SortTarget, TxnRequest,
 };
 use detcd_runtime_sim::Rng;
+use detcd_testkit::keys::{self, interval};
 use std::ops::Range;
 
 /// Levels of transactions below the outermost one.

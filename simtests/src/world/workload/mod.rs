@@ -2,15 +2,13 @@
 //! identifies the write it saw.
 mod api;
 
-use crate::plan::{
-    keys::{self, push_number},
-    mix::Mix,
-};
+use crate::plan::mix::Mix;
 use detcd_jepsen_like::history::{
     Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request, Response,
     TxnRequest,
 };
 use detcd_runtime_sim::Rng;
+use detcd_testkit::keys::{self, push_number};
 use std::collections::VecDeque;
 
 #[derive(Clone, Debug)]
@@ -49,6 +47,9 @@ pub struct Workload {
     next_value: u64,
     leases: Vec<Held>,
     next_lease: u64,
+    /// The client grants, renews, revokes and attaches keys to leases that it has had before.
+    pub reuses_lease_ids: bool,
+    former_leases: Vec<i64>,
     /// The lease granted last, with its time to live in seconds.
     granted: Option<(i64, i64)>,
     /// The remaining requests of a sequence.
@@ -73,6 +74,8 @@ impl Workload {
             next_value: 0,
             leases: Vec::new(),
             next_lease: 0,
+            reuses_lease_ids: false,
+            former_leases: Vec::new(),
             granted: None,
             script: VecDeque::new(),
             revision: 0,
@@ -139,6 +142,9 @@ impl Workload {
     }
 
     fn next_of_leases(&mut self, rng: &mut Rng) -> Step {
+        if self.reuses_lease_ids && !self.former_leases.is_empty() && rng.permille(300) {
+            return self.use_former_lease(rng);
+        }
         let held = self.leases.get(rng.index(self.leases.len())).copied();
         let Some(Held { id: lease, is_renewed }) = held else { return self.grant(rng) };
         match rng.weighted(&[20, 30, 25, 8, 8, 8, 1]) {
@@ -177,6 +183,19 @@ impl Workload {
                 Step::Ask(self.script.pop_front().expect("there is at least one key"))
             }
             _ => Step::TransferLeadership,
+        }
+    }
+
+    fn use_former_lease(&mut self, rng: &mut Rng) -> Step {
+        let (id, key) = (
+            *rng.pick(&self.former_leases[self.former_leases.len().saturating_sub(3)..]),
+            keys::key(rng.below(self.keys)),
+        );
+        match rng.weighted(&[3, 1, 1, 1]) {
+            0 => Step::Ask(Request::LeaseGrant { id, ttl: rng.between(1, 3) as i64 }),
+            1 => Step::Ask(Request::LeaseRevoke { id }),
+            2 => Step::Ask(self.put_under(rng, key, id)),
+            _ => Step::KeepAlive(id),
         }
     }
 
@@ -282,7 +301,7 @@ impl Workload {
 
     /// The lease has ended.
     pub fn lost(&mut self, lease: i64) {
-        self.leases.retain(|held| held.id != lease);
+        self.former_leases.extend(self.leases.extract_if(.., |held| held.id == lease).map(|held| held.id));
     }
 
     /// Updates what this client knows.

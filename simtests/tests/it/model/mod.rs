@@ -14,9 +14,9 @@ use detcd_proto::etcdserverpb::{
     response_op::Response,
 };
 use detcd_proto::{Message as _, raftpb::Entry};
-use detcd_simtests::check::{
+use detcd_testkit::{
+    property::Stage,
     reference::{Model, outcomes, responses},
-    scenarios::Stage,
 };
 use proptest::{collection::vec as many, prelude::*};
 use requests::{LEASES, Op, op};

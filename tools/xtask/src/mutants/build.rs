@@ -81,14 +81,14 @@ fn blame(error: &Value, sites: &Sites) -> Option<u16> {
     Some(direct.or(flow).or(within.min_by_key(gap)).unwrap_or(nearest).0.switch)
 }
 
-fn copy_workspace(root: &Path, scratch: &Path) -> Result<(), Failure> {
+pub fn copy_workspace(root: &Path, scratch: &Path) -> Result<(), Failure> {
     let mut git = Command::new("git");
     let files = git
         .current_dir(root)
         .args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"])
         .output()?;
     if !files.status.success() {
-        return Err(Failure::new("mutation testing needs a git checkout"));
+        return Err(Failure::new("a scratch copy needs a git checkout"));
     }
     // A stale `name.rs` beside a new `name/mod.rs` would not compile.
     for entry in fs::read_dir(scratch).into_iter().flatten().flatten() {

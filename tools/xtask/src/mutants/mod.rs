@@ -15,6 +15,7 @@ use clap::Args;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::Failure;
+pub use build::copy_workspace;
 use rewrite::Mutant;
 use trial::{Class, Trial};
 use worker::{Run, Worker};

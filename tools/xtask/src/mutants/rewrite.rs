@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use syn::visit::{self, Visit};
 use syn::{BinOp, Expr, Stmt};
 
-use crate::shipped::{Source, range, short_circuits_on};
+use crate::shipped::{Source, correct_expression, range, short_circuits_on};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
@@ -139,6 +139,10 @@ impl Visit<'_> for Finder<'_> {
             }
         }
         visit::visit_stmt(self, statement);
+    }
+
+    fn visit_macro(&mut self, call: &syn::Macro) {
+        correct_expression(call).iter().for_each(|correct| self.visit_expr(correct));
     }
 
     fn visit_arm(&mut self, arm: &syn::Arm) {

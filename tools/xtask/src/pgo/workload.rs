@@ -32,6 +32,7 @@ pub const SEEDS: &[(&str, &str, u32)] = &[
     ("replica", "values", 4),
     ("replica", "archive", 4),
     ("replica", "learners", 4),
+    ("replica", "features", 4),
     ("replica", "heavy", 4),
 ];
 

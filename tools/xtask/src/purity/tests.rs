@@ -30,7 +30,7 @@ fn core_may_declare_only_listed_dependencies() {
 #[test]
 fn indirect_dependencies_are_reported() {
     check("detcd-driver", &["bytes"], &["bytes", "tokio"], &["bytes", "tokio"], &["links tokio"]);
-    check("detcd-driver", &["bytes"], &["bytes"], &["bytes", "tokio"], &["links tokio in its tests"]);
+    check("detcd-driver", &["bytes"], &["bytes"], &["bytes", "mio"], &["links mio in its tests"]);
     check("detcd-proto", &["prost"], &["tonic"], &["tonic"], &["links tonic"]);
 }
 

@@ -177,7 +177,15 @@ fn driver_words(tree: &Tree, report: Report) {
 
 fn sim_words(tree: &Tree, report: Report) {
     let why = "the simulator replaces them with madsim";
-    for source in files(tree, "runtime-sim/src/").chain(files(tree, "simtests/src/")) {
+    let simulated = [
+        "runtime-sim/src/",
+        "simtests/src/",
+        "crates/testkit/",
+        "core/properties/",
+        "driver/properties/",
+        "crates/archive/properties/",
+    ];
+    for source in simulated.into_iter().flat_map(|directory| files(tree, directory)) {
         words(source, &source.shipped, &[("tokio", why), ("tonic", why)], report);
     }
 }

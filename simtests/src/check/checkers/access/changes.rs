@@ -1,10 +1,8 @@
 //! Matches the calls that change users and roles with the entries of the log.
 use super::{Log, password_in};
-use crate::{
-    check::reference::from_base64,
-    world::client::auth_call::{AuthResult, Command},
-};
+use crate::world::client::auth_call::{AuthResult, Command};
 use detcd_proto::{Message as _, authpb::Permission, etcdserverpb::InternalRaftRequest, raftpb::EntryType};
+use detcd_testkit::reference::from_base64;
 use std::collections::BTreeMap;
 
 /// A call that has reached a member.

@@ -1,12 +1,10 @@
 //! The right that each kind of call needs, by etcd's rules.
 use super::Asked;
-use crate::{
-    check::reference::Model,
-    world::client::{auth_call::AuthCall, events::Call, probe::Probe},
-};
+use crate::world::client::{auth_call::AuthCall, events::Call, probe::Probe};
 use bytes::Bytes;
 use detcd_jepsen_like::history::{Request, TxnRequest, messages};
 use detcd_proto::etcdserverpb as pb;
+use detcd_testkit::reference::Model;
 
 pub enum Need {
     /// Not even a token, but one that is given must be valid.

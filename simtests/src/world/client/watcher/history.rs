@@ -1,11 +1,9 @@
 //! Everything that one watcher was told, on all its streams. It says where the next stream has to begin.
-use crate::{
-    plan::watch::{Start, WatchOptions},
-    world::shared::Shared,
-};
+use crate::plan::watch::{Start, WatchOptions};
 use detcd_jepsen_like::check::watch::{Filter, Heard, Next};
 use detcd_proto::etcdserverpb::WatchResponse;
 use detcd_runtime_sim::Slot;
+use detcd_testkit::shared::Shared;
 use std::sync::Arc;
 
 /// A watcher and everything that it was told.

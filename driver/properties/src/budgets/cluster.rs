@@ -1,0 +1,90 @@
+//! The world of the story, and the invariant that neither limit is exceeded.
+use super::{CHECKER, Draw};
+use detcd_core::replica::RESTART_FOR_SNAPSHOT;
+use detcd_runtime_sim::{Nodes, Observer, World, WorldEvent};
+use detcd_testkit::property::Stage;
+
+#[derive(Clone)]
+pub struct Cluster {
+    stage: Stage,
+    pub draw: Draw,
+}
+
+impl std::ops::Deref for Cluster {
+    type Target = Stage;
+
+    fn deref(&self) -> &Stage {
+        &self.stage
+    }
+}
+
+struct WithinLimits {
+    nodes: Nodes,
+    draw: Draw,
+    /// For each member, whether it booted on a full disk and has not purged it yet. Unlike a real file system, the
+    /// simulated disk brings removed files back after a power loss even if their space was reused.
+    is_overdrawn: Vec<bool>,
+    /// For each member, its applied index when an incoming snapshot last found no room.
+    refused_snapshot_at: Vec<Option<u64>>,
+}
+
+impl Observer for WithinLimits {
+    fn happened(&mut self, what: &WorldEvent<'_>, world: &mut World) {
+        let is_full = |world: &World, member| world.disk(member).free_bytes() < Some(4096);
+        let member = match *what {
+            WorldEvent::Booting { member } => {
+                // An excused overflow of the previous life is noticed only at the next write.
+                self.is_overdrawn[member] |= is_full(world, member);
+                return;
+            }
+            WorldEvent::Halted { member, why } if why == RESTART_FOR_SNAPSHOT => {
+                world.count("budgets: a restart for a snapshot");
+                return world.after(1_000_000, move |world| world.start(member));
+            }
+            WorldEvent::Halted { member, why } => {
+                return world.report_violation(CHECKER, format!("member {member} halts: {why}"));
+            }
+            WorldEvent::Appending { member, .. } | WorldEvent::Synced { member, .. } => member,
+            _ => return,
+        };
+        let is_excused = self.is_overdrawn[member];
+        self.is_overdrawn[member] = is_excused && is_full(world, member);
+        let space = &mut world.disk_mut(member).space;
+        if let Some(name) = space.overflowed.take().filter(|_| space.foreign == 0 && !is_excused) {
+            // A snapshot does not announce its size, and can arrive before a purge. The resend must fit.
+            let applied =
+                self.nodes.running(world, member).map_or(0, |node| node.latest().raft_status.applied);
+            if name.contains("tmp.received.")
+                && self.refused_snapshot_at[member].replace(applied) < Some(applied)
+            {
+                world.count("budgets: a snapshot that must be sent again");
+            } else {
+                let text = format!("member {member} has filled its disk, and cannot write {name}");
+                world.report_violation(CHECKER, text);
+            }
+        }
+        let counted = self
+            .nodes
+            .running(world, member)
+            .map_or(0, |node| node.meters().memory_accounted.get() + node.unread_budget().used_bytes());
+        if self.draw.memory.is_some_and(|limit| counted > limit) {
+            world.report_violation(CHECKER, format!("member {member} takes {counted} bytes of memory"));
+        }
+    }
+}
+
+impl Cluster {
+    pub fn start(stage: &Stage, draw: Draw) -> Cluster {
+        stage.handle.enter(|world| {
+            world.add_observer(WithinLimits {
+                nodes: stage.nodes.clone(),
+                draw,
+                is_overdrawn: vec![false; draw.members],
+                refused_snapshot_at: vec![None; draw.members],
+            });
+            (0..draw.members).for_each(|slot| world.disk_mut(slot).space.size = Some(draw.disk));
+        });
+        stage.start(move |slot| draw.config(slot));
+        Cluster { stage: stage.clone(), draw }
+    }
+}

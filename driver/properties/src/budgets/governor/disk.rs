@@ -1,0 +1,203 @@
+//! From directory listings to decisions: separate and in-memory file systems, late statistics, and pinned files.
+use super::{Host, MB, Rig};
+use crate::budgets::{obeys, queues::Kind};
+use detcd_core::{ClientError, DiskBudget, MemoryBudget, Span, budget::DiskUsage};
+use detcd_driver::{DirUsage, DiskSample};
+use detcd_runtime_sim::Rng;
+use detcd_testkit::property::same;
+use std::sync::atomic::Ordering::Relaxed;
+
+const NEWEST_CHECKPOINT: u64 = 20;
+const APPLIED: u64 = 40;
+
+/// The listings of a member with this usage, in any order.
+pub fn sample(usage: &DiskUsage, foreign_bytes: u64, rng: &mut Rng) -> DiskSample {
+    let mut listing = |files: [(&str, u64); 4]| {
+        rng.shuffled(Vec::from_iter(
+            files
+                .into_iter()
+                .filter(|_| usage.capacity + usage.wal > 0)
+                .map(|(name, bytes)| (name.to_owned(), bytes)),
+        ))
+    };
+    let spilling_bytes = usage.unlinked_bytes / 4;
+    let snap = DirUsage {
+        total: usage.capacity.max(usage.free) + foreign_bytes,
+        free: usage.free,
+        unlinked_bytes: usage.unlinked_bytes - spilling_bytes,
+        files: listing([
+            ("000000000000000a.snap.db", usage.older_checkpoints),
+            ("0000000000000014.snap.db", usage.newest_checkpoint),
+            ("0000000000000028.snap.db", usage.partial_checkpoint),
+            ("tmp.spill", spilling_bytes),
+        ]),
+        ..DirUsage::default()
+    };
+    let wal = DirUsage {
+        device: u64::from(usage.wal_free.is_some()),
+        free: usage.wal_free.unwrap_or(usage.free),
+        files: listing([
+            ("0000000000000000-0000000000000000.wal", usage.wal_older),
+            ("0000000000000001-0000000000000010.wal", usage.wal_closed),
+            ("0000000000000002-0000000000000020.wal", usage.wal_open),
+            ("notes", 1),
+        ]),
+        ..DirUsage::default()
+    };
+    DiskSample { snap, wal, wal_bytes_written: 0 }
+}
+
+pub fn check_sample(host: &Host, rng: &mut Rng) -> Result<(), String> {
+    let scale = *rng.pick(&[MB, 300 * MB]);
+    let [
+        newest_checkpoint,
+        older_checkpoints,
+        partial_checkpoint,
+        unlinked_bytes,
+        wal_older,
+        wal_closed,
+        wal_open,
+    ] = std::array::from_fn(|_| rng.below(2) * rng.below(scale));
+    let (data, free) = (rng.below(scale), *rng.pick(&[MB, 10 * MB, 200 * MB]) * rng.below(100));
+    let (wal, wal_free) = (wal_older + wal_closed + wal_open, rng.coin().then_some(100_000 * MB));
+    let used = newest_checkpoint
+        + older_checkpoints
+        + partial_checkpoint
+        + unlinked_bytes
+        + wal_free.map_or(wal, |_| 0);
+    let usage = DiskUsage {
+        free,
+        capacity: used + free,
+        wal_free,
+        newest_checkpoint,
+        older_checkpoints,
+        partial_checkpoint,
+        unlinked_bytes,
+        wal,
+        wal_older,
+        wal_closed,
+        wal_open,
+    };
+    let mut files = sample(&usage, 0, rng);
+    same(
+        "the kinds of files",
+        format!("{:?}", files.usage(NEWEST_CHECKPOINT, APPLIED)),
+        format!("{usage:?}"),
+    )?;
+    let (is_tmpfs, memory) = (rng.permille(200), MemoryBudget::from_limit(rng.between(50, 150) * MB));
+    (files.snap.is_in_memory, files.wal.is_in_memory) =
+        (is_tmpfs, wal_free.map_or(is_tmpfs, |_| rng.permille(300)));
+    let uses_memory = is_tmpfs || files.wal.is_in_memory;
+
+    let mut rig = Rig::new(host, Some(memory), true);
+    let (demand, is_checkpointing, has_grown) = (&mut rig.demand, rng.permille(300), rng.coin());
+    (demand.checkpoint_index, demand.applied, demand.puts) =
+        (NEWEST_CHECKPOINT, APPLIED, u64::from(has_grown));
+    (demand.disk.data, demand.heap.value_bytes) = (data, data / 2);
+    (demand.disk.is_checkpointing, demand.disk.may_checkpoint) = (is_checkpointing, !is_checkpointing);
+    (demand.is_leader, demand.has_successor, demand.peer_needs_snapshot) = (true, true, rng.coin());
+    rig.turn(Span::ZERO, Some(files), None);
+
+    let (Rig { demand, pressure, .. }, floor) = (&rig, DiskBudget::default().floor);
+    let (capacity, samples_often) = (rig.meters.disk_capacity.get(), rig.budgets.is_disk_tight.load(Relaxed));
+    let is_roomy = !uses_memory && free > 4 * data + 2 * floor;
+    let is_urgent = rig.budgets.is_checkpoint_urgent.load(Relaxed);
+    let is_stuck = free < data
+        && !is_checkpointing
+        && older_checkpoints + partial_checkpoint + unlinked_bytes + wal_older == 0;
+    obeys(&[
+        ("a disabled quota fits any disk", true, host.lines.take("Warn the quota").is_empty()),
+        (
+            "excess files hasten a checkpoint",
+            newest_checkpoint + unlinked_bytes > 2 * data + floor,
+            is_urgent,
+        ),
+        ("other checkpoints are throttled", is_roomy && scale == MB, !is_urgent),
+        ("old checkpoints give way", older_checkpoints > free, pressure.drops_older),
+        ("a large segment is cut", wal_free.is_none() && wal_open > capacity / 32, pressure.cuts_segment),
+        ("the files are reported", true, rig.meters.disk_used.get() == used),
+        (
+            "two checkpoints are needed",
+            true,
+            (2 * data..3 * data + 10 * MB).contains(&rig.meters.disk_needed.get()),
+        ),
+        ("the capacity is reported", !is_tmpfs, capacity == usage.capacity),
+        ("a tmpfs fits the memory", is_tmpfs, capacity <= memory.state.min(usage.capacity)),
+        (
+            "a checkpoint needs room",
+            free < data * (1 + u64::from(is_checkpointing)),
+            pressure.lacks_checkpoint_room && !pressure.checkpoint,
+        ),
+        ("room permits a checkpoint", is_roomy, !pressure.lacks_checkpoint_room),
+        ("spills give way to checkpoints", is_checkpointing || free < 2 * data, rig.pacer.lacks_spill_room),
+        ("room permits spills", is_roomy && scale == MB && !is_checkpointing, !rig.pacer.lacks_spill_room),
+        ("a filling disk is sampled often", has_grown && (free < floor || uses_memory), samples_often),
+        ("other disks are not", !has_grown || is_roomy, !samples_often),
+        (
+            "a leader without a snapshot gives way",
+            is_stuck && demand.peer_needs_snapshot,
+            pressure.transfers_leadership,
+        ),
+        (
+            "a transfer has a reason",
+            pressure.transfers_leadership,
+            demand.peer_needs_snapshot && pressure.lacks_checkpoint_room,
+        ),
+    ])
+    .map_err(|why| format!("{why}: {usage:?}, {demand:?}"))?;
+
+    // File systems report the space of removed files late, so only a lasting loss reduces the capacity.
+    let shrunk = DiskUsage { free: free / 2, ..usage };
+    let capacities = [(); 4].map(|()| {
+        rig.turn(Span(host.config.election_timeout.0 / 3 * 2), Some(sample(&shrunk, 0, rng)), None);
+        rig.meters.disk_capacity.get()
+    });
+    same(
+        "the capacity just after a loss, and later",
+        [capacities[0], capacities[3]],
+        [used + free, used + free / 2],
+    )
+}
+
+/// Unlinked files fill a leader's disk. A write waits for them, but not forever, and not if it cannot grow this WAL.
+///
+/// Times are in steps of a quarter of the election timeout.
+pub fn check_pinned_files(host: &Host, rng: &mut Rng) -> Result<(), String> {
+    let usage =
+        DiskUsage { free: 5 * MB, unlinked_bytes: 900 * MB, capacity: 905 * MB, ..DiskUsage::default() };
+    let (mut rig, kind) = (Rig::new(host, None, true), *rng.pick(&[Kind::Put, Kind::Forwarded]));
+    let step = Span(host.config.election_timeout.0 / 4 + 1);
+    let (arrival, busy_until, work) = (rng.below(6), rng.below(20), rng.below(3));
+    let (deposed, wal_full) = (arrival + 1 + rng.below(60), arrival + 1 + rng.below(60));
+    let released = match kind {
+        Kind::Put => (wal_full < deposed).then_some(wal_full),
+        _ => Some(deposed),
+    };
+    let admitted = (busy_until.max(arrival + 1) + 4 * 4).min(released.unwrap_or(u64::MAX));
+    let (expired, transfer) =
+        (arrival + host.config.request_timeout().0.div_ceil(step.0), wal_full.min(arrival + 2 * 4));
+    let end = admitted.min(expired);
+    for now in 0..=end {
+        let demand = &mut rig.demand;
+        [demand.disk.is_checkpointing, demand.is_relocating, demand.is_spilling] =
+            [0, 1, 2].map(|kind| kind == work && now < busy_until);
+        (demand.checkpoint_index, demand.is_leader, demand.has_successor) =
+            (NEWEST_CHECKPOINT, now < deposed, now < deposed);
+        rig.meters.wal_full.set(u64::from(now >= wal_full));
+        rig.turn(step, Some(sample(&usage, 0, rng)), (now == arrival).then(|| kind.input(0, 10)));
+        let evicts_readers = rig.budgets.release_checkpoints_below.load(Relaxed) == NEWEST_CHECKPOINT;
+        let refusal = (now == expired && kind == Kind::Put).then_some(ClientError::DiskBusy);
+        obeys(&[
+            ("the write passes when it is due", true, rig.has_admitted == (now == admitted && now < expired)),
+            ("a refusal names the disk", true, rig.refusal == refusal),
+            ("readers give way while a write waits", true, evicts_readers == (arrival..end).contains(&now)),
+            (
+                "a blocked leader gives way once",
+                now < end.min(deposed),
+                rig.pressure.transfers_leadership == (now == transfer),
+            ),
+        ])
+        .map_err(|why| format!("{why}: step {now} of {end}, {kind:?} at step {arrival}, {:?}", rig.demand))?;
+    }
+    Ok(())
+}

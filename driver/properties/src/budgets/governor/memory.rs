@@ -1,0 +1,100 @@
+//! Writes wait, and checkpoints come early, only while that frees memory.
+use super::{Host, MB, Rig};
+use crate::budgets::{obeys, queues::Kind};
+use detcd_core::{ClientError, MemoryBudget, Span, state::State, store::HeapUsage};
+use detcd_runtime_sim::{Rng, founder};
+use detcd_testkit::property::same;
+
+pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
+    let budget = MemoryBudget::from_limit(rng.between(100, 5_000) * MB);
+    let (mut rig, hot) = (Rig::new(host, Some(budget), false), budget.hot);
+    // Compacted metadata that is still allocated, and the part of it that the running checkpoint frees.
+    let (mut garbage, mut being_freed) = (0, None);
+    for step in 0..100 {
+        let [values, live, tombstones, deletes, log, compacted] =
+            std::array::from_fn(|_| *rng.pick(&[0, 1, 8]) * rng.below(hot));
+        let (demand, index, is_packing) = (&mut rig.demand, live + tombstones, rng.coin());
+        let tree = rng.below(index + 1);
+        demand.heap = HeapUsage {
+            index_bytes: index,
+            value_bytes: values,
+            tree_bytes: tree,
+            tombstone_bytes: tombstones,
+            delete_all_bytes: deletes,
+        };
+        (demand.has_peers, demand.is_spilling, demand.cannot_spill) =
+            (rng.coin(), rng.coin(), rng.permille(200));
+        (demand.log_bytes, demand.pending_bytes) = (log, log / 4);
+        demand.is_relocating = is_packing && rng.coin();
+        demand.disk.is_checkpointing = is_packing && !demand.is_relocating;
+        demand.disk.may_checkpoint = !is_packing && rng.permille(800);
+        demand.compacted_metadata_bytes += compacted;
+        garbage += compacted;
+        if is_packing {
+            being_freed.get_or_insert(garbage);
+        } else {
+            garbage -= being_freed.take().unwrap_or(0);
+        }
+        rig.turn(Span::secs(rng.below(9)), None, Some(Kind::Put.input(step, 10)));
+
+        let Rig { demand, pressure, has_admitted, .. } = rig;
+        let needed = rig.meters.memory_needed.get();
+        let (spare, has_backlog) =
+            (budget.state.saturating_sub(needed), demand.pending_bytes >= budget.writes);
+        let may_wait =
+            has_backlog || demand.is_spilling && values > hot || is_packing && garbage > hot + spare / 4;
+        let must_wait =
+            has_backlog || demand.is_spilling && values > 4 * hot || is_packing && garbage > hot + spare;
+        obeys(&[
+            ("all memory is accounted", true, rig.meters.memory_accounted.get() == index + values + log),
+            ("deletes and views have room", true, needed >= index + deletes.max(tree)),
+            ("a snapshot has room", demand.has_peers, needed >= index + live),
+            ("values without a file have room", demand.cannot_spill, needed + hot >= index + values),
+            (
+                "a lone member needs no more",
+                !demand.has_peers && !demand.cannot_spill,
+                needed <= index + deletes + tree,
+            ),
+            (
+                "the log keeps its share",
+                true,
+                pressure.log_bytes.is_some_and(|bytes| {
+                    (budget.log.max(spare / 4)..=budget.log + spare / 4).contains(&bytes)
+                }),
+            ),
+            (
+                "garbage causes a checkpoint",
+                demand.disk.may_checkpoint && garbage > hot + spare / 4,
+                pressure.checkpoint,
+            ),
+            ("a checkpoint has a reason", pressure.checkpoint, demand.disk.may_checkpoint && garbage > hot),
+            ("writes wait for memory", must_wait, !has_admitted),
+            ("a wait has a reason", !has_admitted, may_wait),
+            ("a held write is retried", !has_admitted, rig.governor.retry_deadline(rig.now).is_some()),
+            (
+                "a refusal names the memory",
+                rig.refusal.is_some(),
+                rig.refusal == Some(ClientError::MemoryBusy),
+            ),
+        ])
+        .map_err(|why| format!("{why}: {garbage} bytes of garbage, {budget:?}, {demand:?}"))?;
+    }
+    Ok(())
+}
+
+/// The error for an oversized state advises the lowest limit at which the governor has room for it.
+pub fn check_advice(host: &Host, rng: &mut Rng) -> Result<(), String> {
+    let (members, mut view) = (1 + rng.index(3), State::new(&host.config).view());
+    view.members = Vec::from_iter((0..members).map(founder)).into();
+    let heap = HeapUsage { index_bytes: rng.between(50 * MB, 5_000 * MB), ..HeapUsage::default() };
+    let advice = MemoryBudget::from_limit(MB).over_limit_message(heap, &view);
+    let advised_mib: u64 =
+        advice.split(' ').find_map(|word| word.parse().ok()).ok_or("no limit is advised")?;
+    let lacks_room = [advised_mib - 2, advised_mib + 1].map(|mib| {
+        let mut rig = Rig::new(host, Some(MemoryBudget::from_limit(mib << 20)), false);
+        (rig.demand.heap, rig.demand.has_peers) = (heap, members > 1);
+        rig.turn(Span::ZERO, None, None);
+        rig.pressure.lacks_room
+    });
+    same(format_args!("a shortage just below and above {advised_mib} MiB"), lacks_room, [true, false])
+}
