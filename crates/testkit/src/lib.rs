@@ -6,6 +6,7 @@ pub mod property;
 
 pub mod difference;
 pub mod flag;
+pub mod invariants;
 pub mod keys;
 pub mod origin;
 pub mod quoted;

@@ -216,7 +216,8 @@ impl Load {
 
     /// Proposals that were lost with a leader hold their claims until they time out. Later writes do not wait for them.
     pub fn note_leader_changes(&self, count: u64) {
-        if self.leader_changes.fetch_max(count, Relaxed) < count {
+        if self.leader_changes.load(Relaxed) < count && self.leader_changes.fetch_max(count, Relaxed) < count
+        {
             self.writes.write_off_holders();
             self.light_writes.write_off_holders();
         }

@@ -9,10 +9,12 @@ use crate::{
     report::explain::{Detail, explain},
     run::{
         self, Options, Verdict,
+        recording::Recording,
         trials::{Target, Trials},
     },
 };
 use clap::Args;
+use detcd_runtime_sim::{Event, transcript::line};
 use std::{
     io::{IsTerminal, stderr},
     time::Duration,
@@ -50,7 +52,7 @@ impl Explain {
             println!("{}", case.plan);
         }
         match (&outcome.verdict, &outcome.recording) {
-            (Verdict::Fail { .. }, Some(recording)) => {
+            (Verdict::Fail { checker, .. }, Some(recording)) if scenarios::named(checker).is_none() => {
                 let target = Target::of(&case.plan, recording);
                 let mut trials = Trials::new(target, case.options, case.choices, self.budget, self.runs);
                 let detail = Detail { events: self.last, everything: self.all };
@@ -67,20 +69,28 @@ impl Explain {
             (Verdict::Clean, _) => println!("No checker found a violation."),
             (Verdict::Unknown(why), _) => println!("Undecided: {why}"),
             (Verdict::Broken(why), _) => println!("The simulator broke: {why}"),
-            (Verdict::Fail { checker, text }, None) => {
+            (Verdict::Fail { checker, text }, recording) => {
                 println!("FAIL {checker}: {text}");
-                if let Some(property) = scenarios::named(checker) {
-                    println!("  Rule:   {}", property.rule);
-                    println!(
-                        "This property test has no plan to reduce. `replay {} --scenario {checker} --trace` prints its events.",
-                        outcome.seed
-                    );
-                }
+                scenarios::named(checker).inspect(|property| println!("  Rule:   {}", property.rule));
+                recording.iter().for_each(|recording| self.show_last_steps(recording));
             }
         }
         if let Some(diverged) = ran.diverged {
             println!("\nThe replay differs from the recording: {diverged}");
         }
         Ok(exit::of_verdict(&outcome.verdict))
+    }
+
+    /// A property test has no plan to reduce.
+    fn show_last_steps(&self, recording: &Recording) {
+        let steps = recording
+            .events
+            .iter()
+            .filter(|kept| matches!(kept.event, Event::Harness { .. } | Event::Note { .. }));
+        let last = Vec::from_iter(steps.rev().take(self.last));
+        if !last.is_empty() {
+            println!("\nThe last faults and log lines");
+        }
+        last.iter().rev().for_each(|kept| println!("{}", line(kept.at, &kept.event)));
     }
 }

@@ -102,22 +102,24 @@ impl Replay {
         println!("transcript {}", outcome.digest);
         let token = outcome.token(options);
         if let Some(mut recording) = outcome.recording {
-            recording.replay = failure
-                .map_or_else(|| format!("{} replay {token}", RunFlags::default().tool()), |f| f.replay);
-            print!("{}", self.outputs.make(&recording, |other| self.other(other))?);
-        } else if self.outputs.is_any() && !matches!(outcome.verdict, Verdict::Broken(_)) {
-            return Err(
-                "a property test of a component has no page, export or diff; --trace prints its events"
-                    .to_owned()
-                    .into(),
+            recording.replay = failure.map_or_else(
+                || format!("{} replay {token}{}", flags.tool(), flags.arguments()),
+                |f| f.replay,
             );
+            print!("{}", self.outputs.make(&recording, |other| self.other(other, &flags))?);
         }
         Ok(if differs.is_some() { BROKEN } else { exit::of_verdict(&outcome.verdict) })
     }
 
     /// Runs another seed without seeded bugs, to compare with. None if `other` is a file.
-    fn other(&self, other: &str) -> Option<crate::run::recording::Recording> {
-        let case = case(other, self.subject.profile, self.subject.sim, RunFlags::default()).ok()?;
+    fn other(&self, other: &str, flags: &RunFlags) -> Option<crate::run::recording::Recording> {
+        let case = case(
+            other,
+            self.subject.profile,
+            self.subject.sim,
+            RunFlags { scenario: flags.scenario.clone(), ..RunFlags::default() },
+        )
+        .ok()?;
         let options = Options { bugs: SeededBugs::NONE, record: true, ..case.options };
         Some(*run::run_plan_with(case.plan, options, Choices::Draw).outcome.recording?)
     }
@@ -131,16 +133,14 @@ impl Replay {
         for (what, n) in &outcome.counts {
             println!("{what:<34} {n:>8}");
         }
-        if outcome.members > 0 {
-            println!(
-                "{} events, {} requests answered, {:.1} simulated seconds",
-                outcome.events,
-                outcome.acked,
-                outcome.simulated_ns as f64 / 1e9
-            );
-        } else if outcome.events > 0 {
-            println!("{} events", outcome.events);
-        }
+
+        println!(
+            "{} events, {} requests answered, {:.1} simulated seconds",
+            outcome.events,
+            outcome.acked,
+            outcome.simulated_ns as f64 / 1e9
+        );
+
         if let Verdict::Fail { text, .. } = &outcome.verdict {
             println!("{text}");
         }

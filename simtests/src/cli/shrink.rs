@@ -5,7 +5,6 @@ use super::{
     subject::Subject,
 };
 use crate::{
-    check::scenarios,
     plan::token::Engine,
     report::{Failure, files},
     run::{self, Verdict},
@@ -38,16 +37,10 @@ impl Shrink {
     /// Returns `BROKEN` if the small run is not deterministic.
     pub(super) fn run(&self) -> Result<u8, Error> {
         let mut case = self.subject.case()?;
-        let verdict = run::run_plan(case.plan.clone(), case.options).verdict;
-        if matches!(&verdict, Verdict::Fail { checker, .. } if scenarios::named(checker).is_some()) {
-            return Err("this is the failure of a property test, which has no plan to shrink"
-                .to_owned()
-                .into());
-        }
-        (case.options.with_properties, case.options.property) = (false, case.options.lone_property());
+
         if self.stable
             && case.options.engine == Engine::Member
-            && let Verdict::Fail { checker, .. } = verdict
+            && let Verdict::Fail { checker, .. } = run::run_plan(case.plan.clone(), case.options).verdict
         {
             case.options.engine = Engine::Queue;
             case.plan =
@@ -56,7 +49,7 @@ impl Shrink {
                 })?;
         }
         let is_terminal = stderr().is_terminal();
-        println!("from  {}", in_one_line(&case.plan));
+
         let shrunk = shrink::shrink(&case.plan, case.options, self.budget, |plan, tried| {
             if is_terminal {
                 let (faults, members) = (faults(plan), plan.settings.members);
@@ -66,17 +59,29 @@ impl Shrink {
         if is_terminal {
             eprintln!();
         }
+        let events = shrunk.as_ref().and_then(|shrunk| shrunk.property_events);
+        println!(
+            "from  {}",
+            events.map_or_else(
+                || in_one_line(&case.plan),
+                |(from, _)| format!("a property test with {from} events")
+            )
+        );
         let Some(shrunk) = shrunk else {
             println!("it does not fail: there is nothing to shrink");
             return Ok(UNKNOWN);
         };
-        println!("to    {}", in_one_line(&shrunk.plan));
-        println!(
-            "      {} faults instead of {}, {} plans run",
-            faults(&shrunk.plan),
-            faults(&case.plan),
-            shrunk.tried
-        );
+        if let Some((_, to)) = events {
+            println!("to    {to} events, the fewest of {} seeds", shrunk.tried);
+        } else {
+            println!("to    {}", in_one_line(&shrunk.plan));
+            println!(
+                "      {} faults instead of {}, {} plans run",
+                faults(&shrunk.plan),
+                faults(&case.plan),
+                shrunk.tried
+            );
+        }
         let failure = Failure::of(&shrunk.ran.outcome, case.options, &case.flags)
             .ok_or_else(|| Error::broken("the small failure did not fail when its choices were recorded"))?
             .with_run(&shrunk.plan, &shrunk.ran);

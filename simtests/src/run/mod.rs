@@ -8,12 +8,14 @@ pub(crate) mod harness;
 mod model_origin;
 mod options;
 mod outcome;
+mod property;
 pub mod recording;
 pub(crate) mod trials;
 
 pub use crate::check::verdict::Verdict;
 pub use options::{Options, SpecChecks};
 pub use outcome::Outcome;
+pub(crate) use property::check_property;
 
 use crate::{
     check::{
@@ -40,10 +42,7 @@ use detcd_jepsen_like::history::History;
 use detcd_runtime_sim::{
     HAS_MADSIM, Keep, RecordedChoices, World, choices, perform, perform_queued, perform_tasks,
 };
-use detcd_testkit::{
-    origin::{InitialData, InitialStore},
-    property::{Played, Property},
-};
+use detcd_testkit::origin::{InitialData, InitialStore};
 use std::sync::Arc;
 
 /// Maximum number of polls of member tasks in a run, which needs a few hundred thousand.
@@ -136,34 +135,31 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
     };
     let before = thread_cpu_ns();
     check_history(&mut outcome, evidence.seen(compacts), options.spec == SpecChecks::Only);
+    if let Some(recording) = &mut outcome.recording {
+        recording.conclude(&outcome.verdict, outcome.digest);
+        outcome.text = options.trace.then(|| recording.text());
+    }
     if outcome.verdict == Verdict::Clean && options.spec != SpecChecks::Only {
         for property in options.properties(seed) {
             let checked = check_property(property, seed, options);
             if checked.verdict != Verdict::Clean {
                 // The token and the digest stay those of the run, which saved failures hold.
-                outcome =
-                    Outcome { verdict: checked.verdict, text: checked.text, recording: None, ..outcome };
+                outcome = Outcome {
+                    verdict: checked.verdict,
+                    text: checked.text,
+                    recording: checked.recording,
+                    ..outcome
+                };
                 break;
             }
             outcome.counts.extend(checked.counts);
             outcome.scenario_digest = outcome.scenario_digest.join(seed, checked.digest);
         }
     }
-    if let Some(recording) = &mut outcome.recording {
-        recording.conclude(&outcome.verdict, outcome.digest);
-        outcome.text = options.trace.then(|| recording.text());
-    }
+
     outcome.cpu_ns += thread_cpu_ns() - before;
     let (recorded, diverged) = recorded.unzip();
     RecordedRun { outcome, choices: recorded.filter(|_| records), diverged: diverged.flatten() }
-}
-
-fn check_property(property: &Property, seed: u64, options: Options) -> Outcome {
-    let (result, Played { counts, digest, events, transcript }) =
-        property.check(seed, options.bugs, options.trace);
-    let verdict =
-        result.err().map_or(Verdict::Clean, |text| Verdict::Fail { checker: property.name.into(), text });
-    Outcome { seed, verdict, counts, digest, events, text: transcript, ..Outcome::default() }
 }
 
 /// The CPU time of this thread, in nanoseconds.
@@ -297,7 +293,8 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
 fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options, world: &mut World) {
     let (plan, members) = (&harness.plan, harness.cluster.len());
     let past = initial_data.map_or(&[][..], |initial_data| &initial_data.entries);
-    world.add_observer(OneLeaderPerTerm::of_changing(harness.cluster.membership_log().clone()));
+    let membership_log = harness.cluster.membership_log().clone();
+    world.add_observer(OneLeaderPerTerm::of_changing(move |member| membership_log.alone() == Some(member)));
     world.add_observer(HaltsWithReason::new(
         members,
         options.causes,

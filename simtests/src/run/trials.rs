@@ -64,7 +64,8 @@ impl Trials {
         budget: Duration,
         runs_max: u64,
     ) -> Trials {
-        let options = Options { trace: false, record: false, ..options };
+        let options =
+            Options { trace: false, record: false, with_properties: false, property: None, ..options };
         let ends = Instant::now() + budget;
         Trials { target, options, choices, ends, runs_max, runs: 0, other_seeds: OTHER_SEEDS }
     }

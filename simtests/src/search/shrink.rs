@@ -4,6 +4,7 @@
 //! Removing a fault changes everything after it. So each candidate runs with its own seed and a few others, and one
 //! that fails is kept. The result is run twice more to see whether it is deterministic.
 use crate::{
+    check::scenarios,
     plan::{
         Plan,
         faults::{FinalFault, PermanentFailures},
@@ -16,7 +17,7 @@ use crate::{
 };
 use detcd_core::Limits;
 use detcd_runtime_sim::Latency;
-use detcd_testkit::origin::plan::Origin;
+use detcd_testkit::{origin::plan::Origin, property::Property};
 use std::time::Duration;
 
 #[derive(Debug)]
@@ -28,6 +29,8 @@ pub struct Shrunk {
     pub tried: u64,
     /// Whether two more runs gave the same digest.
     pub is_stable: bool,
+    /// For the failure of a property test: its events before and after.
+    pub property_events: Option<(u64, u64)>,
 }
 
 /// The number of faults in a plan, counting every repetition of a triggered one.
@@ -85,13 +88,19 @@ pub fn shrink(
     progress: impl FnMut(&Plan, u64),
 ) -> Option<Shrunk> {
     let outcome = run::run_plan(plan.clone(), Options { record: true, ..options });
-    let (Verdict::Fail { .. }, Some(recording)) = (&outcome.verdict, &outcome.recording) else { return None };
-    let trials = Trials::new(Target::of(plan, recording), options, Choices::Draw, budget, u64::MAX);
-    let mut shrinker = Shrinker { trials, best: plan.clone(), progress };
-    shrinker.end_at_failure(&outcome);
-    shrinker.run();
-    let Shrinker { best, trials, .. } = shrinker;
-    let tried = trials.runs + 1;
+    let (Verdict::Fail { checker, .. }, Some(recording)) = (&outcome.verdict, &outcome.recording) else {
+        return None;
+    };
+
+    let (best, tried, property_events) = if let Some(property) = scenarios::named(checker) {
+        shortest_failure(property, plan, options, budget)
+    } else {
+        let trials = Trials::new(Target::of(plan, recording), options, Choices::Draw, budget, u64::MAX);
+        let mut shrinker = Shrinker { trials, best: plan.clone(), progress };
+        shrinker.end_at_failure(&outcome);
+        shrinker.run();
+        (shrinker.best, shrinker.trials.runs + 1, None)
+    };
     let ran = run::run_plan_with(best.clone(), options, Choices::Record);
     let again = run::run_plan(best.clone(), options);
     let replayed = ran
@@ -102,7 +111,31 @@ pub fn shrink(
         && replayed.is_some_and(|replayed| {
             replayed.outcome.digest == ran.outcome.digest && replayed.diverged.is_none()
         });
-    Some(Shrunk { plan: best, ran, tried: tried + 3, is_stable })
+    Some(Shrunk { plan: best, ran, tried: tried + 3, is_stable, property_events })
+}
+
+/// A property draws its input as it runs, so only another seed makes its failure smaller. Returns that seed's plan, the
+/// number of seeds tried, and the events before and after.
+fn shortest_failure(
+    property: &Property,
+    plan: &Plan,
+    options: Options,
+    budget: Duration,
+) -> (Plan, u64, Option<(u64, u64)>) {
+    const SEEDS_MAX: usize = 200;
+    let fails = |outcome: &Outcome| matches!(&outcome.verdict, Verdict::Fail { checker, .. } if checker == property.name);
+    let (begun, before) =
+        (std::time::Instant::now(), run::check_property(property, plan.seed, options).events);
+    let (mut best, mut fewest, mut tried) = (plan.clone(), before, 0);
+    let seeds = (0..).filter(|seed| options.property.is_some() || property.is_in(*seed));
+    for seed in seeds.take(SEEDS_MAX).take_while(|_| before > 0 && begun.elapsed() < budget) {
+        let outcome = run::check_property(property, seed, options);
+        if fails(&outcome) && outcome.events < fewest && fails(&run::run(seed, options)) {
+            (best, fewest) = (run::plan(seed, options), outcome.events);
+        }
+        tried += 1;
+    }
+    (best, tried, Some((before, fewest)))
 }
 
 /// Looks for a seed with which the plan breaks the same rule under other options.

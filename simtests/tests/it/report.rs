@@ -90,12 +90,8 @@ fn derived_messages_and_roles_agree_with_the_counters() {
             assert!(track.roles.windows(2).all(|pair| pair[0].upto == pair[1].from));
             assert_eq!(track.roles.last().map(|span| span.upto), Some(recording.simulated_ns));
         }
-        // Services and the operator also leave requests in the history that no client has sent.
-        let asked: Vec<_> = recording
-            .calls
-            .iter()
-            .filter(|call| call.client < 1_000 && !call.response.contains("asked for it"))
-            .collect();
+
+        let asked: Vec<_> = recording.calls.iter().filter(|call| call.client < 1_000).collect();
         assert!(asked.iter().all(|call| call.member.is_some() && call.call_event.is_some()));
         for call in &asked {
             let (Some(ret), Some(point)) = (call.ret, call.point) else { continue };

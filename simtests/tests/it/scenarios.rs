@@ -1,4 +1,4 @@
-//! `--scenario`: the tools work on a preset, and say why they do not on a property.
+//! `--scenario`: the tools work on presets and on properties.
 use crate::support::{etcdsim, text};
 use detcd_simtests::{check::scenarios, plan::feature::PRESETS};
 use detcd_test_cluster::TempDir;
@@ -17,18 +17,33 @@ fn names_are_distinct_and_every_preset_runs() {
 }
 
 #[test]
-fn a_preset_has_a_page_and_a_property_says_that_it_has_none() {
+fn presets_and_properties_have_pages() {
     let directory = TempDir::new("scenarios");
-    let page = directory.file("run.html");
-    let property = etcdsim(&["replay", "7", "--scenario", "trees", "--html", &page]);
+    for (name, profile) in [("trees", "all"), ("planned-stop", "all"), ("planned-stop", "features")] {
+        let page = directory.file(&format!("{name}-{profile}.html"));
+        let output = etcdsim(&["replay", "7", "--scenario", name, "--profile", profile, "--html", &page]);
+        assert!(output.status.success() && Path::new(&page).exists(), "{output:?}");
+        assert_eq!(text(&output.stdout).contains("\n0 events, 0 requests answered"), name == "trees");
+    }
+}
+
+#[test]
+#[cfg(feature = "seeded-bugs")]
+fn the_failure_of_a_property_is_shrunk_replayed_and_explained() {
+    let directory = TempDir::new("property-failure");
+    let (small, page) = (directory.file("small.json"), directory.file("run.html"));
+    let flags = ["--scenario=client-limits", "--seeded-bug=ended_call_stays_in_flight"];
+    let found = text(&etcdsim(&[&["run", "--jobs=1"], &flags[..]].concat()).stdout);
+    let token = found.split(' ').skip_while(|word| *word != "replay").nth(1).expect("a seed fails");
+    let shrunk = etcdsim(&[&["shrink", token, "--budget=1s", "--out", &small], &flags[..]].concat());
+    assert!(shrunk.status.success(), "{shrunk:?}");
+    let replayed = etcdsim(&["replay", &small, "--html", &page]);
+    assert!(replayed.status.code() == Some(1) && Path::new(&page).exists(), "{replayed:?}");
+    let explained = text(&etcdsim(&["explain", &small]).stdout);
     assert!(
-        property.status.code() == Some(2) && text(&property.stderr).contains("has no page"),
-        "{property:?}"
+        explained.contains("a limit refuses or reports") && !explained.contains("no fault"),
+        "{explained}"
     );
-    assert!(text(&property.stdout).starts_with("property  trees\n") && !Path::new(&page).exists());
-    let preset =
-        etcdsim(&["replay", "7", "--scenario", "planned-stop", "--profile=features", "--html", &page]);
-    assert!(preset.status.success() && Path::new(&page).exists(), "{preset:?}");
 }
 
 #[test]

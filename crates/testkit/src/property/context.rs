@@ -5,6 +5,7 @@ use detcd_runtime_sim::{Concern, Keep, Rng, perform_queued, perform_tasks};
 
 pub struct Context {
     pub(super) name: &'static str,
+    pub(super) keeps_events: bool,
     pub seed: u64,
     pub rng: Rng,
     pub bugs: SeededBugs,
@@ -26,7 +27,7 @@ impl Context {
         has_tasks: bool,
         script: impl AsyncFnOnce(&Stage, &mut Rng) -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
-        let keep = if self.played.transcript.is_some() { Keep::Text } else { Keep::Nothing };
+        let keep = if self.keeps_events { Keep::Events } else { Keep::Nothing };
         let (seed, mut rng) =
             (self.seed, std::mem::replace(&mut self.rng, Rng::new(self.seed, Concern::Faults)));
         let run = move || async move {
@@ -35,22 +36,29 @@ impl Context {
             let ended = stage.handle.enter(|world| {
                 let result =
                     world.violations().first().map_or(result, |violation| Err(violation.text.clone()));
-                (result, world.counts().clone(), world.digest(), world.events(), world.take_text(), rng)
+                (
+                    result,
+                    world.counts().clone(),
+                    world.digest(),
+                    world.events(),
+                    world.now(),
+                    world.take_events(),
+                    rng,
+                )
             });
             stage.nodes.clear();
             stage.handle.end().await;
             ended
         };
-        let (result, counts, digest, events, text, rng) =
+        let (result, counts, digest, events, now, kept, rng) =
             if has_tasks { perform_tasks(seed, run) } else { perform_queued(seed, run) }?;
         for (counter, times) in counts.into_iter().filter(|(counter, _)| counter.starts_with(self.name)) {
             *self.played.counts.entry(counter).or_default() += times;
         }
         (self.rng, self.played.digest) = (rng, self.played.digest.join(seed, digest));
         self.played.events += events;
-        if let Some(transcript) = &mut self.played.transcript {
-            transcript.extend(text);
-        }
+        self.played.simulated_ns += now;
+        self.played.worlds.extend(kept.map(|events| (machines, events)));
         result
     }
 }

@@ -6,7 +6,7 @@ pub use context::Context;
 pub use stage::Stage;
 
 use detcd_core::SeededBugs;
-use detcd_runtime_sim::{Concern, Digest, Rng, panic_text};
+use detcd_runtime_sim::{Concern, Digest, Recorded, Rng, panic_text};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::{Debug, Display},
@@ -66,7 +66,9 @@ pub struct Played {
     pub counts: BTreeMap<&'static str, u64>,
     pub digest: Digest,
     pub events: u64,
-    pub transcript: Option<String>,
+    pub simulated_ns: u64,
+    /// The number of machines and the events of each world, if they were asked for.
+    pub worlds: Vec<(usize, Vec<Recorded>)>,
 }
 
 impl Property {
@@ -80,9 +82,15 @@ impl Property {
         self.draw(seed).0
     }
 
-    pub fn check(&self, seed: u64, bugs: SeededBugs, traces: bool) -> (Checked, Played) {
-        let played = Played { transcript: traces.then(String::new), ..Played::default() };
-        let mut context = Context { name: self.name, seed, rng: self.draw(seed).1, bugs, played };
+    pub fn check(&self, seed: u64, bugs: SeededBugs, keeps_events: bool) -> (Checked, Played) {
+        let mut context = Context {
+            name: self.name,
+            seed,
+            rng: self.draw(seed).1,
+            bugs,
+            keeps_events,
+            played: Played::default(),
+        };
         let result = catch_unwind(AssertUnwindSafe(|| (self.play)(&mut context)));
         (
             result.unwrap_or_else(|panic| Err(format!("a panic: {}", panic_text(panic.as_ref())))),

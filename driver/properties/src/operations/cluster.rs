@@ -3,7 +3,10 @@ use detcd_core::{Config, Member, MemberId, RaftStatus, SeededBugs, Span};
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb::MemberAddRequest;
 use detcd_runtime_sim::{Event, Receiver, Rng, Sim, Slot, founder, oneshot, peer_url};
-use detcd_testkit::property::{Checked, Stage, same};
+use detcd_testkit::{
+    invariants::{ConfirmedReads, OneLeaderPerTerm},
+    property::{Checked, Stage, same},
+};
 use std::ops::{Deref, Range};
 
 pub const ELECTION_NS: u64 = 1_000_000_000;
@@ -47,6 +50,8 @@ impl Cluster {
     ) -> Checked<Cluster> {
         stage.handle.enter(|world| {
             world.link_settings.bugs = bugs;
+            world.add_observer(OneLeaderPerTerm::default());
+            world.add_observer(ConfirmedReads::new(world.len()));
             (voters..world.len()).for_each(|slot| world.keep_down(slot, true));
         });
         let cluster = Cluster { stage: stage.clone(), voters, bugs, tune };

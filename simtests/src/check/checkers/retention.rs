@@ -30,6 +30,7 @@ struct Inner {
     written: BTreeMap<(u64, u64), Vec<Moment>>,
     /// The revisions of all compactions in any log.
     bounds: BTreeSet<i64>,
+    booted: BTreeSet<Slot>,
     checked: u64,
 }
 
@@ -110,6 +111,6 @@ impl Retention {
 observer! {
     impl Observer for Retention (&mut self, world) {
         Appending { name, bytes, .. } if is_log(name) => { self.appending(bytes, world) }
-        Booting { member } => { self.booting(member, world) }
+        Booting { member } if self.0.lock().booted.insert(member) => { self.booting(member, world) }
     }
 }

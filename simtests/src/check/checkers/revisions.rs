@@ -171,6 +171,9 @@ impl Inner {
 
 /// A clone would pin the member's file, and so take the space of a small disk.
 fn on_heap(record: &Record) -> Record {
+    if !record.is_cold() {
+        return record.clone();
+    }
     Record::load(&mut Reader::new(&saved(record))).expect("a record loads as it was saved")
 }
 

@@ -7,27 +7,23 @@
 mod canary;
 mod checkpoints;
 mod corruption;
-mod elections;
 mod forgetful_votes;
 mod halts;
 mod images;
 mod leaders;
 mod log;
 mod lost_tail;
-mod reads;
 mod unsafe_changes;
 mod unsynced;
 
 pub use canary::Canary;
 pub use checkpoints::Checkpoints;
 pub use corruption::NoCorruption;
-pub use elections::OneLeaderPerTerm;
-pub(crate) use elections::is_of_leader;
+pub use detcd_testkit::invariants::*;
 pub use forgetful_votes::NoForgetfulVote;
 pub use halts::HaltsWithReason;
 pub use leaders::LeaderRules;
 pub(crate) use log::state_fault;
 pub use log::{Durability, LOST_CHECKPOINTS};
 pub use lost_tail::NoVoteWithoutTail;
-pub use reads::ConfirmedReads;
 pub use unsafe_changes::UnsafeChanges;

@@ -137,6 +137,7 @@ fn catch(from: u64, seeds_max: u64, effort: Effort, options: Options) -> Result<
 
 fn smallest(seed: u64, options: Options, budget: Duration) -> Option<(String, u64)> {
     let plan = run::plan(seed, options);
-    let shrunk = shrink::shrink(&plan, options, budget, |_, _| {})?;
+    let shrunk = shrink::shrink(&plan, options, budget, |_, _| {})
+        .filter(|shrunk| shrunk.property_events.is_none())?;
     Some((shrink::in_one_line(&shrunk.plan), shrink::faults(&shrunk.plan)))
 }

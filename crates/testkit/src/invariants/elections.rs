@@ -1,11 +1,11 @@
 //! Election safety: at most one leader per term (Raft paper, section 5.2 and figure 3).
-use crate::world::membership_log::MembershipLog;
+
 use detcd_proto::raftpb::{Message, MessageType};
 use detcd_runtime_sim::{Slot, World, observer};
 use std::collections::BTreeMap;
 
 /// Whether only a leader sends such a message.
-pub(crate) fn is_of_leader(message: &Message) -> bool {
+pub fn is_of_leader(message: &Message) -> bool {
     matches!(
         MessageType::try_from(message.r#type),
         Ok(MessageType::MsgApp
@@ -19,18 +19,18 @@ pub(crate) fn is_of_leader(message: &Message) -> bool {
 #[derive(Default)]
 pub struct OneLeaderPerTerm {
     leaders: BTreeMap<u64, Slot>,
-    membership_log: Option<MembershipLog>,
+    is_forced: Option<Box<dyn Fn(Slot) -> bool + Send>>,
 }
 
 impl OneLeaderPerTerm {
     /// The invariant for a cluster that may go on with one surviving member.
-    pub fn of_changing(membership_log: MembershipLog) -> OneLeaderPerTerm {
-        OneLeaderPerTerm { membership_log: Some(membership_log), ..OneLeaderPerTerm::default() }
+    pub fn of_changing(is_forced: impl Fn(Slot) -> bool + Send + 'static) -> OneLeaderPerTerm {
+        OneLeaderPerTerm { is_forced: Some(Box::new(is_forced)), ..OneLeaderPerTerm::default() }
     }
 
     /// A forced cluster is a new one. Its member may never have heard of the last terms of the lost members.
     fn booting(&mut self, member: Slot) {
-        if self.membership_log.as_ref().is_some_and(|log| log.alone() == Some(member)) {
+        if self.is_forced.as_ref().is_some_and(|is_forced| is_forced(member)) {
             self.leaders.retain(|_, leader| *leader == member);
         }
     }
