@@ -297,7 +297,7 @@ impl Reader {
     /// ever committed.
     fn apply_checkpoint_mark(&mut self, mark: walpb::Snapshot) {
         if let Some(first) = self.wal.entries.first() {
-            let conflicts = if mark.index.checked_add(1) == Some(first.index) {
+            let conflicts = if mark.index < first.index {
                 first.term < mark.term
             } else {
                 let place = mark.index.checked_sub(first.index).and_then(|place| usize::try_from(place).ok());

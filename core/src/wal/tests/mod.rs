@@ -508,6 +508,16 @@ fn a_resent_log_tail_leaves_no_gap() {
 
 /// A snapshot at index 15 replaces a log of twenty entries. Entries 15 to 20 were never committed.
 #[test]
+fn a_conflicting_tail_stays_dropped_when_its_start_is_purged() {
+    let (mut files, mut writer) = (SegmentFiles::default(), Writer::create(&METADATA, LARGE_SEGMENT_BYTES));
+    writer.save(&[entry(20, 2, 40)], Some(&hard_state(2, 9)));
+    writer.mark_installed_snapshot(&walpb::Snapshot { index: 15, term: 3, ..Default::default() });
+    writer.save(&[], Some(&hard_state(3, 15)));
+    files.write(&mut writer);
+    assert_eq!(files.read().unwrap().check_continues_from(CheckpointPosition { index: 15, term: 3 }), Ok(()));
+}
+
+#[test]
 fn an_installed_snapshot_drops_conflicting_entries() {
     let (mut files, mut writer) = (SegmentFiles::default(), Writer::create(&METADATA, LARGE_SEGMENT_BYTES));
     for index in 1..=20 {
