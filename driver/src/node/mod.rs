@@ -137,6 +137,7 @@ impl<R: Runtime> Node<R> {
             ),
             ("the memory for large responses", budgets.reserved_bytes.load(Relaxed)),
             ("the worker pool", pool.slots_in_use()),
+            ("the slots for watch requests", self.inner.watch_hubs.slots_in_use()),
             ("the keep-alive streams", renewals.lock().streams.len() as u64),
         ];
         used.extend(load.get().into_iter().flat_map(|load| load.capacity_in_use()));

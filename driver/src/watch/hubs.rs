@@ -71,6 +71,10 @@ pub struct WatchHubs {
 }
 
 impl WatchHubs {
+    pub fn slots_in_use(&self) -> u64 {
+        self.request_slots.iter().map(FairQueue::in_use).sum()
+    }
+
     /// Creates the hubs at the initial state `first`. Also returns their event loops, for the caller to run.
     pub fn new<R: Runtime>(
         rt: &R,

@@ -224,7 +224,7 @@ async fn measure(pace: &Pace<'_>, burst: Burst) -> Option<String> {
     ];
     for (step, (what, requests, bound_ns, reads)) in steps.into_iter().enumerate() {
         let term = term(pace.cluster);
-        let leader = pace.cluster.leader().and_then(|leader| handle.enter(|world| world.slot_of(leader)))?;
+        let leader = pace.cluster.leader_slot()?;
         let known_before =
             if reads { pace.cluster.update(leader)?.log_position.index } else { committed(pace.cluster) };
         let (begun_ns, sent_before) = (handle.now(), pace.traffic.messages());

@@ -33,7 +33,7 @@ pub struct Corpus {
 const EXAMPLES: &str = "\
 Examples:
   cargo etcdsim corpus run                       every run of the corpus; all must be clean
-  cargo etcdsim corpus add 9c1f-all-m15 --to lost-vote --description 'A vote was sent before it was on disk.'
+  cargo etcdsim corpus add 9c1f-all-m16 --to lost-vote --description 'A vote was sent before it was on disk.'
   cargo etcdsim corpus prune                     drop tokens of other versions
 
 A corpus is a directory of text files. Lines that begin with # describe the bug, every other line is a run: a token, a seed,

@@ -53,7 +53,7 @@ impl Coverage {
 
 fn verdict(summary: &Summary) -> u8 {
     let mut missing = Vec::from_iter(summary.never().into_iter().map(str::to_owned));
-    if summary.has_profile(Profile::Features) {
+    if summary.has_features() {
         missing.extend(summary.pairs.missing());
     }
     if missing.is_empty() {
@@ -61,11 +61,8 @@ fn verdict(summary: &Summary) -> u8 {
         return CLEAN;
     }
     println!("never happened: {}", missing.join(", "));
-    if ![Profile::All, Profile::Swarm, Profile::Features]
-        .into_iter()
-        .any(|profile| summary.has_profile(profile))
-    {
-        println!("only the profiles all, swarm and features promise everything, and none was run");
+    if ![Profile::All, Profile::Swarm].into_iter().any(|profile| summary.has_profile(profile)) {
+        println!("only the profiles all and swarm promise everything, and none was run");
         return CLEAN;
     }
     if summary.seeds < SEEDS_ENOUGH {

@@ -46,7 +46,7 @@ const EXAMPLES: &str = "\
 Examples:
   cargo etcdsim run --seeds 1000                 the first thousand seeds on every core
   cargo etcdsim run --time 10m --out found       as many as ten minutes allow, with a file for each failure
-  cargo etcdsim replay 9c1f-all-m15              one seed: its plan and its verdict
+  cargo etcdsim replay 9c1f-all-m16              one seed: its plan and its verdict
   cargo etcdsim replay 0x9c1f --trace            and every event, one per line
   cargo etcdsim coverage found                   how often each fault happened, and which never did
   cargo etcdsim corpus run                       every seed that once found a bug
@@ -54,7 +54,7 @@ Examples:
                                                  runs until a seed finds this bug
 
 A failure is one line. It ends with the command that reproduces it:
-  FAIL linearizability seed=0x9c1f event=48211 (…)  replay: cargo etcdsim replay 9c1f-all-m15
+  FAIL linearizability seed=0x9c1f event=48211 (…)  replay: cargo etcdsim replay 9c1f-all-m16
 
 Exit codes: 0 clean, 1 a violation, 2 undecided or usage error, 3 a simulator bug or a replay that \
 diverges, 130 interrupted (the summary is still printed).";
@@ -111,7 +111,7 @@ fn arguments() -> clap::Command {
     let installed = |command: clap::Command| {
         let Some(help) = command.get_after_long_help() else { return command };
         let help = help.to_string();
-        command.after_long_help(help.replace("cargo etcdsim", "etcdsim").replace("all-m15", "all-q9"))
+        command.after_long_help(help.replace("cargo etcdsim", "etcdsim").replace("all-m16", "all-q16"))
     };
     let command = old_names::accept(Cli::command());
     if HAS_MADSIM { command } else { installed(command).mut_subcommands(installed) }

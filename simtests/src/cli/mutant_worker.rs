@@ -44,7 +44,9 @@ pub(super) fn run() -> Result<u8, Error> {
         let begun = cpu_us();
         DEADLINE_US.store(begun + 1000 * limit_ms, Relaxed);
         let scenario = scenarios::all().find(|it| it.name == scenario);
-        let outcome = run::run(seed, Options { property: scenario, ..Options::default() });
+        let options = Options { with_properties: false, ..Options::default() };
+        let outcome = scenario
+            .map_or_else(|| run::run(seed, options), |property| run::check_property(property, seed, options));
         DEADLINE_US.store(u64::MAX, Relaxed);
         let failure = match &outcome.verdict {
             Verdict::Clean | Verdict::Unknown(_) => None,

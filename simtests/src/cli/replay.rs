@@ -37,19 +37,19 @@ pub struct Replay {
 
 const EXAMPLES: &str = "\
 Examples:
-  cargo etcdsim replay 9c1f-all-m15                          its plan, what it did, its verdict
-  cargo etcdsim replay 9c1f-all-m15 --trace                  and every event, one per line
-  cargo etcdsim replay 9c1f-all-m15 --html run.html          as an HTML page
-  cargo etcdsim replay found/failures/9c1f-all-m15-….json    must reproduce the saved failure, to the event
+  cargo etcdsim replay 9c1f-all-m16                          its plan, what it did, its verdict
+  cargo etcdsim replay 9c1f-all-m16 --trace                  and every event, one per line
+  cargo etcdsim replay 9c1f-all-m16 --html run.html          as an HTML page
+  cargo etcdsim replay found/failures/9c1f-all-m16-….json    must reproduce the saved failure, to the event
   cargo etcdsim replay 0x9c1f --profile quick               a seed of the current version
   cargo etcdsim replay /var/lib/etcd-recording              a member that ran with `etcd --record`
   cargo etcdsim replay DIR --at 2026-01-31T03:04:05Z        its state, log and messages at that time
   cargo etcdsim replay DIR1 DIR2 DIR3                       several members, checked against each other
 
-A token is seed, profile, engine and version: 9c1f-all-m15 is seed 0x9c1f of the profile all in the member simulation
-(m; r is the replica simulation, q the member simulation of an etcdsim from `cargo install`), in version 15 of the steps
+A token is seed, profile, engine and version: 9c1f-all-m16 is seed 0x9c1f of the profile all in the member simulation
+(m; r is the replica simulation, q the member simulation of an etcdsim from `cargo install`), in version 16 of the steps
 that draw plans. A token keeps its plan when later versions are added. A file holds the plan and its random choices, and is replayed from them.
-9c1f-all-m15@812345.5f is a branch, as `run --explore` makes them: it forks from that run after 812,345 microseconds.
+9c1f-all-m16@812345.5f is a branch, as `run --explore` makes them: it forks from that run after 812,345 microseconds.
 
 A directory holds a member's recording. This version's core replays it, and must make the same decisions as the recorded \
 core. --trace, --html and --export work as for a run; a page has the last 20,000 events.

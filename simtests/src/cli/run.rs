@@ -96,7 +96,7 @@ Examples:
                                                         run until a seed finds this bug
 
 Profiles:
-  all      the other profiles in turn and together, with faults and checks of its own
+  all      every feature, drawn independently, with every check
   swarm    fixed members without users or quota         quick   at most three members and short storms
   disk     disks and power; the links are fine          watch   many watchers, deletes and compactions
   lease    many leases                                  auth    users with permissions that change

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub struct Subject {
-    /// A token (9c1f-all-m15), a file that `run --out` or `shrink` saved, or a seed (decimal, 0x hexadecimal, a
+    /// A token (9c1f-all-m16), a file that `run --out` or `shrink` saved, or a seed (decimal, 0x hexadecimal, a
     /// commit hash)
     #[arg(value_name = "TOKEN|FILE|SEED")]
     pub what: String,

@@ -1,9 +1,13 @@
 //! The features that a plan draws independently of each other, and the presets that force some of them.
 use detcd_runtime_sim::{Concern, Rng};
 
+/// The first version of the profile `all` that draws features.
+pub const SINCE_VERSION: u32 = 16;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
     Archive,
+    AutomaticPromotion,
     Backups,
     ClientLimits,
     DiskFaults,
@@ -57,10 +61,11 @@ pub const PRESETS: &[Preset] = &[
 ];
 
 impl Feature {
-    /// The name of its generator, and the thousandths of the seeds that have it. Released tokens depend on both.
+    /// The name of its generator, and the thousandths of the seeds of middling density that have it. Tokens depend on both.
     const fn draw(self) -> (&'static str, u64) {
         match self {
             Archive => ("archive", 150),
+            AutomaticPromotion => ("automatic promotion", 150),
             Backups => ("backups", 200),
             ClientLimits => ("client limits", 200),
             DiskFaults => ("disk faults", 120),
@@ -91,6 +96,8 @@ impl Feature {
     pub fn of_seed(self, seed: u64, forced: &[Feature]) -> Option<Rng> {
         let (name, permille) = self.draw();
         let mut rng = Rng::named(seed, Concern::Plan, name);
-        (rng.permille(permille) || forced.contains(&self)).then_some(rng)
+        // A few seeds with many features hold far more pairs than the same features spread evenly.
+        let halves = *Rng::named(seed, Concern::Plan, "density").pick(&[1, 1, 2, 4, 6]);
+        (rng.permille((permille * halves / 2).min(700)) || forced.contains(&self)).then_some(rng)
     }
 }

@@ -3,6 +3,9 @@ use detcd_core::{Config, DiskBudget, MemoryBudget};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// A member's files may always take this much.
+pub const DISK_FLOOR_BYTES: u64 = 200_000;
+
 /// `None` is endless.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineSize {
@@ -13,7 +16,7 @@ pub struct MachineSize {
 impl MachineSize {
     pub fn configure(self, config: &mut Config) {
         if self.disk_bytes.is_some() {
-            config.disk = Some(DiskBudget { floor: 200_000, reserve: 48_000 });
+            config.disk = Some(DiskBudget { floor: DISK_FLOOR_BYTES, reserve: 48_000 });
         }
         if let Some(limit) = self.memory_bytes {
             // A simulated process has no memory beside what it counts.

@@ -137,20 +137,26 @@ pub struct Plan {
     /// Clients use lease IDs and lock keys again after their end.
     #[serde(default)]
     pub has_stale_handles: bool,
-    /// Users and the intruder also send the requests of the workload, and get permissions for its keys.
+    /// Clients make the calls that plans before version 16 lack: the workload as any user, physical compactions, repeated and
+    /// endless lock calls, and watches that go on after a compaction.
     #[serde(default)]
-    pub users_share_workload: bool,
+    pub has_full_grammar: bool,
     /// The live data may exceed a limit. If NOSPACE outlasts the storm, the operator deletes everything and compacts.
     #[serde(default)]
     pub may_overfill: bool,
-    /// The check for leaks includes open calls, and the capacity of queues and budgets.
+    /// At the end, the cluster must come to rest: no open call, no capacity in use, and no history that is due for compaction.
     #[serde(default)]
-    pub checks_capacity: bool,
+    pub checks_rest: bool,
 }
 
 impl Plan {
     pub fn has_leadership_transfers(&self) -> bool {
         self.faults.iter().any(|fault| matches!(fault.kind, FaultKind::LeadershipTransfer { .. }))
+    }
+
+    /// When the last timed fault ends.
+    pub fn faults_end_ns(&self) -> u64 {
+        self.faults.iter().map(|fault| fault.at_ns + fault.lasting_ns).max().unwrap_or(0)
     }
 
     pub fn flips_bits(&self) -> bool {

@@ -97,6 +97,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("small queues and short timeouts of links", |plan| plan.links = None),
     setting("small disks", |plan| plan.settings.sizes.iter_mut().for_each(|size| size.disk_bytes = None)),
     setting("little memory", |plan| plan.settings.sizes.iter_mut().for_each(|size| size.memory_bytes = None)),
+    setting("automatic promotion", |plan| plan.settings.promotes_learners = false),
     setting("client limits", |plan| plan.settings.client_limit = None),
     setting("a lasting fault", |plan| plan.lasting_fault = None),
     setting("lease IDs and lock keys that are used again", |plan| plan.has_stale_handles = false),

@@ -3,7 +3,7 @@ use std::{fmt, ops::RangeInclusive, str::FromStr};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Profile {
-    /// Seeds take turns among the areas of the other profiles, and combine them.
+    /// Every feature is drawn independently, and every check is on.
     #[default]
     All,
     /// Every seed draws its own size, settings, workload and subset of faults.
@@ -26,18 +26,16 @@ pub enum Profile {
     Restore,
     /// Large values, checkpoints and compactions.
     Values,
-    /// The plans of `All`, each with an archive.
+    /// Mixed plans, each with an archive.
     Archive,
-    /// Three voters, and two learners that serve reads, with the faults and areas of `All`.
+    /// Three voters, and two learners that serve reads, in mixed plans.
     Learners,
-    /// The plans of `All` that have heavy clients.
+    /// Mixed plans that have heavy clients.
     Heavy,
-    /// Every feature is drawn independently, and every check is on.
-    Features,
 }
 
 impl Profile {
-    pub const ALL: [Profile; 15] = [
+    pub const ALL: [Profile; 14] = [
         Profile::All,
         Profile::Swarm,
         Profile::Quick,
@@ -52,16 +50,14 @@ impl Profile {
         Profile::Archive,
         Profile::Learners,
         Profile::Heavy,
-        Profile::Features,
     ];
 
     /// The versions whose plans can be drawn. Tokens name one of them.
     pub const fn versions(self) -> RangeInclusive<u32> {
         match self {
-            Profile::All => 9..=15,
+            Profile::All => 9..=16,
             Profile::Archive | Profile::Learners => 9..=10,
             Profile::Heavy => 10..=10,
-            Profile::Features => 16..=16,
             _ => 7..=7,
         }
     }
@@ -87,13 +83,12 @@ impl Profile {
             Profile::Archive => "archive",
             Profile::Learners => "learners",
             Profile::Heavy => "heavy",
-            Profile::Features => "features",
         }
     }
 
     pub const fn about(self) -> &'static str {
         match self {
-            Profile::All => "the areas of all other profiles in turn, and several of them together",
+            Profile::All => "every feature, drawn independently, with every check",
             Profile::Swarm => "a fixed set of members without users or quota, each seed with its own faults",
             Profile::Quick => "at most three members and short storms",
             Profile::Disk => "disks and power; the links are fine",
@@ -106,10 +101,9 @@ impl Profile {
                 "a restored snapshot, imported directories or one surviving member, and members that change"
             }
             Profile::Values => "large values, which move to checkpoints during compactions, and short logs",
-            Profile::Archive => "the plans of `all`, each with an archive on a store that fails",
+            Profile::Archive => "mixed plans, each with an archive on a store that fails",
             Profile::Learners => "three voters, and two learners that serve reads and watches",
             Profile::Heavy => "heavy clients, on members whose work costs time",
-            Profile::Features => "experimental: every feature, drawn independently, with every check",
         }
     }
 }

@@ -64,6 +64,8 @@ pub struct Settings {
     #[serde(default)]
     pub learner_reads: bool,
     #[serde(default)]
+    pub promotes_learners: bool,
+    #[serde(default)]
     pub memory: Memory,
     /// The records that are visited in one turn while values move to a file.
     #[serde(default = "relocation_batch")]
@@ -192,6 +194,9 @@ impl fmt::Display for Settings {
             if self.learners_max != two() {
                 write!(f, ", learners up to {}", self.learners_max)?;
             }
+            if self.promotes_learners {
+                write!(f, ", leaders promote learners")?;
+            }
             if self.learner_reads {
                 write!(f, ", learners serve reads")?;
             }
@@ -254,6 +259,7 @@ impl Settings {
             strict_reconfig_check: self.strict_reconfig,
             max_learners: self.learners_max,
             learner_reads: self.learner_reads,
+            promote_learners: self.promotes_learners,
             cold_from_bytes: Some(self.memory.cold_from_bytes),
             memory: self.memory.budget(),
             relocation_batch: self.relocation_batch,

@@ -1,6 +1,6 @@
 //! Tokens: a run in one word.
 //!
-//! `9c1f-all-m15` is seed 0x9c1f, profile all, engine `m` (member), version 15 of the steps that draw plans. A token keeps
+//! `9c1f-all-m16` is seed 0x9c1f, profile all, engine `m` (member), version 16 of the steps that draw plans. A token keeps
 //! its plan in later versions of the program.
 use crate::plan::{branch::Branches, profile::Profile};
 use clap::ValueEnum;
@@ -93,7 +93,7 @@ impl FromStr for Token {
 
     fn from_str(text: &str) -> Result<Token, String> {
         let shape =
-            || format!("{text} is no token: one looks like 9c1f-all-m15 (seed, profile, engine and version)");
+            || format!("{text} is no token: one looks like 9c1f-all-m16 (seed, profile, engine and version)");
         let (text, branches) = match text.split_once('@') {
             Some((text, branches)) => (text, branches.parse()?),
             None => (text, Branches::NONE),

@@ -2,7 +2,6 @@
 use crate::{
     check::scenarios,
     plan::{
-        feature::PRESETS,
         profile::Profile,
         token::{Engine, Token},
     },
@@ -42,7 +41,7 @@ pub struct RunFlags {
     #[arg(long, conflicts_with = "spec")]
     #[serde(skip_serializing_if = "Not::not")]
     pub spec_only: bool,
-    /// Run only this property test, in every seed. The profile `features` first runs its preset of plans, if it has one
+    /// Aim every seed at one topic: its preset of plans, if it has one, and then its property test
     #[arg(long, value_name = "NAME", value_parser = Vec::from_iter(scenarios::all().map(|scenario| scenario.name)))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scenario: Option<String>,
@@ -57,10 +56,6 @@ impl RunFlags {
         };
         let named = |name| scenarios::named(name).ok_or_else(|| format!("there is no scenario {name}"));
         Ok(Options {
-            with_properties: profile != Profile::Features,
-            preset: PRESETS
-                .iter()
-                .find(|preset| Some(preset.name) == self.scenario.as_deref() && profile == Profile::Features),
             property: self.scenario.as_deref().map(named).transpose()?,
             engine,
             profile,

@@ -22,7 +22,7 @@ use crate::{
 use detcd_runtime_sim::{Concern, Rng};
 
 /// Each starts the actors of one kind that the plan wants. Seeds depend on the order: add new kinds at the end.
-const ACTORS: [fn(&Harness); 17] = [
+const ACTORS: [fn(&Harness); 18] = [
     workload_clients,
     status_poller,
     lock_clients,
@@ -40,10 +40,12 @@ const ACTORS: [fn(&Harness); 17] = [
     heavy_client,
     operations,
     space_keeper,
+    lease_auditor,
 ];
 
 /// Client numbers. Clients of the workload count from 0.
 pub const FIRST_LOCK_CLIENT: u32 = 500;
+const LEASE_AUDITOR: u32 = 536;
 const SPACE_KEEPER: u32 = 538;
 const FIRST_OPERATION: u32 = 540;
 const CROWD: u32 = 560;
@@ -100,7 +102,7 @@ fn restricted_users(harness: &Harness) {
 fn administrator(harness: &Harness) {
     let users = user_names(harness);
     if !users.is_empty() {
-        let rules = Rules::new(users, harness.plan.has_intruder, harness.plan.users_share_workload);
+        let rules = Rules::new(users, harness.plan.has_intruder, harness.plan.has_full_grammar);
         let administrator = Administrator { client: harness.client(ADMINISTRATOR), rules };
         harness.cluster.handle().spawn(administrator.work(harness.clients_stop.reader()));
     }
@@ -123,15 +125,7 @@ fn watchers(harness: &Harness) {
         let rng = Rng::split(harness.plan.seed, Concern::Workload, 1_900 + number as u64);
         let (cluster, observers) = (harness.cluster.clone(), harness.observers(harness.leases.clone()));
         let closes_streams = harness.plan.checks_leaks;
-        let watcher = Watcher {
-            number,
-            cluster,
-            observers,
-            rng,
-            histories: group.to_vec(),
-            closes_streams,
-            drops_requests: harness.plan.checks_capacity,
-        };
+        let watcher = Watcher { number, cluster, observers, rng, histories: group.to_vec(), closes_streams };
         number += group.len();
         harness.cluster.handle().spawn(watcher.work(harness.observers_stop.reader()));
     }
@@ -205,11 +199,17 @@ fn workload(Harness { plan, .. }: &Harness, number: u32) -> Workload {
 }
 
 fn users_workload(harness: &Harness, number: u32) -> Option<Workload> {
-    harness.plan.users_share_workload.then(|| workload(harness, number))
+    harness.plan.has_full_grammar.then(|| workload(harness, number))
 }
 
 fn space_keeper(harness: &Harness) {
     if harness.plan.may_overfill {
         harness.cluster.handle().spawn(harness.client(SPACE_KEEPER).keep_space());
+    }
+}
+
+fn lease_auditor(harness: &Harness) {
+    if harness.plan.has_full_grammar && harness.expected().leases {
+        harness.cluster.handle().spawn(harness.client(LEASE_AUDITOR).audit_leases());
     }
 }

@@ -187,7 +187,7 @@ impl FinalChecks<'_> {
 async fn links_recover(run: &FinalChecks<'_>) -> Option<Finding> {
     let (handle, begun) = (run.cluster.handle(), run.cluster.handle().now());
     // Without triggers, some faults begin after everything has healed.
-    let faults_end = run.plan.faults.iter().map(|fault| fault.at_ns + fault.lasting_ns).fold(begun, u64::max);
+    let faults_end = run.plan.faults_end_ns().max(begun);
     let timeout_ns = handle.enter(|world| world.link_settings.read_timeout.as_nanos());
     // A half-open stream times out, and then a dial may time out too.
     let deadline = faults_end + 3 * timeout_ns + 2_000_000_000;
@@ -260,9 +260,10 @@ async fn quorum_outlasts_fault(run: &FinalChecks<'_>) -> Option<Finding> {
         .iter()
         .flat_map(|fault| fault.actions())
         .map(|(_, lasting_ns)| run.healed_ns + 2 * lasting_ns);
-    let ends = run.plan.faults.iter().map(|fault| fault.at_ns + fault.lasting_ns).chain(triggered);
-    handle.sleep_until(ends.fold(handle.now(), u64::max) + LINKS_RECHECK_NS).await;
-    let leader = cluster.leader().and_then(|leader| handle.enter(|world| world.slot_of(leader)))?;
+    handle
+        .sleep_until(triggered.fold(run.plan.faults_end_ns().max(handle.now()), u64::max) + LINKS_RECHECK_NS)
+        .await;
+    let leader = cluster.leader_slot()?;
     let voters = cluster.update(leader)?.view.members.iter().filter(|member| !member.is_learner).count();
     let mut others = Vec::from_iter(cluster.living().into_iter().filter(|slot| cluster.votes(*slot)));
     let victim = others.remove(others.iter().position(|slot| (*slot == leader) == fault.hits_leader)?);
@@ -293,7 +294,10 @@ async fn quorum_outlasts_fault(run: &FinalChecks<'_>) -> Option<Finding> {
         world.count("judged: a quorum during a lasting fault");
     });
     run.deadline.set(handle.now() + run.patience_ns);
-    links_recover(run).await.or(run.converge(run.deadline.get()).await)
+    match links_recover(run).await {
+        None => run.converge(run.deadline.get()).await,
+        broken => broken,
+    }
 }
 
 async fn members_can_change(run: &FinalChecks<'_>) -> Option<Finding> {
@@ -325,7 +329,7 @@ async fn leases_expire(run: &FinalChecks<'_>) -> Option<Finding> {
 async fn history_is_compacted(run: &FinalChecks<'_>) -> Option<Finding> {
     let (cluster, settings) = (&run.cluster, run.cluster.settings());
     let kept = match settings.auto_compaction {
-        _ if !run.plan.checks_capacity || settings.quota_bytes == 0 => return None,
+        _ if !run.plan.checks_rest || settings.quota_bytes == 0 => return None,
         AutoCompaction::None => return None,
         AutoCompaction::Period { .. } => 0,
         AutoCompaction::Revisions { kept, .. } => kept,
@@ -472,7 +476,7 @@ async fn nothing_leaks(run: &FinalChecks<'_>) -> Option<Finding> {
     run.observers_stop.set(true);
     let patience_ns = 24 * plan.settings.election.as_nanos() + 9_000_000_000;
     // As in etcd, a membership change has no timeout.
-    let patient_clients = plan.checks_capacity.then_some([OPERATOR, run.last_operator()]);
+    let patient_clients = plan.checks_rest.then_some([OPERATOR, run.last_operator()]);
     named(
         "leak",
         Leaks::new(&run.cluster, &run.written_logs, &run.folders, patient_clients).check(patience_ns).await,

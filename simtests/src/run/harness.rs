@@ -3,8 +3,8 @@ use crate::{
     check::{
         archive::ArchiveCheck,
         checkers::{
-            Access, Expected, Leases, LockGrants, Membership, ModelComparison, Permissions, Queues,
-            Retention, ReusedLeases, ShownRevisions, Statuses, Work, WrittenLogs, guarded_writes,
+            Access, Countdown, Expected, Leases, LockGrants, Membership, ModelComparison, Permissions,
+            Queues, Retention, ReusedLeases, ShownRevisions, Statuses, Work, WrittenLogs, guarded_writes,
             watches::NoBrokenWatch,
         },
         leaks::Folders,
@@ -18,7 +18,6 @@ use crate::{
         cluster::Cluster,
     },
 };
-use detcd_jepsen_like::history::{Operation, Outcome};
 use detcd_runtime_sim::{Concern, Latency, Rng, Slot};
 use detcd_testkit::{
     flag::Flag,
@@ -164,6 +163,7 @@ impl Harness {
             Box::new(self.queues.clone()),
             Box::new(self.model_comparison.clone()),
             Box::new(NoBrokenWatch),
+            Box::new(Countdown::default()),
             Box::new(NoLostLease { is_fault_free: self.plan.is_fault_free() }),
         ]))
     }
@@ -187,8 +187,7 @@ impl Harness {
 
     /// Whether the plan asks for more judged work than there is so far.
     pub fn lacks_work(&self) -> bool {
-        let is_write = |op: &&Operation| op.request.can_write() && matches!(op.outcome, Outcome::Ok(_));
-        let writes = || self.recorder.read(|history| history.ops().iter().filter(is_write).count() as u64);
+        let writes = || self.revisions.records().range(self.initial.revision + 1..).count() as u64;
         self.plan.answers_min > 0
             && (self.recorder.acked() < self.plan.answers_min
                 || !Work { writes: writes(), ..self.work() }.idle(&self.expected()).is_empty())

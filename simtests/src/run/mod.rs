@@ -55,7 +55,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
 
 /// The plan of a seed under these options.
 pub fn plan(seed: u64, options: Options) -> Plan {
-    let mut plan = match options.preset {
+    let mut plan = match options.preset() {
         Some(preset) => crate::plan::with_features(seed, preset.features),
         None => crate::plan::plan(seed, options.profile, options.token(seed).version),
     };
@@ -213,6 +213,7 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
     let initial_data = InitialData::of(plan.origin, &cluster.settings().founders(), &cluster.config(0));
     // A member that has not caught up yet would show less than there was at the beginning.
     cluster.serves_when_ready = initial_data.is_some();
+    cluster.has_full_grammar = plan.has_full_grammar;
     cluster.connections = plan.accounts_calls.then(Default::default);
     let harness = Harness::new(plan, cluster, initial_data.as_ref(), options.record);
     let recorder = options.record.then(|| RunRecorder::begin(&harness));
@@ -248,9 +249,8 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
         verdict == Verdict::Clean && !harness.cluster.has_violation() && options.spec != SpecChecks::Only;
     if let Some(last) = harness.plan.epilogue.filter(|last| is_clean && last.fits(&harness.plan)) {
         // The end of a fault may come after the storm, and would start a member that the epilogue has stopped.
-        let faults_end = harness.plan.faults.iter().map(|fault| fault.at_ns + fault.lasting_ns).max();
-        if let Some(end) = faults_end.filter(|end| *end > handle.now()) {
-            handle.sleep_until(end).await;
+        if harness.plan.faults_end_ns() > handle.now() {
+            handle.sleep_until(harness.plan.faults_end_ns()).await;
         }
         epilogue::play(last, &harness.cluster, harness.plan.seed).await;
     }
@@ -337,7 +337,7 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     if harness.changes_members() {
         world.add_observer(UnsafeChanges::new(members, plan.settings.strict_reconfig));
     }
-    if plan.flips_bits() {
+    if plan.flips_bits() || plan.checks_rest {
         world.add_observer(NoForgetfulVote::default());
     }
     world.add_observer(ProbePace::default());
@@ -356,7 +356,7 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     }
     world.add_observer(EmptyBackend::default());
     if !plan.settings.sizes.is_empty() {
-        world.add_observer(Resizer(harness.cluster.clone()));
+        world.add_observer(Resizer::new(&harness.cluster));
     }
     world.link_settings = plan.links.map(TightLinks::settings).unwrap_or_default();
     world.link_settings.bugs = options.bugs;
@@ -406,6 +406,7 @@ async fn storm(harness: &Harness) {
     }
     let deadline = plan.storm_ns + OVERTIME_ELECTIONS * plan.settings.election.as_nanos() + OVERTIME_NS;
     while harness.lacks_work() && handle.now() < deadline && !harness.cluster.has_violation() {
+        harness.cluster.overtime.set(true);
         handle.sleep(STEP_NS).await;
     }
 }

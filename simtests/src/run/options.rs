@@ -2,7 +2,7 @@
 use crate::{
     check::scenarios,
     plan::{
-        feature::Preset,
+        feature::{PRESETS, Preset, SINCE_VERSION},
         profile::Profile,
         token::{Engine, Token},
     },
@@ -30,8 +30,8 @@ pub struct Options {
     pub canary: Option<u64>,
     /// Compare every step of Raft with its specification.
     pub spec: SpecChecks,
-    pub preset: Option<&'static Preset>,
-    /// Follows the run of the preset. Without a preset, no cluster runs.
+
+    /// The property of `--scenario`. A cluster runs before it only if it has a preset.
     pub property: Option<&'static Property>,
     /// Follow a clean run with the properties that have the seed in their share.
     pub with_properties: bool,
@@ -49,15 +49,19 @@ pub enum SpecChecks {
 }
 
 impl Options {
+    pub fn preset(self) -> Option<&'static Preset> {
+        let name = self.property.filter(|_| self.token(0).version >= SINCE_VERSION)?.name;
+        PRESETS.iter().find(|preset| preset.name == name)
+    }
+
     /// The property that runs in place of a cluster.
     pub fn lone_property(self) -> Option<&'static Property> {
-        self.property.filter(|_| self.preset.is_none())
+        self.property.filter(|_| self.preset().is_none())
     }
 
     /// The properties that follow the clean run of a cluster.
     pub fn properties(self, seed: u64) -> impl Iterator<Item = &'static Property> {
-        let has_share =
-            self.property.is_none() && (self.with_properties || scenarios::are_needed_for(self.bugs));
+        let has_share = self.property.is_none() && self.with_properties;
         scenarios::all().filter(move |property| has_share && property.is_in(seed)).chain(self.property)
     }
 
@@ -81,9 +85,9 @@ impl Default for Options {
             causes: true,
             canary: None,
             spec: SpecChecks::Planned,
-            preset: None,
+
             property: None,
-            with_properties: false,
+            with_properties: true,
         }
     }
 }

@@ -14,6 +14,7 @@ use detcd_runtime_sim::{
     Keep, Nodes, Setup, Sim, Slot, World, WorldHandle, clock::Clock, founder, links::Weather, peer_url,
 };
 use detcd_testkit::{
+    flag::Flag,
     shared::Shared,
     wal::{self, FOLDER},
 };
@@ -46,6 +47,10 @@ pub struct Cluster {
     pub(crate) connections: Option<Connections>,
     /// Members serve no calls before they have published themselves through the log, as in etcd.
     pub serves_when_ready: bool,
+    /// See [`Plan::has_full_grammar`](crate::plan::Plan::has_full_grammar).
+    pub has_full_grammar: bool,
+    /// Set when the storm goes on only because too little was judged.
+    pub overtime: Flag,
 }
 
 impl Cluster {
@@ -77,6 +82,8 @@ impl Cluster {
             membership_log,
             root: Caller::default().with_common_name(ROOT),
             serves_when_ready: false,
+            has_full_grammar: false,
+            overtime: Flag::default(),
             connections: None,
         };
         let booting = cluster.clone();
@@ -247,6 +254,15 @@ impl Cluster {
             .filter(|raft_status| raft_status.leader.is_some())
             .max_by_key(|raft_status| raft_status.term)?
             .leader
+    }
+
+    pub fn leader_slot(&self) -> Option<Slot> {
+        self.leader().and_then(|leader| self.handle.enter(|world| world.slot_of(leader)))
+    }
+
+    /// The time on one member's own clock.
+    pub fn clock(&self, slot: Slot) -> Moment {
+        self.handle.enter(|world| world.clock_of(slot).read(world.now()))
     }
 
     pub fn votes(&self, slot: Slot) -> bool {

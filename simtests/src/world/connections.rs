@@ -26,6 +26,19 @@ pub struct Listener {
     calls: Vec<Weak<CallName>>,
 }
 
+impl Listener {
+    /// Whether all calls together reach a limit. Streams and calls that wait for a turn are not in flight.
+    fn may_be_at_limit(&self) -> bool {
+        let open = self.calls.iter().filter_map(Weak::upgrade);
+        let in_flight =
+            open.filter(|call| !["Lock", "Campaign", "Watch", "LeaseKeepAlive"].contains(&call.1));
+        self.limit.is_some_and(|limit| {
+            self.calls.len() as u64 >= limit.calls_per_second
+                || in_flight.count() as u64 >= limit.calls_in_flight
+        })
+    }
+}
+
 /// A client and a method.
 type CallName = (u32, &'static str);
 
@@ -53,7 +66,10 @@ impl Cluster {
     ) -> Result<(Node<Sim>, u64, OpenCall), Option<ClientError>> {
         let ((node, life), caller) =
             (self.node(member).ok_or(None)?, caller.unwrap_or_else(|| self.root.clone()));
-        let limit = self.settings().client_limit.filter(|_| !self.handle().enter(|world| world.is_calm));
+        let limit = self
+            .settings()
+            .client_limit
+            .filter(|_| !self.overtime.is_set() && !self.handle().enter(|world| world.is_calm));
         let Some(mut connections) = self.connections.as_ref().map(Shared::lock) else {
             return Ok((node.with_caller(caller), life, OpenCall(None)));
         };
@@ -69,8 +85,16 @@ impl Cluster {
         }
         let address = SocketAddr::from((Ipv4Addr::from(client / CLIENTS_PER_HOST), client as u16));
         let connection = listener.by_client.entry(client).or_insert_with(|| node.accept(Some(address), None));
-        let (guard, name) =
-            (node.begin_call(connection, &caller, Method::new(method))?, Arc::new((client, method)));
+        let (begun, name) =
+            (node.begin_call(connection, &caller, Method::new(method)), Arc::new((client, method)));
+        if begun.is_err() && !listener.may_be_at_limit() {
+            let text = format!(
+                "m{} refuses a call of c{client} ({method}), although no client is at its limit",
+                member + 1
+            );
+            self.handle().enter(|world| world.report_violation("refusal", text));
+        }
+        let guard = begun?;
         listener.calls.push(Arc::downgrade(&name));
         Ok((node.with_caller(caller.with_call(guard.call().clone())), life, OpenCall(Some((guard, name)))))
     }

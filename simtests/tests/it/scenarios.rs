@@ -11,7 +11,7 @@ fn names_are_distinct_and_every_preset_runs() {
         scenarios::all().count()
     );
     for preset in PRESETS {
-        let output = etcdsim(&["replay", "1", "--scenario", preset.name, "--profile=features"]);
+        let output = etcdsim(&["replay", "1", "--scenario", preset.name]);
         assert!(output.status.success() && text(&output.stdout).contains("\nstorm "), "{output:?}");
     }
 }
@@ -19,9 +19,9 @@ fn names_are_distinct_and_every_preset_runs() {
 #[test]
 fn presets_and_properties_have_pages() {
     let directory = TempDir::new("scenarios");
-    for (name, profile) in [("trees", "all"), ("planned-stop", "all"), ("planned-stop", "features")] {
-        let page = directory.file(&format!("{name}-{profile}.html"));
-        let output = etcdsim(&["replay", "7", "--scenario", name, "--profile", profile, "--html", &page]);
+    for (name, token) in [("trees", "7"), ("planned-stop", "7-all-r15"), ("planned-stop", "7")] {
+        let page = directory.file(&format!("{name}-{token}.html"));
+        let output = etcdsim(&["replay", token, "--scenario", name, "--html", &page]);
         assert!(output.status.success() && Path::new(&page).exists(), "{output:?}");
         assert_eq!(text(&output.stdout).contains("\n0 events, 0 requests answered"), name == "trees");
     }
@@ -32,7 +32,7 @@ fn presets_and_properties_have_pages() {
 fn the_failure_of_a_property_is_shrunk_replayed_and_explained() {
     let directory = TempDir::new("property-failure");
     let (small, page) = (directory.file("small.json"), directory.file("run.html"));
-    let flags = ["--scenario=client-limits", "--seeded-bug=ended_call_stays_in_flight"];
+    let flags = ["--profile=quick", "--scenario=client-limits", "--seeded-bug=ended_call_stays_in_flight"];
     let found = text(&etcdsim(&[&["run", "--jobs=1"], &flags[..]].concat()).stdout);
     let token = found.split(' ').skip_while(|word| *word != "replay").nth(1).expect("a seed fails");
     let shrunk = etcdsim(&[&["shrink", token, "--budget=1s", "--out", &small], &flags[..]].concat());
@@ -47,10 +47,10 @@ fn the_failure_of_a_property_is_shrunk_replayed_and_explained() {
 }
 
 #[test]
-fn a_released_token_still_runs_the_properties_of_its_seed() {
+fn a_token_runs_the_properties_of_its_seed() {
     let joins = scenarios::named("join").expect("a released name");
     let seed = (0..).find(|seed| joins.is_in(*seed)).expect("every property has seeds");
     let has_joined =
         |kind| text(&etcdsim(&["replay", &format!("{seed:x}-{kind}")]).stdout).contains("\njoin: ");
-    assert_eq!(["all-r15", "features-r16"].map(has_joined), [true, false]);
+    assert_eq!(["all-r15", "all-r16"].map(has_joined), [true; 2]);
 }

@@ -93,7 +93,7 @@ fn first_failure(scratch: &Path, name: &str, seeds: u64) -> Result<Option<String
     let mut etcdsim = Command::new(scratch.join("target/release/etcdsim"));
     let output = etcdsim
         .env("DETCD_PATCH", name)
-        .args(["run", "--profile=features", "--progress=none", &format!("--seeds={seeds}")])
+        .args(["run", "--progress=none", &format!("--seeds={seeds}")])
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     match text.lines().find(|line| line.starts_with("FAIL ")) {

@@ -24,13 +24,16 @@ use crate::world::{
     },
     cluster::Cluster,
 };
-use detcd_core::ClientError;
+use detcd_core::{ClientError, Span};
 use detcd_driver::Caller;
 use detcd_jepsen_like::history::{self, Outcome, Request};
 use detcd_proto::raftpb::Entry;
 use detcd_runtime_sim::Slot;
 use detcd_testkit::{reference::Model, shared::Shared};
 use std::collections::BTreeMap;
+
+/// The default of `--auth-token-ttl`.
+const TOKEN_TTL: Span = Span::secs(300);
 
 type Log = BTreeMap<u64, Entry>;
 
@@ -134,6 +137,9 @@ impl ClientObserver for Access {
             ClientEvent::ChangeArrived { command, applied } => {
                 self.0.lock().changes.push(Change::new(command.clone(), applied));
             }
+            ClientEvent::Idled(span) if span >= TOKEN_TTL => {
+                return Some(("access", self.surviving_token(cluster, span)?));
+            }
             ClientEvent::AuthAnswering(answer) => {
                 let now_ns = cluster.handle().now();
                 self.0.lock().note_other(answer, now_ns);
@@ -145,6 +151,22 @@ impl ClientObserver for Access {
 }
 
 impl Access {
+    fn surviving_token(&self, cluster: &Cluster, idle: Span) -> Option<String> {
+        let notes = self.0.lock();
+        (0..cluster.len()).find_map(|slot| {
+            let (node, _) = cluster.node(slot)?;
+            let Login { user, token, .. } = notes
+                .logins
+                .values()
+                .find(|login| node.with_caller(Caller::with_token(&login.token)).user_name().is_some())?;
+            Some(format!(
+                "m{} accepts the token {token:?} of {user} after {} idle seconds",
+                slot + 1,
+                idle.as_millis() / 1_000
+            ))
+        })
+    }
+
     /// Judges all calls. `model` has applied the entries up to `start`.
     pub fn check(
         &self,

@@ -63,7 +63,11 @@ impl ClientObserver for ChangeAnswers {
             ClientEvent::ChangeAsked(change) => {
                 let effects = cluster.membership_log().effects(change).unforced;
                 self.0.with(|all| {
-                    let first = || Requests { before: effects, ..Requests::default() };
+                    // Automatic promotion is a request without an answer.
+                    let asked = usize::from(
+                        cluster.settings().promotes_learners && matches!(change, Change::Promote(_)),
+                    );
+                    let first = || Requests { before: effects, asked, ..Requests::default() };
                     let requests = all.entry(change.clone()).or_insert_with(first);
                     // From now on, this request could explain the effect.
                     let broken = requests.check_refusals(change, effects);

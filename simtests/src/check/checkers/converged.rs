@@ -1,9 +1,10 @@
 //! Liveness and equality: after everything healed, every member answers soon, and all hold the same state.
 use crate::world::cluster::Cluster;
-use detcd_core::MemberId;
+use detcd_core::{ClientError, MemberId};
+use detcd_driver::Node;
 use detcd_jepsen_like::history::{History, Outcome, Request, Response};
 use detcd_proto::{etcdserverpb as pb, mvccpb};
-use detcd_runtime_sim::Slot;
+use detcd_runtime_sim::{Sim, Slot};
 use detcd_testkit::{difference::difference, quoted::Quoted};
 
 /// Waits until every living member runs, they agree on a leader, and all have applied the same entries; at most until
@@ -91,22 +92,36 @@ impl Contents {
     }
 }
 
+/// Reads key by key what the memory limit refuses at once.
+async fn read_everything(node: &Node<Sim>) -> Result<pb::RangeResponse, ClientError> {
+    let from = |key: &[u8], limit| pb::RangeRequest {
+        key: [key, &[0]].concat().into(),
+        range_end: vec![0].into(),
+        serializable: true,
+        limit,
+        ..Default::default()
+    };
+    let mut all = match node.range(from(&[], 0)).await {
+        Err(ClientError::NoMemory) => node.range(from(&[], 1)).await?,
+        result => return result,
+    };
+    while let Some(last) = all.kvs.last().filter(|_| all.more) {
+        let page = node.range(from(&last.key, 1)).await?;
+        all.more = page.more;
+        all.kvs.extend(page.kvs);
+    }
+    Ok(all)
+}
+
 /// Compares the states of all living members, which must have converged.
 pub async fn equal_state(cluster: &Cluster) -> Option<String> {
     let mut first: Option<(Slot, Contents)> = None;
     // A learner does not answer HashKV; `same_everywhere` covers it.
     for slot in cluster.living().into_iter().filter(|&slot| cluster.votes(slot)) {
         let (node, _) = cluster.node(slot)?;
-        let everything = pb::RangeRequest {
-            key: vec![0].into(),
-            range_end: vec![0].into(),
-            serializable: true,
-            // A memory limit may refuse the pairs. The hash covers them.
-            count_only: cluster.settings().sizes.iter().any(|size| size.memory_bytes.is_some()),
-            ..Default::default()
-        };
+
         let (range, hash) =
-            match (node.range(everything).await, node.hash_kv(pb::HashKvRequest::default()).await) {
+            match (read_everything(&node).await, node.hash_kv(pb::HashKvRequest::default()).await) {
                 (Ok(range), Ok(hash)) => (range, hash),
                 (Err(error), _) | (_, Err(error)) => {
                     return Some(format!("m{} does not tell its state: {error}", slot + 1));
@@ -152,7 +167,7 @@ pub async fn acknowledged(cluster: &Cluster, history: &History) -> Option<String
         };
         let found = match node.range(request).await {
             Ok(response) => response.kvs.into_iter().next(),
-            Err(detcd_core::ClientError::Compacted) => continue,
+            Err(ClientError::Compacted) => continue,
             Err(error) => {
                 return Some(format!("a read of revision {} was refused: {error}", answer.revision));
             }

@@ -83,7 +83,15 @@ impl ClientObserver for LockGrants {
         if let ClientEvent::TurnGranted(granted) | ClientEvent::LeaderNamed(granted) = event {
             self.grant(granted.clone());
         }
-        None
+        let ClientEvent::RefusedKeyFound { member, key, error } = event else { return None };
+        Some((
+            "turns",
+            format!(
+                "m{} refuses a call ({error}), and leaves its key {} in the queue",
+                member + 1,
+                key.escape_ascii()
+            ),
+        ))
     }
 }
 

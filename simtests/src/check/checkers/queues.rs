@@ -52,15 +52,8 @@ impl Queues {
             for slot in 0..cluster.len() {
                 let Some((node, life)) = cluster.node(slot) else { continue };
                 let (loads, update) = (node.queue_lengths(), node.latest());
-                let used = node.meters().memory_accounted.get() + node.unread_budget().used_bytes();
-                if let Some(limit) =
-                    node.config().memory.map(|budget| budget.limit).filter(|limit| used > *limit)
-                {
-                    let text =
-                        format!("m{} takes {used} bytes of memory, and its limit is {limit}", slot + 1);
-                    handle.enter(|world| world.report_violation("memory-limit", text));
-                }
                 drop(node);
+                super::resources::check(&cluster, slot);
                 if let Some(text) = backlogs.check(slot, life, &update, joined_max) {
                     handle.enter(|world| world.report_violation("compaction", text));
                 }

@@ -40,7 +40,7 @@ pub async fn await_watchers(
     let revision = update.view.keyspace.revision();
     let records = revisions.records();
     let made = if histories.is_empty() { Default::default() } else { events_of(&records) };
-    let deadline = handle.now() + 3_000_000_000;
+    let (begun, deadline) = (handle.now(), handle.now() + 3_000_000_000);
     for (number, history) in (first_number..).zip(histories) {
         while !has_reached(history, revision, &records, &compactions()) {
             if handle.now() >= deadline || cluster.has_violation() {
@@ -53,6 +53,18 @@ pub async fn await_watchers(
         if let Err(text) = check(history, &made, &compactions()) {
             return Some(format!("watcher {number}: {text}"));
         }
+    }
+    let mut number = first_number;
+    for stream in histories.chunk_by(|_, next| next.options().joins) {
+        while stream.iter().all(|history| history.lacks_progress(begun, revision)) {
+            if handle.now() >= deadline {
+                return Some(format!(
+                    "watcher {number} has caught up, and gets no response to its progress requests"
+                ));
+            }
+            handle.sleep(20_000_000).await;
+        }
+        number += stream.len();
     }
     None
 }

@@ -1,6 +1,7 @@
 //! Checkpoints: the log names only checkpoints that are complete on the disk, and a member removes nothing that its
 //! next start could need (Raft paper, section 7).
 use super::images::Images;
+use crate::plan::machine::DISK_FLOOR_BYTES;
 use detcd_core::{
     checkpoint::snap,
     wal::{CheckpointPosition, ReplayedWal},
@@ -18,11 +19,25 @@ pub struct Checkpoints {
     /// Checkpoints received from a leader, by member and index: no older data leads to them.
     jumped: BTreeSet<(Slot, u64)>,
     images: Images,
+    /// The members whose disks have been full enough to give up the older checkpoint.
+    crowded: BTreeSet<Slot>,
 }
 
 impl Checkpoints {
     pub fn new(causes: bool) -> Checkpoints {
-        Checkpoints { causes, jumped: BTreeSet::new(), images: Images::default() }
+        Checkpoints { causes, jumped: BTreeSet::new(), images: Images::default(), crowded: BTreeSet::new() }
+    }
+
+    fn note_usage(&mut self, member: Slot, world: &World) {
+        let disk = world.disk(member);
+        if disk
+            .space
+            .size
+            .zip(disk.free_bytes())
+            .is_some_and(|(size, free)| disk.knobs.full || size - free > DISK_FLOOR_BYTES / 2)
+        {
+            self.crowded.insert(member);
+        }
     }
 
     fn appending(&mut self, member: Slot, bytes: &[u8], world: &mut World) {
@@ -107,8 +122,8 @@ impl Checkpoints {
         let needed = match (is_damaged, images) {
             (true, 0 | 1) => 0,
             (true, _) => 1,
-            // A small disk gives up the older checkpoint.
-            (false, _) if has_jumped || disk.space.size.is_some() => 1,
+
+            (false, _) if has_jumped || self.crowded.contains(&member) => 1,
             (false, _) => KEPT,
         };
         (indexes.len() < needed).then_some(indexes)
@@ -117,11 +132,17 @@ impl Checkpoints {
 
 observer! {
     impl Observer for Checkpoints (&mut self, world) {
-        Appending { member, name, bytes } if self.causes && is_log(name) => {
-            self.appending(member, bytes, world);
+        Appending { member, name, bytes } if self.causes => {
+            self.note_usage(member, world);
+            if is_log(name) {
+                self.appending(member, bytes, world);
+            }
         }
-        Removed { member, name } if self.causes && name.ends_with(".wal") => {
-            self.removed(member, name, world);
+        Removed { member, name } if self.causes => {
+            self.note_usage(member, world);
+            if name.ends_with(".wal") {
+                self.removed(member, name, world);
+            }
         }
     }
 }

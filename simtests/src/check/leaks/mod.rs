@@ -144,8 +144,9 @@ impl<'a> Leaks<'a> {
                     .partition(|(client, _)| patient.contains(client));
                 let calls =
                     calls.iter().map(|(client, method)| format!("a call of c{client} ({method}) waiting"));
-                let used =
-                    node.capacity_in_use().into_iter().filter(|(_, used)| *used > excused.len() as u64);
+                let used = node.capacity_in_use().into_iter().filter(|(name, used)| {
+                    *used > if name.ends_with("calls in flight") { excused.len() as u64 } else { 0 }
+                });
                 let texts = calls.chain(used.map(|(name, _)| format!("a part of {name} taken")));
                 surplus.extend(texts.map(|text| Surplus { name: text.clone(), text, has_timeout: true }));
             }

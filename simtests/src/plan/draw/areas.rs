@@ -1,4 +1,4 @@
-//! The default profile: seeds take turns among the areas of the other profiles, and combine them.
+//! Mixed plans up to version 15: seeds take turns among the areas of the other profiles, and combine them.
 use super::profiles;
 use crate::plan::{Plan, profile::Profile};
 use detcd_runtime_sim::{Concern, Rng};

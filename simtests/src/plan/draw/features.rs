@@ -1,4 +1,4 @@
-//! The profile `features`: each feature is drawn by itself, so that any two can meet.
+//! The default profile: each feature is drawn by itself, so that any two can meet.
 use super::{
     archive, burst, epilogue, flips, heavy, in_flight, intruder, leaks, learners, limits, links, memory,
     profiles, size, swarm, two_steps, unsafe_changes,
@@ -16,7 +16,7 @@ use crate::plan::{
     operation::{Operation, PlannedOperation},
     profile::Profile,
 };
-use detcd_core::Span;
+use detcd_core::{Limits, Span};
 use detcd_runtime_sim::{Concern, Latency, Rng};
 use detcd_testkit::origin::plan::Origin;
 
@@ -48,7 +48,8 @@ const BEFORE_FAULTS: &[(Feature, Add)] = &[
     (Leases, |plan, rng| profiles::adapt(plan, Profile::Lease, rng)),
     (Users, |plan, rng| profiles::adapt(plan, Profile::Auth, rng)),
     (Locks, |plan, rng| {
-        plan.lock_clients = vec![*rng.pick(&[Contest::Lock, Contest::Election]); 2 + rng.index(3)]
+        plan.lock_clients = vec![*rng.pick(&[Contest::Lock, Contest::Election]); 2 + rng.index(3)];
+        plan.services |= rng.coin();
     }),
 ];
 
@@ -58,6 +59,7 @@ const AFTER_FAULTS: &[(Feature, Add)] = &[
         plan.crowd = None;
         heavy::add_mixed_load(plan, rng);
     }),
+    (AutomaticPromotion, |plan, _| plan.settings.promotes_learners = true),
     (SmallDisks, limit_disks),
     (MemoryLimits, limit_memory),
     (ClientLimits, limit_clients),
@@ -83,6 +85,7 @@ pub fn with_features(seed: u64, forced: &[Feature]) -> Plan {
     if rng.permille(FAULT_FREE_PERMILLE) && forced.is_empty() {
         plan = heavy::fault_free(&plan, rng);
         heavy::add_single_load(&mut plan, rng);
+        plan.answers_min = 1;
     } else {
         size::shorten(&mut plan);
         swarm::complete(&mut plan);
@@ -96,7 +99,7 @@ pub fn with_features(seed: u64, forced: &[Feature]) -> Plan {
             send_in_waves(&mut plan, rng);
         }
         plan.client_settings.cancels |= rng.permille(300);
-        plan.users_share_workload = true;
+        plan.has_full_grammar = true;
         allow_overfilling(&mut plan);
     }
     epilogue::add_to_some(&mut plan);
@@ -108,12 +111,16 @@ pub fn with_features(seed: u64, forced: &[Feature]) -> Plan {
         limits::draw_by_name(&mut plan, later);
     }
     size::thin_checkpoints(&mut plan);
+    if plan.burst.requests > 0 {
+        // A burst that counts as an overload is slowed on purpose.
+        plan.settings.limits.overload_us = Limits::default().overload_us;
+    }
     Plan {
         accounts_calls: true,
         has_model: true,
         checks_raft_spec: true,
         checks_leaks: true,
-        checks_capacity: true,
+        checks_rest: true,
         ..plan
     }
 }
@@ -148,6 +155,8 @@ fn allow_overfilling(plan: &mut Plan) {
     if plan.may_overfill {
         // Writes may wait for room, so the pace is not judged.
         plan.burst = Burst::default();
+        // The way out of NOSPACE compacts thousands of records.
+        plan.settings.compaction_pause = plan.settings.compaction_pause.min(Span::micros(200));
         // A memory budget in the quota's place is smaller than one large request.
         if let Some(budget) = plan.settings.memory.budget.take()
             && budget.index_bytes < Memory::PLENTY
@@ -179,6 +188,7 @@ fn sizes(plan: &mut Plan) -> &mut [MachineSize] {
     let settings = &mut plan.settings;
     settings.segment_bytes = settings.segment_bytes.min(100_000);
     settings.max_message_bytes = settings.max_message_bytes.min(4_096);
+    settings.max_uncommitted_bytes = settings.max_uncommitted_bytes.min(100_000);
     settings.max_apply_bytes = settings.max_apply_bytes.min(8_192);
     settings.memory.cold_from_bytes = settings.memory.cold_from_bytes.min(20_000);
     settings.limits.checkpoint_small_bytes = settings.limits.checkpoint_small_bytes.min(50_000);
@@ -198,14 +208,16 @@ fn limit_disks(plan: &mut Plan, rng: &mut Rng) {
 }
 
 fn limit_memory(plan: &mut Plan, rng: &mut Rng) {
+    const LIMITS: [Option<u64>; 4] = [None, Some(200_000), Some(500_000), Some(800_000)];
+    let common = rng.pick(&LIMITS[1..]).filter(|_| rng.coin());
     for size in sizes(plan) {
-        size.memory_bytes = *rng.pick(&[Some(200_000), Some(500_000), Some(800_000), None]);
+        size.memory_bytes = common.or(*rng.pick(&LIMITS));
     }
 }
 
 fn limit_clients(plan: &mut Plan, rng: &mut Rng) {
     plan.settings.client_limit = Some(ClientLimit {
-        calls_per_second: *rng.pick(&[10, 40, 1_000]),
+        calls_per_second: *rng.pick(&[10, 40, 1_000, 1_000]),
         calls_in_flight: *rng.pick(&[1, 2, 8]),
         watchers: *rng.pick(&[1, 3, 100]),
     });

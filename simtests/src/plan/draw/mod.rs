@@ -136,7 +136,7 @@ const STEPS: &[Step] = &[
 
 /// The plan of a seed in this version of a profile.
 pub fn plan(seed: u64, profile: Profile, version: u32) -> Plan {
-    if profile == Profile::Features {
+    if version >= super::feature::SINCE_VERSION {
         return with_features(seed, &[]);
     }
     let mut plan = swarm::draw(seed, profile);

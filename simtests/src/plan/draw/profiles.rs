@@ -19,7 +19,7 @@ pub fn adapt(plan: &mut Plan, profile: Profile, rng: &mut Rng) {
         Profile::All | Profile::Archive | Profile::Learners | Profile::Heavy => {
             super::areas::adapt(plan, profile)
         }
-        Profile::Swarm | Profile::Quick | Profile::Features => {}
+        Profile::Swarm | Profile::Quick => {}
         Profile::Disk => stress_disks(plan, rng),
         Profile::Watch => add_watchers(plan, rng),
         Profile::Lease => plan.mix.lease = rng.between(40, 150),

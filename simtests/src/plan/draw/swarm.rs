@@ -68,9 +68,9 @@ pub fn draw(seed: u64, profile: Profile) -> Plan {
         operations: Vec::new(),
         lasting_fault: None,
         has_stale_handles: false,
-        users_share_workload: false,
+        has_full_grammar: false,
         may_overfill: false,
-        checks_capacity: false,
+        checks_rest: false,
     }
 }
 
@@ -116,6 +116,7 @@ fn settings(rng: &mut Rng, profile: Profile) -> Settings {
         corrupt_check_ms: 0,
         learners_max: 2,
         learner_reads: false,
+        promotes_learners: false,
         memory: Memory::default(),
         relocation_batch: RELOCATION_BATCH,
         log_memory_bytes: LOG_MEMORY_BYTES,

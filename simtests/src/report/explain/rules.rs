@@ -122,6 +122,7 @@ const RULES: &[Rule] = &[
     rule("wire", &[Messages], "the transport delivers only messages that were sent, and each at most once"),
     rule("links", &[Messages], "running members connect to each other when their links work"),
     rule("event-budget", &[Traffic], "a run has no storm of messages and no busy loop"),
+    rule("refusal", &[Members], "a member refuses calls or raises NOSPACE only at a limit"),
     rule("memory-limit", &[Start], "the memory that a member accounts for stays within its limit"),
     rule("bounded-queues", &[Messages], "no queue grows without limit"),
 ];

@@ -186,10 +186,11 @@ pub const OF_ALL: &[&str] = &[
     "store: request failed",
 ];
 
-/// The further counters of the profile `features`.
+/// The further counters of plans with features.
 pub const OF_FEATURES: &[&str] = &[
     "another program fills the disk",
     "judged: a disk that was rolled back",
+    "judged: deadlines of leases",
     "judged: uses of a lease with a reused ID",
     "operator: call ended",
     "operator: compacted physically",

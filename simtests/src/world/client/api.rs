@@ -21,7 +21,7 @@ pub fn method(call: &Call) -> &'static str {
     }
 }
 
-pub async fn serve(node: &Node<Sim>, request: &Request) -> Outcome {
+pub async fn serve(node: &Node<Sim>, request: &Request, has_full_grammar: bool) -> Outcome {
     let response: Result<Response, ClientError> = match request {
         Request::Range(request) if request.is_natural() && is_streamed(request) => {
             stream(node, messages::range(request)).await.map(messages::range_response)
@@ -38,7 +38,7 @@ pub async fn serve(node: &Node<Sim>, request: &Request) -> Outcome {
         }
         Request::Txn(request) => node.txn(messages::txn(request)).await.map(messages::txn_response),
         &Request::Compact { revision } => {
-            let request = pb::CompactionRequest { revision, physical: false };
+            let request = pb::CompactionRequest { revision, physical: has_full_grammar && revision % 2 == 1 };
             node.compact(request).await.map(|response| messages::compact_response(&response))
         }
         &Request::LeaseGrant { id, ttl } => {

@@ -5,7 +5,7 @@ use crate::world::{
     cluster::Cluster,
     membership_log::{Acknowledged, Change},
 };
-use detcd_core::{ClientError, MemberId, Moment, StateUpdate, meter};
+use detcd_core::{ClientError, MemberId, Moment, Span, StateUpdate, meter};
 use detcd_jepsen_like::{
     check::lock::Granted,
     history::{Outcome, Request},
@@ -38,6 +38,12 @@ pub enum ClientEvent<'a> {
     Status { member: Slot, life: u64, status: &'a StatusResponse },
     /// A member has told the remaining time of a lease.
     TimeToLive { lease: i64, sent_ns: u64, response: &'a LeaseTimeToLiveResponse },
+    /// The leader of a term has told the whole seconds left of a lease that is never renewed, between these times of its clock.
+    Countdown { member: Slot, term: u64, lease: i64, ttl: i64, between: (Moment, Moment) },
+    /// All clocks have just skipped this time, without any call.
+    Idled(Span),
+    /// A service has refused a turn, and a later read has found the key of that call.
+    RefusedKeyFound { member: Slot, key: &'a [u8], error: &'a ClientError },
     /// The Lock or Election service has granted a turn to a lock client.
     TurnGranted(&'a Granted),
     /// The Election service has named the leader to a client that only observes.

@@ -54,10 +54,7 @@ impl HeavyClient {
     async fn leader(&mut self) -> Option<Slot> {
         loop {
             self.pause().await?;
-            let cluster = &self.client.cluster;
-            if let Some(slot) =
-                cluster.leader().and_then(|id| cluster.handle().enter(|world| world.slot_of(id)))
-            {
+            if let Some(slot) = self.client.cluster.leader_slot() {
                 return Some(slot);
             }
         }

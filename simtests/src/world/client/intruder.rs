@@ -132,15 +132,17 @@ impl Intruder {
         self.old.drain(..self.old.len().saturating_sub(OLD_TOKENS));
     }
 
-    /// Grants a lease as root, and attaches a key to it.
+    /// Grants a lease as root, and attaches keys to it.
     async fn attach_key(&mut self) {
         self.client.user = None;
         let id = self.lease_id();
         if let Ended::Answered(Outcome::Ok(_)) = self.client.perform(Request::LeaseGrant { id, ttl: 1 }).await
         {
             self.lease = id;
-            let put = PutRequest { lease: id, ..self.put() };
-            self.client.perform(Request::Put(put)).await;
+            for _ in 0..if self.workload.is_some() { 2 } else { 1 } {
+                let put = PutRequest { lease: id, ..self.put() };
+                self.client.perform(Request::Put(put)).await;
+            }
         }
     }
 

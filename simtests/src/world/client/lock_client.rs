@@ -11,9 +11,12 @@ use crate::{
 };
 use detcd_core::ClientError;
 use detcd_driver::Node;
-use detcd_jepsen_like::check::lock::Granted;
-use detcd_jepsen_like::history::{
-    Compare, DeleteRequest, Outcome, PutRequest, RangeRequest, RangeResponse, Request, Response, TxnRequest,
+use detcd_jepsen_like::{
+    check::lock::Granted,
+    history::{
+        ClientError as Refused, Compare, DeleteRequest, Outcome, PutRequest, RangeRequest, RangeResponse,
+        Request, Response, TxnRequest,
+    },
 };
 use detcd_proto::{v3electionpb as election, v3lockpb as lock};
 use detcd_runtime_sim::{Sim, oneshot};
@@ -27,6 +30,8 @@ pub(super) const NAME: &[u8] = b"turn";
 /// A key that only the holder of the lock writes to.
 pub const GUARDED: &[u8] = b"guarded";
 
+const EXPECTED: &str = "a service was asked for it";
+
 pub struct LockClient {
     pub client: Client,
     pub contest: Contest,
@@ -35,8 +40,7 @@ pub struct LockClient {
     /// The client acts on the key of its last turn, and asks for the next turn with the same lease.
     has_stale_handles: bool,
     former: Option<LockKey>,
-    /// Some calls have no deadline. They must end by themselves, once all leases have expired.
-    leaves_calls_open: bool,
+
     turns: u64,
     writes: u64,
 }
@@ -54,7 +58,7 @@ impl LockClient {
             contest,
             uses_services: plan.services,
             has_stale_handles: plan.has_stale_handles,
-            leaves_calls_open: plan.checks_capacity,
+
             former: None,
             turns: 0,
             writes: 0,
@@ -77,6 +81,13 @@ impl LockClient {
                 if let Some(former) = self.former.take().filter(|_| self.client.rng.coin()) {
                     self.client.count("client: former lock key used");
                     if self.client.rng.coin() { self.hold(&former).await } else { self.leave(&former).await }
+                }
+                if self.has_stale_handles
+                    && self.uses_services
+                    && self.contest == Contest::Lock
+                    && self.client.rng.coin()
+                {
+                    self.lock_again(&lock_key).await;
                 }
                 self.hold(&lock_key).await;
                 self.leave(&lock_key).await;
@@ -114,7 +125,7 @@ impl LockClient {
 
     /// Records a request that a service may make on behalf of this client.
     fn expect(&self, request: Request) {
-        let outcome = Outcome::Unknown("a service was asked for it".into());
+        let outcome = Outcome::Unknown(EXPECTED.into());
         self.client.recorder.witness(self.client.number, request, outcome);
     }
 
@@ -127,16 +138,7 @@ impl LockClient {
             Contest::Lock => Vec::new(),
             Contest::Election => format!("candidate-{}-{}", self.client.number, self.turns).into_bytes(),
         };
-        self.expect(Request::Txn(TxnRequest {
-            compares: vec![Compare::created(key.as_slice(), 0)],
-            success: vec![Request::Put(PutRequest {
-                key: key.clone(),
-                value: value.clone(),
-                lease,
-                ..PutRequest::default()
-            })],
-            failure: Vec::new(),
-        }));
+        self.expect(enqueue(&key, &value, lease));
         if self.former.is_some() && self.contest == Contest::Election {
             // A campaign with a key that exists proclaims its value.
             self.expect(Request::Put(PutRequest {
@@ -147,7 +149,7 @@ impl LockClient {
             }));
         }
         // The service deletes the key if the client gives up.
-        self.expect(Request::Delete(DeleteRequest { key: key.clone(), ..DeleteRequest::default() }));
+        let abandonment = self.client.recorder.call(self.client.number, Request::delete(key.clone()));
         let renewals = if self.client.rng.coin() { self.client.rng.between(2, 10) } else { 0 };
         let mut racer = self.client.fork();
         let handle = self.client.cluster.handle().clone();
@@ -159,11 +161,24 @@ impl LockClient {
         });
         let timeout_ns = self.client.rng.between(300_000_000, 4_000_000_000);
         let granted = match self.contest {
-            Contest::Lock => self.ask_service(timeout_ns, move |node| call_lock(node, lease)).await,
+            Contest::Lock => self.ask_service("Lock", timeout_ns, move |node| call_lock(node, lease)).await,
             Contest::Election => {
-                self.ask_service(timeout_ns, move |node| call_campaign(node, lease, value)).await
+                self.ask_service("Campaign", timeout_ns, move |node| call_campaign(node, lease, value)).await
             }
         };
+        let outcome = match granted {
+            Some(Ok(_)) => Outcome::Failed(Refused::Other("the service had no reason for it".into())),
+            _ => Outcome::Unknown(EXPECTED.into()),
+        };
+        self.client.recorder.ret(abandonment, outcome);
+        let is_new = self.former.as_ref().is_none_or(|former| former.lease != lease);
+        if let Some(Err(error)) = &granted
+            && error.is_refusal()
+            && is_new
+            && self.client.cluster.has_full_grammar
+        {
+            self.look_for_refused(&key, error).await;
+        }
         let Some(Ok(granted)) = granted else {
             self.client.count("client: no turn from a service");
             return None;
@@ -174,9 +189,40 @@ impl LockClient {
         Some(LockKey { lease, key, created })
     }
 
+    async fn look_for_refused(&mut self, key: &[u8], error: &ClientError) {
+        let member = self.client.member;
+        for _ in 0..3 {
+            self.client.switch_member();
+            if let Some(Response::Range(range)) = self.ask(Request::get(key)).await {
+                if range.count > 0 {
+                    self.client.report(ClientEvent::RefusedKeyFound { member, key, error });
+                }
+                return;
+            }
+        }
+    }
+
+    /// Asks for a lock that it has, and soon gives up. That may remove only a key which the call has made.
+    async fn lock_again(&mut self, &LockKey { lease, ref key, created }: &LockKey) {
+        self.expect(enqueue(key, &[], lease));
+        self.expect(Request::Txn(TxnRequest {
+            compares: vec![Compare::created(key.as_slice(), created)],
+            success: Vec::new(),
+            failure: vec![Request::delete(key.clone())],
+        }));
+        let timeout_ns = self.client.rng.below(3_000_000);
+        self.client.note(format_args!(
+            "> m{} lock again with lease {lease}, for {} us",
+            self.client.member + 1,
+            timeout_ns / 1_000
+        ));
+        self.ask_service("Lock", timeout_ns, move |node| call_lock(node, lease)).await;
+    }
+
     /// Calls a service, which is cancelled when the client gives up.
     async fn ask_service<T: Send + 'static, F>(
         &mut self,
+        method: &'static str,
         timeout_ns: u64,
         call: impl FnOnce(Node<Sim>) -> F + Send + 'static,
     ) -> Option<Result<T, ClientError>>
@@ -192,13 +238,19 @@ impl LockClient {
         let (node, life, guard) = self
             .client
             .cluster
-            .begin_call(self.client.number, member, None, "Lock")
+            .begin_call(
+                self.client.number,
+                member,
+                None,
+                if self.client.cluster.has_full_grammar { method } else { "Lock" },
+            )
             .ok()
             .filter(|_| !lost)?;
         let (done, mut answer) = oneshot();
         let cluster = self.client.cluster.clone();
+        // Some calls have no deadline. They must end by themselves, once all leases have expired.
         let cancel_ns =
-            if self.leaves_calls_open && self.client.rng.coin() { u64::MAX / 2 } else { deadline };
+            if cluster.has_full_grammar && self.client.rng.coin() { u64::MAX / 2 } else { deadline };
         handle.spawn_on(member, "request", async move {
             let _guard = guard;
             if let Some(outcome) = unless(call(node), cluster.handle().sleep_until(cancel_ns)).await {
@@ -302,7 +354,7 @@ impl LockClient {
         let leader = Some(election::LeaderKey { name: NAME.into(), key, rev, lease });
         let request = election::ProclaimRequest { leader, value: value.into() };
         let call = move |node: Node<Sim>| async move { node.proclaim(request).await };
-        match self.ask_service(1_000_000_000, call).await? {
+        match self.ask_service("Proclaim", 1_000_000_000, call).await? {
             Ok(_) => Some(true),
             Err(ClientError::ElectionNotLeader) => Some(false),
             Err(_) => None,
@@ -323,7 +375,10 @@ impl LockClient {
                     Contest::Election | Contest::Lock => delete,
                 });
                 let (key, rev, contest) = (lock_key.key.clone(), lock_key.created, self.contest);
-                drop(self.ask_service(1_000_000_000, move |node| release(node, contest, key, rev)).await);
+                drop(
+                    self.ask_service("Unlock", 1_000_000_000, move |node| release(node, contest, key, rev))
+                        .await,
+                );
                 return;
             }
             0 => delete,
@@ -332,6 +387,16 @@ impl LockClient {
         };
         self.ask(request).await;
     }
+}
+
+/// The transaction with which a service joins the queue.
+fn enqueue(key: &[u8], value: &[u8], lease: i64) -> Request {
+    let put = PutRequest { key: key.to_vec(), value: value.to_vec(), lease, ..PutRequest::default() };
+    Request::Txn(TxnRequest {
+        compares: vec![Compare::created(key, 0)],
+        success: vec![Request::Put(put)],
+        failure: Vec::new(),
+    })
 }
 
 async fn call_lock(node: Node<Sim>, lease: i64) -> Result<Granted, ClientError> {

@@ -7,6 +7,7 @@ pub mod events;
 pub mod heavy;
 mod history;
 pub mod intruder;
+mod lease_auditor;
 mod lease_holder;
 pub mod lease_keeper;
 pub mod lock_client;
@@ -42,6 +43,9 @@ use std::sync::Arc;
 /// The least time that [`Client::ask`] waits: a login takes longer than the timeout of most clients.
 const ASK_TIMEOUT_NS_MIN: u64 = 400_000_000;
 
+/// Overload and impatience are common reasons for overtime, so it has few clients, who wait longer.
+const CLIENTS_IN_OVERTIME: u32 = 3;
+
 /// How a call ended.
 pub enum Ended {
     /// The member was down: the request had no effect.
@@ -68,7 +72,7 @@ impl Client {
         if self.client_settings.speed_spread_permille > 0 {
             self.count("client: with a clock of its own");
         }
-        while !stopped() {
+        while !stopped() && (self.number < CLIENTS_IN_OVERTIME || !self.cluster.overtime.is_set()) {
             let step = workload.next(&mut self.rng);
             let is_renewal = matches!(step, Step::KeepAlive(_));
             // The lease that must exist, or 0.
@@ -256,7 +260,8 @@ impl Client {
     async fn call(&mut self, call: Call) -> Outcome {
         self.report(ClientEvent::Sending(&call));
         let handle = self.cluster.handle().clone();
-        let deadline = handle.now() + self.client_settings.timeout_ns;
+        let least_ns = if self.cluster.overtime.is_set() { ASK_TIMEOUT_NS_MIN } else { 0 };
+        let deadline = handle.now() + self.client_settings.timeout_ns.max(least_ns);
         let gave_up = || Outcome::Unknown("the client gave up".into());
         let (there, back) = self.link_delays();
         let lost = self.rng.permille(self.client_settings.loss_permille);

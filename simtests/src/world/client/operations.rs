@@ -1,9 +1,11 @@
 //! Carries out the operations of a plan. Writes are in the history, so the usual checkers judge them.
 use super::{Client, Ended, events::ClientEvent};
 use crate::plan::operation::{Operation, PlannedOperation};
-use detcd_core::ClientError;
+use detcd_core::{ClientError, Span};
 use detcd_driver::Node;
-use detcd_jepsen_like::history::{DeleteRequest, Outcome, PutRequest, Request, Response, TxnRequest};
+use detcd_jepsen_like::history::{
+    DeleteRequest, Outcome, PutRequest, RangeRequest, Request, Response, TxnRequest,
+};
 use detcd_proto::{
     detcdpb::{TerminateRequest, TopRequest},
     etcdserverpb::{self as pb, alarm_request::AlarmAction, downgrade_request::DowngradeAction},
@@ -29,6 +31,12 @@ impl Client {
         match operation {
             Operation::Fill { keys, value_bytes, deletes } => {
                 self.fill(keys, value_bytes, puts_per_txn.min(TXN_BYTES / (value_bytes + 20))).await?;
+                self.succeeds(Request::Range(RangeRequest {
+                    key: b"f".to_vec(),
+                    range_end: b"g".to_vec(),
+                    ..RangeRequest::default()
+                }))
+                .await?;
                 if deletes {
                     self.insist(delete(b"f", b"g")).await?;
                 }
@@ -188,6 +196,7 @@ impl Client {
                     world.set_clock(member, |clock, now| clock.skip(now, minutes * 60_000_000_000));
                 }
             });
+            self.report(ClientEvent::Idled(Span::secs(minutes * 60)));
             self.pause(self.client_settings.timeout_ns).await;
             if self.rng.coin() {
                 self.keep_alive(lease).await;
@@ -199,7 +208,7 @@ impl Client {
     /// Frees space now and then, while there is an alarm.
     pub async fn keep_space(mut self) {
         while self.move_on().await.is_some() {
-            if self.cluster.has_alarm() && self.rng.permille(100) {
+            if self.cluster.has_alarm() && (self.rng.permille(100) || self.cluster.overtime.is_set()) {
                 self.free_space().await;
             }
         }

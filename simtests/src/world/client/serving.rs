@@ -21,7 +21,9 @@ pub async fn serve(
     let (arrived_ns, led) = (cluster.handle().now(), leading(&node));
     let before = user.is_some().then(|| node.latest());
     let (outcome, write) = match call {
-        Call::Request(request) => (api::serve(&node, request).await, request.can_write()),
+        Call::Request(request) => {
+            (api::serve(&node, request, cluster.has_full_grammar).await, request.can_write())
+        }
         Call::KeepAlive(lease) => (api::renew(&node, *lease).await, false),
     };
     let (state, is_ok) = (node.latest(), matches!(outcome, Outcome::Ok(_)));

@@ -24,6 +24,9 @@ use std::{collections::VecDeque, fmt, sync::Arc};
 /// The client's end of a stream: replies in the order in which they were sent.
 type Arrived = Shared<VecDeque<WatchResponse>>;
 
+/// Above the first ID of any watch.
+const ID_STRIDE: i64 = 100;
+
 const REST_PIECE_NS: u64 = 50_000_000;
 
 /// A client with one stream at a time, and the watchers on it.
@@ -36,8 +39,6 @@ pub struct Watcher {
     pub histories: Vec<WatchHistory>,
     /// The member learns that the client has left a stream. Otherwise it serves the stream until it ends itself.
     pub closes_streams: bool,
-    /// Requests that wait for room end with their stream, as in gRPC.
-    pub drops_requests: bool,
 }
 
 impl Watcher {
@@ -83,6 +84,9 @@ impl Watcher {
             creates.push(history.options().create(id, start));
         }
         let asks_progress = self.rng.permille(300);
+        self.histories
+            .iter()
+            .for_each(|history| history.set_asks_progress(asks_progress && self.cluster.has_full_grammar));
         let (sent, cluster, observers) = (line.clone(), self.cluster.clone(), self.observers.clone());
         let link = Latency::new(50, 300, 10, 10_000);
         let mut rng = Rng::split(self.rng.u64(), detcd_runtime_sim::Concern::Links, 1);
@@ -161,7 +165,8 @@ impl Watcher {
         let give_up_at = handle.now() + stay_ns;
         let recreates = self.histories.iter().any(|history| history.options().recreates);
         let mut cancel_at = handle.now();
-        let request_closer = Closer::new(self.drops_requests);
+        // Requests that wait for room end with their stream, as in gRPC.
+        let request_closer = Closer::new(self.cluster.has_full_grammar);
         let ask = |request: WatchRequest| {
             let Some(requests) = later_requests.upgrade() else { return };
             let rejected = rejects_later.clone();
@@ -191,14 +196,9 @@ impl Watcher {
                         Disposition::ForOthers => continue,
                         Disposition::Heard => {}
                         Disposition::Cancelled => {
-                            let Some(update) = self.cluster.update(member) else { return };
-                            let keyspace = &update.view.keyspace;
-                            let (revision, compacted) = (keyspace.revision(), keyspace.compact_revision());
-                            let start = history.opened(handle.now(), member, revision, compacted);
-                            watch.create_again(&mut self.rng, 100);
-                            self.note(format_args!("watch {} again from {start}", watch.id));
-                            ask(history.options().create(watch.id, start));
-                            handle.enter(|world| world.count("seen: a watch begins again on its stream"));
+                            watch.create_again(&mut self.rng, ID_STRIDE);
+                            let Some(create) = self.reopen(member, watch, history) else { return };
+                            ask(create);
                             continue;
                         }
                         Disposition::Wrong => {
@@ -210,6 +210,13 @@ impl Watcher {
                     self.report(ClientEvent::WatchReply(&reply));
                     match history.hear(&reply) {
                         Ok(true) => {}
+                        Ok(false) if self.cluster.has_full_grammar && reply.watch_id == watch.id => {
+                            // As clientv3 does after a compaction.
+                            ask(cancel(watch.id));
+                            *watch = StreamWatch::new(watch.id + ID_STRIDE);
+                            let Some(create) = self.reopen(member, watch, history) else { return };
+                            ask(create);
+                        }
                         // A cancelled watcher needs a new stream.
                         Ok(false) => return,
                         Err(why) => return self.report(ClientEvent::WatchBroken { watcher, why: &why }),
@@ -237,6 +244,15 @@ impl Watcher {
                 return;
             }
         }
+    }
+
+    /// The request that continues a watch on its stream. None if the member is down.
+    fn reopen(&self, member: Slot, watch: &StreamWatch, history: &WatchHistory) -> Option<WatchRequest> {
+        let (keyspace, handle) = (&self.cluster.update(member)?.view.keyspace, self.cluster.handle());
+        let start = history.opened(handle.now(), member, keyspace.revision(), keyspace.compact_revision());
+        self.note(format_args!("watch {} again from {start}", watch.id));
+        handle.enter(|world| world.count("seen: a watch begins again on its stream"));
+        Some(history.options().create(watch.id, start))
     }
 
     /// Whether the member was removed before it got its first entry. It knows no peer that could tell it, and stays up,

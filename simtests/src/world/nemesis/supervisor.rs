@@ -52,14 +52,38 @@ pub fn lacks_memory(why: &str) -> bool {
     why.contains("the data needs a memory limit of about")
 }
 
-/// Follows the advice of a member that needs a higher memory limit.
-pub struct Resizer(pub Cluster);
+/// A purge may still make room after the first refusals.
+const REFUSED_SNAPSHOTS_MAX: u32 = 5;
+
+/// The operator who enlarges a machine that cannot hold the data of its peers.
+pub struct Resizer {
+    cluster: Cluster,
+    refused_snapshots: Vec<u32>,
+}
+
+impl Resizer {
+    pub fn new(cluster: &Cluster) -> Resizer {
+        Resizer { cluster: cluster.clone(), refused_snapshots: vec![0; cluster.len()] }
+    }
+
+    fn snapshot_refused(&mut self, member: Slot, world: &mut World) {
+        self.refused_snapshots[member] += u32::from(!world.disk(member).knobs.full);
+        if self.refused_snapshots[member] > REFUSED_SNAPSHOTS_MAX {
+            self.refused_snapshots[member] = 0;
+            world.count("operator: disk enlarged");
+            world.disk_mut(member).space.size.iter_mut().for_each(|size| *size *= 2);
+        }
+    }
+}
 
 observer! {
     impl Observer for Resizer (&mut self, world) {
         Halted { member, why } if lacks_memory(why) => {
             world.count("operator: memory limit raised");
-            self.0.double_memory(member);
+            self.cluster.double_memory(member);
+        }
+        Noted { member, line } if world.is_calm && line.contains("incoming database") && line.contains("no space") => {
+            self.snapshot_refused(member, world);
         }
     }
 }

@@ -26,6 +26,10 @@ struct Inner {
     heard: Heard,
     /// How many streams were opened.
     opened: u64,
+    start_revision: i64,
+    asks_progress: bool,
+    /// When the last response to a progress request arrived.
+    progress_ns: u64,
     /// Every stream, if they are kept.
     streams: Option<Vec<Stream>>,
 }
@@ -40,7 +44,14 @@ impl WatchHistory {
             prev_kv: options.prev_kv,
             fragment: options.fragment,
         };
-        let inner = Inner { heard: Heard::new(filter), opened: 0, streams: None };
+        let inner = Inner {
+            heard: Heard::new(filter),
+            opened: 0,
+            start_revision: 0,
+            asks_progress: false,
+            progress_ns: 0,
+            streams: None,
+        };
         WatchHistory { options: Arc::new(options), inner: Shared::new(inner) }
     }
 
@@ -64,6 +75,7 @@ impl WatchHistory {
         self.inner.with(|inner| {
             inner.opened += 1;
             let start_revision = inner.heard.open(first, compacted);
+            inner.start_revision = start_revision;
             if let Some(streams) = &mut inner.streams {
                 streams.push(Stream { at_ns, member, start_revision, replies: Vec::new() });
             }
@@ -74,10 +86,24 @@ impl WatchHistory {
     /// Records a reply on the newest stream, if streams are kept.
     pub fn arrived(&self, at_ns: u64, reply: &WatchResponse) {
         self.inner.with(|inner| {
+            if reply.watch_id == -1 {
+                inner.progress_ns = at_ns;
+            }
             if let Some(stream) = inner.streams.as_mut().and_then(|streams| streams.last_mut()) {
                 stream.replies.push((at_ns, reply.clone()));
             }
         });
+    }
+
+    pub fn set_asks_progress(&self, asks: bool) {
+        self.inner.lock().asks_progress = asks;
+    }
+
+    /// Whether progress requests have had no response since this time. As in etcd, none is due to a watch that starts after `revision`.
+    pub fn lacks_progress(&self, since_ns: u64, revision: i64) -> bool {
+        self.inner.with(|inner| {
+            inner.asks_progress && inner.progress_ns < since_ns && inner.start_revision <= revision
+        })
     }
 
     pub fn options(&self) -> &WatchOptions {
