@@ -111,6 +111,10 @@ impl Replica {
     pub(super) fn continue_relocation(&mut self, visits: usize, written: WriteStats, publishes: bool) {
         if let Some(holder) = self.relocation_target().filter(|_| visits > 0 || written.records > 0) {
             self.is_dirty |= self.state.store.relocate_step(holder, visits, written.records) || publishes;
+            if holder == RelocationTarget::Spill && written.records > 0 {
+                // A waiting relocation keeps up as well, or its last step would visit all these records at once.
+                self.state.store.relocate_step(RelocationTarget::Checkpoint, 0, written.records);
+            }
         }
     }
 
