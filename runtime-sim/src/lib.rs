@@ -42,7 +42,7 @@ pub use event::{Event, WorldEvent};
 pub use net::SimNet;
 pub use nodes::{Nodes, client_url, founder, peer_url};
 pub use oneshot::{Receiver, Sender, oneshot};
-pub use panics::{note_panics, panic_text};
+pub use panics::{catch_panic, note_panics, panic_text};
 pub use runtime::{Boot, Sim, wall_nanos};
 pub use slot::Slot;
 pub use transcript::{Digest, Keep, Recorded, Transcript};

@@ -17,6 +17,14 @@ pub(crate) fn take_place() -> Option<String> {
     PLACE.take()
 }
 
+/// Turns a panic of `work` into its text and place.
+pub fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, String> {
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).map_err(|panic| {
+        let place = take_place().map_or(String::new(), |place| format!(" at {place}"));
+        format!("the simulator panicked{place}: {}", panic_text(&*panic))
+    })
+}
+
 /// Removes the part of a path that differs between machines.
 fn portable(file: &str) -> &str {
     let crates = file.rsplit_once("/registry/src/").and_then(|(_, rest)| rest.split_once('/'));

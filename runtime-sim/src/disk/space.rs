@@ -12,6 +12,8 @@ pub struct Space {
     pub size: Option<u64>,
     /// The files of other programs.
     pub foreign: u64,
+    /// Whether a fault has ever taken space away.
+    pub was_crowded: bool,
     /// Whether the disk poses as a tmpfs.
     pub is_in_memory: bool,
     /// The first file that an append did not fit into.

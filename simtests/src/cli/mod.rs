@@ -87,7 +87,7 @@ pub fn main() -> ExitCode {
     detcd_runtime_sim::note_panics();
     exit_on_closed_pipe();
     let cli = Cli::from_arg_matches(&arguments().get_matches()).unwrap_or_else(|error| error.exit());
-    let code = match &cli.command {
+    let code = detcd_runtime_sim::catch_panic(|| match &cli.command {
         Command::Run(run) => run.run(),
         Command::Replay(replay) => replay.run(),
         Command::Coverage(coverage) => coverage.run(),
@@ -98,7 +98,8 @@ pub fn main() -> ExitCode {
         Command::Corpus(corpus) => corpus.run(),
         Command::Workload => workload::run(),
         Command::MutantWorker => mutant_worker::run(),
-    };
+    })
+    .unwrap_or_else(|why| Err(Error::broken(why)));
     ExitCode::from(code.unwrap_or_else(|Error { code, text }| {
         eprintln!("error: {text}");
         code

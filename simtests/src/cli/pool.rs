@@ -27,11 +27,17 @@ pub struct Task {
 
 impl Task {
     fn run_plan(&self) -> RecordedRun {
-        let (plan, choices) = match &self.run {
-            None => (run::plan(self.seed, self.options), Choices::Draw),
-            Some(run) => (run.plan.clone(), Choices::Replay(run.choices.clone())),
-        };
-        run::run_plan_with(plan, self.options, choices)
+        let ran = detcd_runtime_sim::catch_panic(|| {
+            let (plan, choices) = match &self.run {
+                None => (run::plan(self.seed, self.options), Choices::Draw),
+                Some(run) => (run.plan.clone(), Choices::Replay(run.choices.clone())),
+            };
+            run::run_plan_with(plan, self.options, choices)
+        });
+        ran.unwrap_or_else(|why| {
+            let outcome = Outcome { seed: self.seed, verdict: Verdict::Broken(why), ..Outcome::default() };
+            RecordedRun { outcome, choices: None, diverged: None }
+        })
     }
 }
 

@@ -112,6 +112,9 @@ pub async fn check(harness: &Harness) -> Verdict {
         + 2 * snapshot_ns(harness)
         + pace::backlog_ns(&harness.plan)
         + if cluster.settings().quota_bytes > 0 { auto_compaction.patience_ns() } else { 0 };
+    if !cluster.settings().sizes.is_empty() {
+        cluster.handle().spawn(nemesis::enlarge_stuck_machines(cluster.clone(), patience_ns / 4));
+    }
     let run = FinalChecks {
         harness,
         deadline: Cell::new(cluster.handle().now() + patience_ns),

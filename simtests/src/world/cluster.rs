@@ -8,6 +8,7 @@ use detcd_core::{Config, MemberId, Moment, Span, StateUpdate, auth::ROOT};
 use detcd_driver::{Caller, Node};
 use detcd_proto::{
     Message as _,
+    etcdserverpb::AlarmType,
     raftpb::{ConfChange, ConfChangeType, Entry, EntryType},
 };
 use detcd_runtime_sim::{
@@ -327,6 +328,19 @@ impl Cluster {
 
     pub fn has_alarm(&self) -> bool {
         self.updates().any(|(_, update)| !update.view.alarms.is_empty())
+    }
+
+    pub fn has_raised_nospace(&self, slot: Slot) -> bool {
+        self.node(slot).is_some_and(|(node, _)| {
+            let own = (node.config().me.id.0, AlarmType::Nospace.into());
+            node.latest().view.alarms.iter().any(|alarm| (alarm.member_id, alarm.alarm) == own)
+        })
+    }
+
+    /// Whether another machine has more memory than this one.
+    pub fn has_larger_peer(&self, slot: Slot) -> bool {
+        let limit = |slot| self.config(slot).memory.map_or(u64::MAX, |budget| budget.limit);
+        (0..self.len()).any(|peer| limit(peer) > limit(slot))
     }
 
     /// Whether a check has reported a violation. The run need not go on then.

@@ -61,3 +61,10 @@ fn an_inconsistent_plan_is_rejected() {
     let verdict = run::run_plan(plan, Options::default()).verdict;
     assert!(matches!(&verdict, Verdict::Broken(text) if text.contains("a fault is")), "{verdict:?}");
 }
+
+#[test]
+fn rare_combinations_of_features_have_plans() {
+    for seed in 0..20_000 {
+        run::plan(seed, Options::default()).check().unwrap_or_else(|hole| panic!("seed {seed:#x}: {hole}"));
+    }
+}

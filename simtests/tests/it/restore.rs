@@ -7,7 +7,6 @@ use detcd_simtests::{
 use detcd_testkit::origin::plan::Origin;
 
 const OPTIONS: Options = Options {
-    preset: None,
     property: None,
     with_properties: false,
     engine: Engine::Replica,

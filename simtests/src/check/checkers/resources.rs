@@ -1,6 +1,6 @@
 //! A member stays within its memory limit, and stops the cluster's writes only for a limit that concerns them.
 use crate::world::cluster::Cluster;
-use detcd_proto::etcdserverpb::AlarmType;
+
 use detcd_runtime_sim::Slot;
 
 pub fn check(cluster: &Cluster, slot: Slot) {
@@ -12,12 +12,7 @@ pub fn check(cluster: &Cluster, slot: Slot) {
     let is_voter = !view.members.iter().any(|member| member.id == config.me.id && member.is_learner);
     let has_limit =
         config.quota_backend_bytes > 0 || config.memory.is_some() || config.disk.is_some() && is_voter;
-    if !has_limit
-        && view
-            .alarms
-            .iter()
-            .any(|alarm| (alarm.member_id, alarm.alarm) == (config.me.id.0, AlarmType::Nospace.into()))
-    {
+    if !has_limit && cluster.has_raised_nospace(slot) {
         report(
             "refusal",
             "has raised NOSPACE without a quota, a memory limit or a voter's small disk".into(),
@@ -26,8 +21,7 @@ pub fn check(cluster: &Cluster, slot: Slot) {
     let used = node.meters().memory_accounted.get() + node.unread_budget().used_bytes();
     let Some(limit) = config.memory.map(|budget| budget.limit).filter(|limit| used > *limit) else { return };
     // The manual asks for equal limits: while a member lags, larger peers commit what it cannot hold.
-    if (0..cluster.len()).all(|peer| cluster.config(peer).memory.is_some_and(|budget| budget.limit <= limit))
-    {
+    if !cluster.has_larger_peer(slot) {
         return report("memory-limit", format!("takes {used} bytes of memory, and its limit is {limit}"));
     }
     cluster.double_memory(slot);

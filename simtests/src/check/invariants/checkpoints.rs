@@ -30,12 +30,9 @@ impl Checkpoints {
 
     fn note_usage(&mut self, member: Slot, world: &World) {
         let disk = world.disk(member);
-        if disk
-            .space
-            .size
-            .zip(disk.free_bytes())
-            .is_some_and(|(size, free)| disk.knobs.full || size - free > DISK_FLOOR_BYTES / 2)
-        {
+        if disk.space.size.zip(disk.free_bytes()).is_some_and(|(size, free)| {
+            disk.knobs.full || disk.space.was_crowded || size - free > DISK_FLOOR_BYTES / 2
+        }) {
             self.crowded.insert(member);
         }
     }

@@ -118,7 +118,10 @@ impl<'a> Leaks<'a> {
             {
                 return;
             }
-            handle.sleep(pauses * self.cluster.settings().heartbeat.as_nanos()).await;
+            // Samples that are whole heartbeats apart can all meet the same periodic work.
+            let heartbeat_ns = self.cluster.settings().heartbeat.as_nanos();
+            let shift_ns = self.patient_clients.map_or(0, |_| heartbeat_ns / 7);
+            handle.sleep(pauses * heartbeat_ns + shift_ns).await;
         }
     }
 

@@ -168,6 +168,9 @@ fn echo(rng: &mut Rng, members: usize) -> FaultKind {
 fn misrouted(rng: &mut Rng, members: usize) -> FaultKind {
     let (from, to) = pair_of(rng, members);
     let others: Vec<Slot> = (0..members).filter(|&slot| slot != from && slot != to).collect();
+    if others.is_empty() {
+        return FaultKind::Partition { shape: Shape::OneWay, cuts: vec![(from, to)] };
+    }
     FaultKind::Misrouted { from, to, stray: *rng.pick(&others) }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 /// A violation that any run has after fifty events.
 const CANARY: Options = Options {
-    preset: None,
     property: None,
     with_properties: false,
     engine: Engine::Replica,

@@ -7,6 +7,12 @@ use detcd_testkit::wal::CHECKPOINTS;
 /// Begins a fault that [`end`] will undo after `lasting_ns`.
 pub fn begin(world: &mut World, kind: &FaultKind, lasting_ns: u64) {
     let (now, until) = (world.now(), world.now().saturating_add(lasting_ns));
+    if let FaultKind::FullFolder { member }
+    | FaultKind::OtherProgram { member, .. }
+    | FaultKind::FailingWrites { member, full: true, .. } = *kind
+    {
+        world.disk_mut(member).space.was_crowded = true;
+    }
     match *kind {
         FaultKind::Crash { ref members } => members.iter().for_each(|&member| world.crash(member)),
         FaultKind::PowerLoss { ref members, .. } => {

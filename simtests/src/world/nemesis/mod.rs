@@ -4,11 +4,13 @@ mod damage;
 mod faults;
 mod fields;
 mod flips;
+mod resizer;
 mod supervisor;
 mod triggers;
 
 pub use flips::names_flip;
-pub use supervisor::{BOOTED, Resizer, Supervisor, lacks_memory, names_damage};
+pub use resizer::{Resizer, enlarge_stuck_machines, lacks_memory};
+pub use supervisor::{BOOTED, Supervisor, names_damage};
 pub use triggers::Triggers;
 
 use super::cluster::Cluster;

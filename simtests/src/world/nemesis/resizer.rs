@@ -1,0 +1,85 @@
+//! The operator who enlarges a machine, for the shortages from which a member has no other way out. Each use waives a
+//! part of liveness, so the summary counts it.
+use crate::world::cluster::Cluster;
+use detcd_runtime_sim::{Slot, World, observer};
+
+/// A purge may still make room after the first refusals.
+const REFUSED_SNAPSHOTS_MAX: u32 = 5;
+
+/// Whether an error says that a member's data exceeds its memory limit.
+pub fn lacks_memory(why: &str) -> bool {
+    why.contains("the data needs a memory limit of about")
+}
+
+fn enlarge_disk(member: Slot, world: &mut World) {
+    if let Some(size) = &mut world.disk_mut(member).space.size {
+        *size *= 2;
+        world.count("operator: disk enlarged");
+    }
+}
+
+fn raise_memory_limit(cluster: &Cluster, member: Slot, world: &mut World) {
+    world.count("operator: memory limit raised");
+    cluster.double_memory(member);
+    world.after(1, move |world| {
+        world.crash(member);
+        world.start(member);
+    });
+}
+
+/// Deleting keys does not help a member whose WAL took the next checkpoint's room during a fault, or one that lacks
+/// the memory for the tombstones of its larger peers.
+pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
+    let is_short = |slot: &Slot| {
+        cluster.has_raised_nospace(*slot) || cluster.node(*slot).is_some_and(|(node, _)| node.is_disk_full())
+    };
+    loop {
+        let short = Vec::from_iter((0..cluster.len()).filter(is_short));
+        cluster.handle().sleep(interval_ns).await;
+        for slot in short.into_iter().filter(is_short) {
+            let lacks_memory = cluster.has_larger_peer(slot) && cluster.has_raised_nospace(slot);
+            cluster.handle().enter(|world| {
+                if world.disk(slot).space.was_crowded {
+                    enlarge_disk(slot, world);
+                }
+                if lacks_memory {
+                    raise_memory_limit(&cluster, slot, world);
+                }
+            });
+        }
+    }
+}
+
+/// Enlarges a machine that cannot hold the data of its peers.
+pub struct Resizer {
+    cluster: Cluster,
+    refused_snapshots: Vec<u32>,
+}
+
+impl Resizer {
+    pub fn new(cluster: &Cluster) -> Resizer {
+        Resizer { cluster: cluster.clone(), refused_snapshots: vec![0; cluster.len()] }
+    }
+
+    fn noted(&mut self, member: Slot, line: &str, world: &mut World) {
+        if line.contains("failed to apply snapshot") && lacks_memory(line) {
+            raise_memory_limit(&self.cluster, member, world);
+        } else if line.contains("incoming database")
+            && line.contains("no space")
+            && !world.disk(member).knobs.full
+        {
+            self.refused_snapshots[member] += 1;
+            if self.refused_snapshots[member] > REFUSED_SNAPSHOTS_MAX {
+                self.refused_snapshots[member] = 0;
+                enlarge_disk(member, world);
+            }
+        }
+    }
+}
+
+observer! {
+    impl Observer for Resizer (&mut self, world) {
+        Halted { member, why } if lacks_memory(why) => { raise_memory_limit(&self.cluster, member, world) }
+        Noted { member, line } if world.is_calm => { self.noted(member, line, world) }
+    }
+}
