@@ -72,12 +72,15 @@ pub struct StateUpdate {
 
 impl StateUpdate {
     /// Whether the latest state can serve linearizable reads without a ReadIndex round: `me` is leader and the only
-    /// voter, and has applied an entry of its term. Another leader would need its vote, and this state would be
+    /// member, and has applied an entry of its term. Another leader would need its vote, and this state would be
     /// replaced before that.
+    ///
+    /// A learner, or a member that was just removed, may already show committed entries that this state lacks.
     pub fn can_skip_read_index(&self, me: MemberId) -> bool {
         self.raft_status.leader == Some(me)
             && self.raft_status.term == self.log_position.term
-            && self.view.members.iter().all(|member| member.is_learner != (member.id == me))
+            && self.view.members.iter().all(|member| member.id == me)
+            && (self.view.removed.is_empty() || self.log_position.index >= self.raft_status.commit)
     }
 }
 

@@ -191,6 +191,24 @@ fn a_single_member_adds_others_and_reports_rejected_changes() {
 }
 
 #[test]
+fn reads_skip_read_index_only_if_no_peer_can_be_ahead() {
+    let mut node = MembershipHarness::boot(&["a"], |_| {});
+    let skips = |node: &MembershipHarness| {
+        [0, 1].map(|unapplied| {
+            let mut update = detcd_core::StateUpdate::clone(&node.replica.last_update());
+            update.raft_status.commit += unapplied;
+            update.can_skip_read_index(MemberId(1))
+        })
+    };
+    node.connect_and_wait(&[], 6);
+    assert_eq!(skips(&node), [true, true]);
+    node.request_change(add(7, NEW_PEER_URL, true));
+    assert_eq!(skips(&node), [false, false]);
+    node.request_change(remove(7));
+    assert_eq!(skips(&node), [true, false]);
+}
+
+#[test]
 fn invalid_member_ids_and_urls_never_halt_the_member() {
     let mut node = MembershipHarness::boot(&["a"], |_| {});
     node.connect_and_wait(&[], 10);

@@ -1,7 +1,7 @@
 //! The KV service: Range, RangeStream, Put, DeleteRange, Txn and Compact.
 //!
 //! Writes are validated, checked against the quota, and proposed. Serializable reads use this member's latest state.
-//! Linearizable reads first wait for a ReadIndex round, unless this member is the only voter.
+//! Linearizable reads first wait for a ReadIndex round, unless this member has no peers.
 use super::{expect_reply, reads::ReadPlacement};
 use crate::{Node, RequestStep, Runtime, node::sharing::end_turn};
 use detcd_core::{
@@ -273,7 +273,7 @@ impl<R: Runtime> Node<R> {
     }
 
     /// Returns the caller's principal and this member's latest state. A linearizable read first waits for a ReadIndex
-    /// round, unless this member is the only voter.
+    /// round, unless this member has no peers.
     async fn state_for_read(&self, serializable: bool) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
         let is_current = || {
             !self.inner.stopping.is_open()
