@@ -111,6 +111,10 @@ pub fn with_features(seed: u64, forced: &[Feature]) -> Plan {
         limits::draw_by_name(&mut plan, later);
     }
     size::thin_checkpoints(&mut plan);
+    if plan.operations.iter().any(|planned| matches!(planned.operation, Operation::Idle { .. })) {
+        // Idle hours would let the backoff of failing checkpoints outgrow the patience of the final checks.
+        plan.settings.limits.checkpoint_backoff_doublings = 1;
+    }
     if plan.burst.requests > 0 {
         // A burst that counts as an overload is slowed on purpose.
         plan.settings.limits.overload_us = Limits::default().overload_us;
@@ -192,6 +196,8 @@ fn sizes(plan: &mut Plan) -> &mut [MachineSize] {
     settings.max_apply_bytes = settings.max_apply_bytes.min(8_192);
     settings.memory.cold_from_bytes = settings.memory.cold_from_bytes.min(20_000);
     settings.limits.checkpoint_small_bytes = settings.limits.checkpoint_small_bytes.min(50_000);
+    settings.limits.range_slice_bytes = settings.limits.range_slice_bytes.min(4_096);
+    settings.limits.watch_slice_bytes = settings.limits.watch_slice_bytes.min(4_096);
     settings.sizes.resize(settings.slots(), MachineSize::default());
     &mut settings.sizes
 }
