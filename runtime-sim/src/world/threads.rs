@@ -50,8 +50,8 @@ impl Task {
 #[derive(Default)]
 pub(super) struct Threads {
     queues: BTreeMap<(Thread, u64), RunQueue>,
-    /// The task that is being polled, or was polled last.
-    running: u64,
+    /// The task that is being polled. A checker calls a member from outside of its tasks.
+    running: Option<u64>,
     /// For each task on a worker thread, the task that spawned it.
     parents: BTreeMap<u64, u64>,
     /// The tasks on worker threads whose parents have ended.
@@ -98,7 +98,7 @@ impl World {
     pub(super) fn adopt(&mut self, life: &Life, task: Task) {
         if self.is_alive(life) {
             let threads = &mut self.members[life.member].threads;
-            threads.parents.insert(task.number, threads.running);
+            threads.parents.extend(threads.running.map(|parent| (task.number, parent)));
         }
     }
 
@@ -110,7 +110,7 @@ impl World {
         let is_next = queue.waiting.front().is_none_or(|(next, _)| *next == task.number);
         if is_next && queue.busy_until <= now {
             queue.waiting.pop_front();
-            threads.running = task.number;
+            threads.running = Some(task.number);
             return true;
         }
         if queue.waiting.iter().all(|(waiting, _)| *waiting != task.number) {
@@ -133,6 +133,7 @@ impl World {
         let record_ns = machine.record_ns.unwrap_or(0);
         let cost_ns = work.records * record_ns + work.bytes * record_ns / BYTES_PER_RECORD;
         let threads = &mut machine.threads;
+        threads.running = None;
         let is_orphan = threads.orphans.contains(&task.number);
         if has_ended {
             threads.end(task);

@@ -241,12 +241,15 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
         Some(_) => harness.recorder.read(History::clone),
         None => harness.recorder.take(),
     };
-    let made = harness.revisions.records();
+    let mut made = harness.revisions.records();
+    let is_clean =
+        verdict == Verdict::Clean && !harness.cluster.has_violation() && options.spec != SpecChecks::Only;
+    if is_clean && harness.plan.has_full_grammar {
+        harness.written_logs.add_unseen_revisions(&harness.cluster, harness.initial.revision, &mut made);
+    }
     let evidence = Evidence { history, made, initial: harness.initial.clone() };
     let seen = evidence.seen(harness.plan.settings.auto_compaction != AutoCompaction::None);
     let (work, expected) = (harness.work(), harness.expected());
-    let is_clean =
-        verdict == Verdict::Clean && !harness.cluster.has_violation() && options.spec != SpecChecks::Only;
     if let Some(last) = harness.plan.epilogue.filter(|last| is_clean && last.fits(&harness.plan)) {
         // The end of a fault may come after the storm, and would start a member that the epilogue has stopped.
         if harness.plan.faults_end_ns() > handle.now() {

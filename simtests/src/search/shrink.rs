@@ -108,7 +108,7 @@ pub fn shrink(
         .clone()
         .map(|choices| run::run_plan_with(best.clone(), options, Choices::Replay(choices)));
     let is_stable = again.digest == ran.outcome.digest
-        && replayed.is_some_and(|replayed| {
+        && replayed.is_none_or(|replayed| {
             replayed.outcome.digest == ran.outcome.digest && replayed.diverged.is_none()
         });
     Some(Shrunk { plan: best, ran, tried: tried + 3, is_stable, property_events })

@@ -211,6 +211,11 @@ fn coverage_counts_and_names_what_never_happened() {
         summary.counts.entry(what.to_string()).or_default().seeds = 10;
     }
     fs::write(folder.file("out/summary.json"), summary.to_json()).unwrap();
+    assert_eq!(etcdsim(&["coverage", &out]).status.code(), Some(1), "some pairs have not met");
+    let missing =
+        serde_json::Map::from_iter(summary.pairs.missing().into_iter().map(|pair| (pair, 1.into())));
+    summary.pairs.merge(&serde_json::from_value(missing.into()).unwrap());
+    fs::write(folder.file("out/summary.json"), summary.to_json()).unwrap();
     let all = etcdsim(&["coverage", &folder.file("out/summary.json")]);
     assert_eq!(all.status.code(), Some(0));
     assert!(text(&all.stdout).contains("everything expected has happened"));

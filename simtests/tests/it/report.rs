@@ -26,7 +26,7 @@ use detcd_simtests::{
 use std::{collections::BTreeSet, iter::Peekable, str::Chars, sync::OnceLock};
 
 /// Seeds with three and five members, watchers, faults and triggered faults.
-const SEEDS: [u64; 4] = [3, 7, 8, 20];
+const SEEDS: [u64; 4] = [7, 8, 16, 23];
 
 /// Runs each seed once for all tests.
 fn recorded(seed: u64) -> &'static (Outcome, Box<Recording>) {

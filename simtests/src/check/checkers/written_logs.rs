@@ -105,6 +105,30 @@ impl WrittenLogs {
         state
     }
 
+    /// Adds the revisions above `initial` that were compacted before a checker saw them. Without their keys, too many
+    /// writes of unknown fate could have made them.
+    pub fn add_unseen_revisions(
+        &self,
+        cluster: &Cluster,
+        initial: i64,
+        made: &mut Arc<super::RevisionRecords>,
+    ) {
+        let newest = made.keys().next_back().map_or(initial, |newest| *newest);
+        let has_gap = (initial + 1..newest).any(|revision| !made.contains_key(&revision));
+        let Some(log) = has_gap.then(|| self.log(cluster)).flatten() else { return };
+        let (mut state, from) = self.first_state(cluster);
+        for (_, entry) in log.range(from..) {
+            let mut changes = Vec::new();
+            state.apply(entry, &mut changes);
+            let revision = state.store.keyspace().revision();
+            if revision > initial && !changes.is_empty() {
+                Arc::make_mut(made)
+                    .entry(revision)
+                    .or_insert_with(|| changes.into_iter().map(|change| change.record).collect());
+            }
+        }
+    }
+
     /// Compares the members' states with a replay of `log`, which they must have applied. One member stands for all,
     /// which [`same_everywhere`] must have found equal.
     pub fn differs(&self, cluster: &Cluster, log: &Log) -> Option<String> {

@@ -61,7 +61,7 @@ pub fn draw_for_checkpoints(rng: &mut Rng, scale: Scale, faults: &mut Vec<Fault>
 /// Destroys every checkpoint of a minority, which then reboots. Only for runs without permanent failures.
 pub fn lose_checkpoints(rng: &mut Rng, scale: Scale, faults: &mut Vec<Fault>) {
     let minority = scale.members.saturating_sub(1) / 2;
-    if minority == 0 {
+    if minority == 0 || faults.iter().any(|fault| matches!(fault.kind, FaultKind::ImagesRot { .. })) {
         return;
     }
     // The damage comes late enough for the log to be truncated behind a checkpoint.

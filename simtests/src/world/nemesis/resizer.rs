@@ -11,6 +11,12 @@ pub fn lacks_memory(why: &str) -> bool {
     why.contains("the data needs a memory limit of about")
 }
 
+/// Whether a log line says that a follower cannot store a snapshot, or that a leader may have no room to write one.
+fn lacks_snapshot_room(line: &str) -> bool {
+    line.contains("incoming database") && line.contains("no space")
+        || line.contains("short of memory or disk space")
+}
+
 fn enlarge_disk(member: Slot, world: &mut World) {
     if let Some(size) = &mut world.disk_mut(member).space.size {
         *size *= 2;
@@ -64,10 +70,7 @@ impl Resizer {
     fn noted(&mut self, member: Slot, line: &str, world: &mut World) {
         if line.contains("failed to apply snapshot") && lacks_memory(line) {
             raise_memory_limit(&self.cluster, member, world);
-        } else if line.contains("incoming database")
-            && line.contains("no space")
-            && !world.disk(member).knobs.full
-        {
+        } else if lacks_snapshot_room(line) && !world.disk(member).knobs.full {
             self.refused_snapshots[member] += 1;
             if self.refused_snapshots[member] > REFUSED_SNAPSHOTS_MAX {
                 self.refused_snapshots[member] = 0;

@@ -45,10 +45,15 @@ impl Need {
     }
 }
 
+fn has_no_key(request: &Request) -> bool {
+    matches!(request, Request::Txn(txn) if txn.compares.is_empty() && txn.success.iter().chain(&txn.failure).all(has_no_key))
+}
+
 impl Asked {
     pub fn need(&self) -> Need {
         match self {
             Asked::Recorded(Call::Request(request)) => match &**request {
+                _ if has_no_key(request) => Need::Nothing,
                 Request::Compact { .. } => Need::Root,
                 Request::LeaseGrant { .. } => Need::Login,
                 Request::LeaseRevoke { id } => Need::ChangeLease(*id),
