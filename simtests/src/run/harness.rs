@@ -140,7 +140,7 @@ impl Harness {
             number,
             cluster: self.cluster.clone(),
             recorder: self.recorder.clone(),
-            observers: self.observers(Leases::default()),
+            observers: self.observers(Leases::without_renewals()),
             client_settings,
             rng: Rng::split(self.plan.seed, Concern::Workload, generator),
             member,

@@ -127,6 +127,11 @@ pub struct Answered {
 }
 
 impl Leases {
+    /// For a client that does not see the renewals of the others, and so cannot tell that a lease is late.
+    pub fn without_renewals() -> Leases {
+        Leases(Shared::new(Inner { clocks_stop: true, ..Inner::default() }))
+    }
+
     /// The plan allows leadership transfers, clocks that stand still, or revocations that are refused: by leaders that
     /// bound their uncommitted entries, or since authentication began after the proposal.
     pub fn expect(&self, transfers: bool, clocks_stop: bool, refuses: bool) {
