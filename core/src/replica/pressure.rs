@@ -44,6 +44,8 @@ pub struct ResourceDemand {
     pub has_successor: bool,
     /// Whether a peer cannot catch up until this leader writes a checkpoint.
     pub peer_needs_snapshot: bool,
+    /// No file is purged until the leader has sent the lost entries again.
+    pub has_lost_tail: bool,
 }
 
 impl Replica {
@@ -70,6 +72,7 @@ impl Replica {
                     && self.checkpoints.is_idle()
                     && self.applied > self.checkpoints.newest_index(),
             },
+            has_lost_tail: self.raft.has_lost_tail(),
             is_fully_compacted: keyspace.physical_compact_revision() == keyspace.revision(),
             compacted_metadata_bytes: keyspace.removed_header_bytes(),
             puts: self.state.tally.puts,

@@ -317,7 +317,8 @@ impl<R: Runtime> Governor<R> {
     fn disk_allowance(&self, demand: &ResourceDemand) -> u64 {
         let Some(DiskState { plan, wal_bytes_written, capacity, .. }) = self.disk else { return u64::MAX };
         seeded!((), self.config.bugs, WalTakesCheckpointRoom = return u64::MAX);
-        let allowance_min = if plan.expects_free_space { 0 } else { capacity / 256 + 1 };
+        let allowance_min =
+            if plan.expects_free_space && !demand.has_lost_tail { 0 } else { capacity / 256 + 1 };
         (plan.growth_allowance / DISK_PER_LOG_BYTE)
             .max(allowance_min)
             .saturating_sub(demand.wal_bytes.saturating_sub(wal_bytes_written))

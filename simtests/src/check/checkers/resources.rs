@@ -21,12 +21,16 @@ pub fn check(cluster: &Cluster, slot: Slot) {
     let used = node.meters().memory_accounted.get() + node.unread_budget().used_bytes();
     let Some(limit) = config.memory.map(|budget| budget.limit).filter(|limit| used > *limit) else { return };
     // The manual asks for equal limits: while a member lags, larger peers commit what it cannot hold.
-    if !cluster.has_larger_peer(slot) {
+    let cannot_spill = cluster.handle().enter(|world| {
+        let disk = world.disk(slot);
+        disk.knobs.full || disk.knobs.full_folder.is_some() || disk.space.foreign > 0
+    });
+    if !cluster.has_larger_peer(slot) && !cannot_spill {
         return report("memory-limit", format!("takes {used} bytes of memory, and its limit is {limit}"));
     }
     cluster.double_memory(slot);
     cluster.handle().enter(|world| {
-        world.count("process: OOM-killed beside larger peers");
+        world.count("process: OOM-killed");
         world.crash(slot);
         world.start(slot);
     });

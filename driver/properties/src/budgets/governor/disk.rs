@@ -201,3 +201,12 @@ pub fn check_pinned_files(host: &Host, rng: &mut Rng) -> Result<(), String> {
     }
     Ok(())
 }
+
+/// Entries wait for a purge, unless the purge waits for them.
+pub fn check_lost_tail(host: &Host, rng: &mut Rng) -> Result<(), String> {
+    let usage = DiskUsage { free: 5 * MB, wal_older: 900 * MB, capacity: 905 * MB, ..DiskUsage::default() };
+    let mut rig = Rig::new(host, None, true);
+    (rig.demand.checkpoint_index, rig.demand.has_lost_tail) = (NEWEST_CHECKPOINT, rng.coin());
+    rig.turn(Span::ZERO, Some(sample(&usage, 0, rng)), Some(Kind::Append.input(0, 10)));
+    same("an append passes before the purge", rig.has_admitted, rig.demand.has_lost_tail)
+}

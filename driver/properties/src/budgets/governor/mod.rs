@@ -28,7 +28,8 @@ pub fn play(context: &mut Context) -> Result<(), String> {
             alarms::check(&host, rng)?;
             disk::check_pinned_files(&host, rng)?;
         }
-        (0..20).try_for_each(|_| disk::check_sample(&host, rng))
+        (0..20).try_for_each(|_| disk::check_sample(&host, rng))?;
+        disk::check_lost_tail(&host, rng)
     })
 }
 
