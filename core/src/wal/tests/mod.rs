@@ -506,7 +506,6 @@ fn a_resent_log_tail_leaves_no_gap() {
     }
 }
 
-/// A snapshot at index 15 replaces a log of twenty entries. Entries 15 to 20 were never committed.
 #[test]
 fn a_conflicting_tail_stays_dropped_when_its_start_is_purged() {
     let (mut files, mut writer) = (SegmentFiles::default(), Writer::create(&METADATA, LARGE_SEGMENT_BYTES));
@@ -517,6 +516,7 @@ fn a_conflicting_tail_stays_dropped_when_its_start_is_purged() {
     assert_eq!(files.read().unwrap().check_continues_from(CheckpointPosition { index: 15, term: 3 }), Ok(()));
 }
 
+/// A snapshot at index 15 replaces a log of twenty entries. Entries 15 to 20 were never committed.
 #[test]
 fn an_installed_snapshot_drops_conflicting_entries() {
     let (mut files, mut writer) = (SegmentFiles::default(), Writer::create(&METADATA, LARGE_SEGMENT_BYTES));

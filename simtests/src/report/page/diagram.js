@@ -206,7 +206,7 @@ class Diagram {
       this.font(12, 600);
       // Names of real members often differ only at their ends.
       this.text(lane.name.length > 10 ? `…${lane.name.slice(-9)}` : lane.name, 8, middle, colours.ink);
-      if (lane.kind === "member" && (!this.recording.origin || this.statusesOf[lane.index].length)) {
+      if (lane.kind === "member" && this.statusesOf[lane.index].length) {
         const status = this.raftStatus(lane.index, this.cursor);
         this.font(10.5);
         this.text(`term ${status.term}`, 8, middle + 17, colours.dim);
@@ -284,7 +284,7 @@ class Diagram {
       if (span.is === "down") this.hatch(box);
       const term = this.raftStatus(lane.index, Math.min(Math.max(span.from + 1e6, this.view.from), span.upto)).term;
       const dark = span.is === "leader";
-      const label = span.is === "down" || span.is === "unknown" ? span.is : `${name} · term ${term}`;
+      const label = span.is === "down" || span.is === "unknown" ? span.is : term ? `${name} · term ${term}` : name;
       const colour = span.is === "down" ? "#ffffff" : dark ? colours["on-leader"] : colours["on-light"];
       this.text(label, box.x + 5, bar + thick / 2 + 0.5, colour, box.width - 8) ||
         this.text(name[0].toUpperCase(), box.x + 3, bar + thick / 2 + 0.5, colour, box.width - 4);

@@ -280,7 +280,8 @@ function words(what) {
   if (what.stream) return `w${recording.watchers[what.watcher].number}: a stream to ${memberName(what.stream.member)} from revision ${what.stream.start_revision || "now"}, ${moment(what.stream.at)}`;
   if (what.disk) return `${memberName(what.member)}: ${what.disk.is === "failed" ? "a sync failed; what it covered is gone" : "written and not synced"}\n${during(what.disk.from, what.disk.upto)}`;
   const status = diagram.raftStatus(what.member, what.span.upto);
-  return `${memberName(what.member)}: ${what.span.is.replace("_", "-")}, ${during(what.span.from, what.span.upto)}\nat its end: term ${status.term}, commit ${status.commit}, last index ${status.last_index}`;
+  return `${memberName(what.member)}: ${what.span.is.replace("_", "-")}, ${during(what.span.from, what.span.upto)}`
+    + (status.term ? `\nat its end: term ${status.term}, commit ${status.commit}, last index ${status.last_index}` : "");
 }
 
 function describe(what) {
