@@ -34,6 +34,7 @@ use crate::{
     plan::{Plan, auto_compaction::AutoCompaction, links::TightLinks, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
     world::{
+        client::lock_client::unless,
         cluster::Cluster,
         nemesis::{Resizer, Supervisor, Triggers},
     },
@@ -47,6 +48,7 @@ use std::sync::Arc;
 
 /// Maximum number of polls of member tasks in a run, which needs a few hundred thousand.
 const BUDGET: u64 = 5_000_000;
+const FINAL_CHECKS_NS: u64 = 1_800_000_000_000;
 
 /// Runs a seed. Deterministic: everything follows from the seed and the options.
 pub fn run(seed: u64, options: Options) -> Outcome {
@@ -227,7 +229,9 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
     storm(&harness).await;
     let mut verdict = Verdict::Clean;
     if handle.enter(|world| world.violations().is_empty()) {
-        let checked = final_checks::check(&harness).await;
+        // A check that calls a member directly gets no response if the member dies.
+        let checked = unless(Box::pin(final_checks::check(&harness)), handle.sleep(FINAL_CHECKS_NS)).await;
+        let checked = checked.unwrap_or_else(|| Verdict::Broken("the final checks do not end".into()));
         if options.spec != SpecChecks::Only {
             verdict = checked;
         }

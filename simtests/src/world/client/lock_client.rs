@@ -425,7 +425,7 @@ async fn release(node: Node<Sim>, contest: Contest, key: Vec<u8>, rev: i64) -> R
 }
 
 /// Returns the result of `work`, or None if `end` comes first.
-pub(super) async fn unless<T>(work: impl Future<Output = T>, end: impl Future<Output = ()>) -> Option<T> {
+pub(crate) async fn unless<T>(work: impl Future<Output = T>, end: impl Future<Output = ()>) -> Option<T> {
     let (mut work, mut end) = (pin!(work), pin!(end));
     poll_fn(|cx| match work.as_mut().poll(cx) {
         Poll::Ready(done) => Poll::Ready(Some(done)),
