@@ -23,6 +23,7 @@ use detcd_simtests::{
         run,
     },
 };
+use detcd_testkit::origin::plan::Origin;
 use std::{collections::BTreeSet, iter::Peekable, str::Chars, sync::OnceLock};
 
 /// Seeds with three and five members, watchers, faults and triggered faults.
@@ -112,6 +113,9 @@ fn derived_messages_and_roles_agree_with_the_counters() {
 #[test]
 fn every_export_of_a_real_run_can_be_read() {
     assert!(SEEDS.iter().any(|&seed| !recorded(seed).1.watchers.is_empty()));
+    // etcd's Raft model has no restored clusters.
+    let is_new = |seed| run::plan(seed, Options::default()).origin == Origin::New;
+    assert!(SEEDS.into_iter().any(is_new));
     for seed in SEEDS {
         let (_, recording) = recorded(seed);
         let one = |format| {
@@ -125,7 +129,7 @@ fn every_export_of_a_real_run_can_be_read() {
         assert_eq!(Recording::parse(&one(Format::Recording)).unwrap().events, recording.events);
 
         let steps = one(Format::Tla);
-        assert!(steps.contains("InitState"));
+        assert_eq!(steps.contains("InitState"), is_new(seed), "{seed}");
         assert!(steps.lines().all(|line| serde_json::from_str::<serde_json::Value>(line).is_ok()));
 
         let shiviz = one(Format::Shiviz);
@@ -171,7 +175,7 @@ fn every_export_of_a_real_run_can_be_read() {
 
 #[test]
 fn a_page_contains_its_recording() {
-    let ((_, one), (_, other)) = (recorded(3), recorded(7));
+    let ((_, one), (_, other)) = (recorded(SEEDS[0]), recorded(SEEDS[1]));
     let page = page(one);
     assert_eq!(diff::lines_of_file(&page).unwrap(), diff::lines(one));
     assert_eq!(diff::diverge(&diff::lines(one), &diff::lines(one)), None);

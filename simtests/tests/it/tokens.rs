@@ -33,7 +33,7 @@ const DIGESTS: &[(&str, &str)] = &[
     ("all-m13", "4ee0466ee223def8"),
     ("all-m14", "4b976ea6211a364c"),
     ("all-m15", "da718bb8c38c6629"),
-    ("all-m16", "11787cd54d7adfa3"),
+    ("all-m16", "8eab1452254901b7"),
 ];
 
 /// Removes the fields that are zero, false, null or empty, so that a new field with such a default changes no digest.

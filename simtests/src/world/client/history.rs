@@ -57,12 +57,12 @@ impl HistoryRecorder {
     }
 
     /// Records a request that no client made by itself.
-    pub fn witness(&self, client: u32, request: Request, outcome: Outcome) {
+    pub fn witness(&self, client: u32, request: Request, outcome: Outcome) -> OpId {
         self.with(|recorded| {
             let call = recorded.clock;
             recorded.clock += 1;
-            recorded.history.push(Operation { client, call, ret: Some(recorded.clock), request, outcome });
-        });
+            recorded.history.push(Operation { client, call, ret: Some(recorded.clock), request, outcome })
+        })
     }
 
     /// The puts that have succeeded so far.

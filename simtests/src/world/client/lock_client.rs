@@ -40,7 +40,6 @@ pub struct LockClient {
     /// The client acts on the key of its last turn, and asks for the next turn with the same lease.
     has_stale_handles: bool,
     former: Option<LockKey>,
-
     turns: u64,
     writes: u64,
 }
@@ -58,7 +57,6 @@ impl LockClient {
             contest,
             uses_services: plan.services,
             has_stale_handles: plan.has_stale_handles,
-
             former: None,
             turns: 0,
             writes: 0,
@@ -123,10 +121,8 @@ impl LockClient {
         }
     }
 
-    /// Records a request that a service may make on behalf of this client.
     fn expect(&self, request: Request) {
-        let outcome = Outcome::Unknown(EXPECTED.into());
-        self.client.recorder.witness(self.client.number, request, outcome);
+        self.client.expect(request, EXPECTED);
     }
 
     /// Asks a service for a turn. Another task may renew the lease meanwhile.
@@ -150,6 +146,11 @@ impl LockClient {
         }
         // The service deletes the key if the client gives up.
         let abandonment = self.client.recorder.call(self.client.number, Request::delete(key.clone()));
+        self.client.note_indirect(format_args!(
+            "#{abandonment} > m{} may delete {}",
+            self.client.member + 1,
+            key.escape_ascii()
+        ));
         let renewals = if self.client.rng.coin() { self.client.rng.between(2, 10) } else { 0 };
         let mut racer = self.client.fork();
         let handle = self.client.cluster.handle().clone();
@@ -211,11 +212,6 @@ impl LockClient {
             failure: vec![Request::delete(key.clone())],
         }));
         let timeout_ns = self.client.rng.below(3_000_000);
-        self.client.note(format_args!(
-            "> m{} lock again with lease {lease}, for {} us",
-            self.client.member + 1,
-            timeout_ns / 1_000
-        ));
         self.ask_service("Lock", timeout_ns, move |node| call_lock(node, lease)).await;
     }
 
@@ -233,8 +229,9 @@ impl LockClient {
         let deadline = handle.now() + timeout_ns;
         let (there, back) = self.client.link_delays();
         let lost = self.client.rng.permille(self.client.client_settings.loss_permille);
-        handle.sleep(there).await;
         let member = self.client.member;
+        self.client.note_indirect(format_args!("> m{} {method}, for {} us", member + 1, timeout_ns / 1_000));
+        handle.sleep(there).await;
         let (node, life, guard) = self
             .client
             .cluster
@@ -257,7 +254,13 @@ impl LockClient {
                 respond(&cluster, (member, life), back, done, outcome);
             }
         });
-        answer.until(&handle, deadline).await
+        let answer = answer.until(&handle, deadline).await;
+        match &answer {
+            Some(Ok(_)) => self.client.note_indirect(format_args!("< {method}: ok")),
+            Some(Err(error)) => self.client.note_indirect(format_args!("< {method}: {error}")),
+            None => self.client.note_indirect(format_args!("< {method}: no answer")),
+        }
+        answer
     }
 
     /// Puts the client's key once, and learns its create revision.

@@ -229,6 +229,19 @@ impl Client {
         Ended::Answered(outcome)
     }
 
+    /// Records a request that a member may make on behalf of this client, at any time from now on.
+    fn expect(&self, request: Request, why: &str) {
+        let id = self.recorder.witness(self.number, request.clone(), Outcome::Unknown(why.into()));
+        self.note_indirect(format_args!("#{id} > m{} may {}", self.member + 1, Short(&request)));
+    }
+
+    /// Notes a call that is not itself in the history. The transcripts of earlier versions lack these.
+    fn note_indirect(&self, line: std::fmt::Arguments<'_>) {
+        if self.cluster.has_full_grammar {
+            self.note(line);
+        }
+    }
+
     /// Renews a lease.
     async fn keep_alive(&mut self, lease: i64) -> Ended {
         let handle = self.cluster.handle().clone();

@@ -153,11 +153,7 @@ impl Client {
                 .update(self.member)
                 .map_or(1, |update| (update.view.keyspace.revision() - 5 * pick as i64).max(1));
             if choice == 4 {
-                self.recorder.witness(
-                    self.number,
-                    Request::Compact { revision },
-                    Outcome::Unknown("the operator asked for it".into()),
-                );
+                self.expect(Request::Compact { revision }, "the operator asked for it");
             }
             let call = async move |node: Node<Sim>| match choice {
                 0 => node.defragment().await.map(|_| "operator: defragmented"),
