@@ -6,7 +6,7 @@
 mod call;
 pub(crate) mod cost;
 pub(crate) mod demand;
-pub(crate) mod fair_queue;
+pub mod fair_queue;
 mod flow;
 mod leases;
 mod ledger;

@@ -1,10 +1,15 @@
 //! A leader's lease timers, driven directly with small batches and judged by what the holder of a lease can see.
+use super::solo::Solo;
 use detcd_core::{
-    Limits, Moment, Span,
+    Config, Input, Limits, Moment, Span, Ticket,
     lease::{Deadlines, Table},
     saved::collection_sizes,
 };
-use detcd_testkit::property::{Checked, Context, same};
+use detcd_proto::etcdserverpb as pb;
+use detcd_testkit::{
+    property::{Checked, Context, Stage, same},
+    requests::message,
+};
 use std::collections::BTreeMap;
 
 const GRACE: Span = Span::secs(1);
@@ -103,5 +108,29 @@ pub fn play(context: &mut Context) -> Checked {
         "the collections without leases",
         collection_sizes(&deadlines),
         collection_sizes(&Deadlines::default()),
-    )
+    )?;
+    check_grant_over_quota(context)
+}
+
+/// As in etcd, the grant that exceeds the quota fails and yet takes effect. Its lease must expire.
+fn check_grant_over_quota(context: &mut Context) -> Checked {
+    let config = Config { quota_backend_bytes: 1, bugs: context.bugs, ..Stage::config(0, 1) };
+    let mut solo = Solo::boot(config, context.rng.u64());
+    let mut has_lease_after = |seconds, input| {
+        let end = solo.now + Span::secs(seconds);
+        solo.turn(input);
+        while let written = solo.fsync()
+            && (written.is_some() || solo.advance(end))
+        {
+            solo.turn(written);
+        }
+        solo.replica.last_update().view.leases.exists(1)
+    };
+    let request =
+        message!(pb::InternalRaftRequest { lease_grant: Some(pb::LeaseGrantRequest { id: 1, ttl: 2 }) });
+    has_lease_after(1, None);
+    let grant = Input::Propose { ticket: Ticket(1), request: Box::new(request) };
+    ensure!(has_lease_after(1, Some(grant)), "a grant over the quota has no effect");
+    ensure!(!has_lease_after(2, None), "a lease that was granted over the quota does not expire");
+    Ok(())
 }

@@ -75,7 +75,12 @@ fn generate(config: &Config, rng: &mut Rng) -> Vec<(Entry, RestoredState)> {
         let mut request = InternalRaftRequest::default();
         match rng.below(6) {
             0 => request.delete_range = Some(delete(0, LAST, false)),
-            1 => request.txn = Some(txn((0..12).map(|key| Request::RequestPut(put(key, 1))))),
+            1 => {
+                // Some take so many turns that a snapshot overtakes them.
+                let deletes =
+                    (0..index % 3 * 40).map(|_| Request::RequestDeleteRange(delete(LAST, LAST + 1, false)));
+                request.txn = Some(txn((0..12).map(|key| Request::RequestPut(put(key, 1))).chain(deletes)));
+            }
             _ => request.put = Some(put(index, 1000)),
         }
         let data = entry(index, &request).data.filter(|_| rng.permille(850));

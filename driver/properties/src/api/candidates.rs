@@ -43,6 +43,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let node = rig.boot(0, &Config { watch_replies_max: 1, ..rig.config(1) }).await?;
     check_queue(rig, &node, rng).await?;
     check_lock_without_lease(rig, &node).await?;
+    check_repeated_lock(rig, &node).await?;
     check_slow_observer(rig, &node, rng).await?;
     check_overloaded_hub(rig, rng).await
 }
@@ -139,6 +140,20 @@ async fn check_lock_without_lease(rig: &Rig, node: &Node) -> Check {
     rig.within(10_000, successor).await.ok_or("a lock outlives its TTL")??;
     rig.settle().await;
     ensure_eq("the metric of expired leases", node.latest().tally.leases_expired, 2)
+}
+
+/// A cancelled call removes only a key that it has made.
+async fn check_repeated_lock(rig: &Rig, node: &Node) -> Check {
+    let lease = node.lease_grant(grant(100)).await?.id;
+    let lock = || Box::pin(node.lock(LockRequest { name: "held".into(), lease }));
+    let key = lock().await?.key;
+    ensure("a lock needs a write", lock().now_or_never().is_none())?;
+    rig.settle().await;
+    ensure_eq(
+        "the holder's keys after a cancelled repeat",
+        node.range(message!(pb::RangeRequest { key })).await?.count,
+        1,
+    )
 }
 
 /// An observer that misses compacted values continues with the current value.

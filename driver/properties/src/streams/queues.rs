@@ -3,10 +3,12 @@ use super::executor::{Executor, Parker, Task, check_waiters};
 use bytes::Bytes;
 use detcd_core::{
     ClientError, Input, Limits, Moment, Reply, StateUpdate,
+    fair_order::ShareKey,
     watch::{SharedReply, StreamCloseReason},
 };
 use detcd_core_properties::watches::history::History;
 use detcd_driver::{
+    load::fair_queue::{Bid, Claim, FairQueue},
     runtime::pipe::{self, BrokenPipe},
     sync::{
         mailbox::{Mailbox, PushError},
@@ -28,7 +30,9 @@ pub const PROPERTY: Property = Property {
     share: 10,
     expected: &["task-queues: a busy reader yields"],
     play: |context| {
-        [mailbox, requests, outbox, pipe, retired_updates].iter().try_for_each(|script| script(context))
+        [mailbox, requests, outbox, pipe, retired_updates, fair_queue]
+            .iter()
+            .try_for_each(|script| script(context))
     },
 };
 
@@ -299,4 +303,24 @@ fn retired_updates(Context { rng, bugs, .. }: &mut Context) -> Checked {
         latest = next.into();
     }
     Ok(())
+}
+
+/// Callers leave at any time, also between their grant and their next poll.
+fn fair_queue(context: &mut Context) -> Checked {
+    let (capacity, rng) = (1 + context.rng.index(3), &mut context.rng);
+    let (queue, mut claims) = (FairQueue::new(capacity as u64), Vec::<Claim>::new());
+    for _ in 0..100 {
+        if claims.is_empty() || rng.coin() {
+            let key = ShareKey { client: rng.below(3), ..ShareKey::default() };
+            claims.extend(queue.claim(Bid { is_urgent: rng.coin(), ..Bid::one_slot(key) }, 4));
+        } else {
+            let mut claim = claims.swap_remove(rng.index(claims.len()));
+            if rng.coin() && claim.poll(&mut std::task::Context::from_waker(Waker::noop())).is_pending() {
+                claims.push(claim);
+            }
+        }
+        same("the claims that wait for a slot", queue.waiting(), claims.len().saturating_sub(capacity))?;
+    }
+    drop(claims);
+    same("the slots in use without claims", queue.in_use(), 0)
 }

@@ -13,7 +13,7 @@ use detcd_proto::{
 use detcd_runtime_sim::Rng;
 use detcd_testkit::{
     property::Property,
-    requests::{key, message, watch},
+    requests::{compact, key, message, put, watch},
 };
 
 pub const PROPERTY: Property = Property {
@@ -28,6 +28,8 @@ pub const PROPERTY: Property = Property {
 const NAMES: [&str; 3] = ["batch-job", "127.0.0.1", "unix"];
 const EXEMPT_METHODS: &[&str] =
     &["LeaseKeepAlive", "Check", "Status", "Compact", "LeaseRevoke", "Top", "Terminate"];
+/// These wait for other calls, so they are limited, but do not count as in flight.
+const WAITING_METHODS: [&str; 3] = ["Lock", "Campaign", "Observe"];
 const SECOND_NS: u64 = Span::secs(1).0;
 
 struct Model {
@@ -74,7 +76,36 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
         }
         rng.pick(&models).check_watchers(rig).await?;
     }
-    check_accounts_and_leave(rig, &node, models.map(|model| model.client).into()).await
+    check_accounts_and_leave(rig, &node, models.map(|model| model.client).into()).await?;
+    check_ended_watchers(&node, rng).await
+}
+
+/// Watchers free their places on a stream that stays open, whether their client or a compaction ends them.
+async fn check_ended_watchers(node: &Node, rng: &mut Rng) -> Check {
+    let places = rng.between(2, 4);
+    let default = ClientLimit { watchers: Some(places), ..ClientLimit::default() };
+    node.set_client_limits(ClientLimits { default, ..ClientLimits::default() });
+    node.compact(compact(node.put(put(0, 1)).await?.header.unwrap_or_default().revision)).await?;
+    let client = Client::new(node, NAMES[0], 1);
+    let (node, _guard) = client.begin("Watch")?;
+    let (requests, mut replies) = node.watch(false)?;
+    for _ in 0..4 {
+        let is_compacted = rng.coin();
+        let create = message!(pb::WatchCreateRequest { key: key(0), start_revision: is_compacted.into() });
+        for _ in 0..places {
+            requests.send(watch(RequestUnion::CreateRequest(create.clone()))).await?;
+        }
+        for _ in 0..2 * places {
+            let pb::WatchResponse { created, canceled, watch_id, .. } = replies.next().await?;
+            ensure("ended watchers have freed their places", !(created && canceled))?;
+            if created && !is_compacted {
+                requests
+                    .send(watch(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id })))
+                    .await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn replace_limits(rng: &mut Rng, node: &Node, models: &mut [Model; 3]) {
@@ -135,7 +166,8 @@ impl Model {
             self.bytes_ns + Span::millis(client.node.config().limits.load_tick_ms as u64 + 1).0 > SECOND_NS;
 
         let reports = || client.node.load_summary(Span::ZERO).over_limit;
-        let (reports_before, call) = (reports(), client.begin("Range"));
+        let waiting = WAITING_METHODS.get(client.usage.borrow().calls as usize % 11).copied();
+        let (reports_before, call) = (reports(), client.begin(waiting.unwrap_or("Range")));
         let verdict = (call.is_err(), reports() > reports_before);
         let exceeds = must_exceed || (may_exceed && verdict != (false, false));
         ensure_eq(
@@ -160,7 +192,7 @@ impl Model {
             self.bytes_ns =
                 (self.bytes_ns + level_of(bytes_in + bytes_out, limit.bytes_per_second)).min(60 * SECOND_NS);
         }
-        self.running.push((guard, !exceeds && maxima != [None; 3]));
+        self.running.push((guard, !exceeds && maxima != [None; 3] && waiting.is_none()));
         Ok(())
     }
 
