@@ -63,7 +63,8 @@ pub struct Transcript {
 
 /// An event as a line of the transcript's text.
 pub fn line(at: u64, event: &Event<impl AsRef<str>>) -> String {
-    format!("{:>5}.{:09} {event}", at / 1_000_000_000, at % 1_000_000_000)
+    // A range can end with a zero byte, for which grep would take the whole trace for a binary file.
+    format!("{:>5}.{:09} {event}", at / 1_000_000_000, at % 1_000_000_000).replace('\0', "\\x00")
 }
 
 impl Transcript {

@@ -236,14 +236,12 @@ pub fn is_fault(what: &str) -> bool {
         what,
         "net: message delivered"
             | "net: peer call"
-            | "raft: leader elected"
+            | "store: request answered"
+            | "store: object removed"
             | "member: stopped in good order"
-    ) && !what.starts_with("client: ")
-        && !what.starts_with("operator: ")
-        && !what.starts_with("seen: ")
-        && !what.starts_with("seen together: ")
-        && !what.starts_with("judged: ")
-        && !what.starts_with("idle: ")
+    ) && !["client: ", "operator: ", "raft: ", "origin: ", "seen: ", "seen together: ", "judged: ", "idle: "]
+        .iter()
+        .any(|start| what.starts_with(start))
         && !scenarios::all().any(|scenario| what.split(':').next() == Some(scenario.name))
 }
 

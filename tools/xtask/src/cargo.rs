@@ -26,6 +26,7 @@ const HOT: &[&str] = &[
     "detcd-archive",
     "detcd-core",
     "detcd-driver",
+    "detcd-platform",
     "detcd-proto",
     "detcd-runtime-sim",
     "detcd-sim-client",

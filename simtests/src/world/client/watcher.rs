@@ -69,7 +69,9 @@ impl Watcher {
             handle.enter(|world| world.count("seen: a learner serves a watch"));
         }
         let keyspace = node.latest().view.keyspace.clone();
-        drop(node);
+        let (revision, compacted) = (keyspace.revision(), keyspace.compact_revision());
+        // A view keeps the member's deleted files on its disk.
+        drop((node, keyspace));
         let has_limit =
             self.cluster.settings().client_limit.is_some() && !handle.enter(|world| world.is_calm);
         let line = Arrived::default();
@@ -78,8 +80,7 @@ impl Watcher {
         let mut on_stream: Vec<StreamWatch> =
             (1..).map(StreamWatch::new).take(self.histories.len()).collect();
         for (id, history) in (1..).zip(&self.histories) {
-            let start =
-                history.opened(handle.now(), member, keyspace.revision(), keyspace.compact_revision());
+            let start = history.opened(handle.now(), member, revision, compacted);
             self.note(format_args!("watch m{} from {start}", member + 1));
             creates.push(history.options().create(id, start));
         }
