@@ -108,14 +108,16 @@ impl Pool {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 let Some(task) = task(number) else { return };
                 let RecordedRun { outcome, diverged, .. } = task.run_plan();
-                let again = is_chosen(task.seed, self.verify).then(|| task.run_plan().outcome);
+                // Recorded, because `explain` and the page must show the run that failed.
+                let (options, is_verified) = (task.options, is_chosen(task.seed, self.verify));
+                let recorded = Task { options: Options { record: true, ..options }, ..task };
+                let again = is_verified.then(|| Outcome { recording: None, ..recorded.run_plan().outcome });
                 let bad = matches!(outcome.verdict, Verdict::Fail { .. } | Verdict::Broken(_))
                     || again.as_ref().is_some_and(|again| difference(&outcome, again).is_some());
                 if bad && !self.keep_going {
                     stop.store(true, Ordering::Relaxed);
                 }
-                if done.send(TaskResult { number, options: task.options, outcome, diverged, again }).is_err()
-                {
+                if done.send(TaskResult { number, options, outcome, diverged, again }).is_err() {
                     return;
                 }
             }

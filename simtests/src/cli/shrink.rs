@@ -37,7 +37,6 @@ impl Shrink {
     /// Returns `BROKEN` if the small run is not deterministic.
     pub(super) fn run(&self) -> Result<u8, Error> {
         let mut case = self.subject.case()?;
-
         if self.stable
             && case.options.engine == Engine::Member
             && let Verdict::Fail { checker, .. } = run::run_plan(case.plan.clone(), case.options).verdict
@@ -64,7 +63,7 @@ impl Shrink {
             "from  {}",
             events.map_or_else(
                 || in_one_line(&case.plan),
-                |(from, _)| format!("a property test with {from} events")
+                |(from, _)| format!("a property test; events: {from}")
             )
         );
         let Some(shrunk) = shrunk else {
@@ -72,7 +71,7 @@ impl Shrink {
             return Ok(UNKNOWN);
         };
         if let Some((_, to)) = events {
-            println!("to    {to} events, the fewest of {} seeds", shrunk.tried);
+            println!("to    the shortest of {} seeds; events: {to}", shrunk.tried);
         } else {
             println!("to    {}", in_one_line(&shrunk.plan));
             println!(

@@ -52,6 +52,15 @@ fn recording_does_not_change_a_run() {
     }
 }
 
+/// These seeds have changed pages, and watchers at the limit of a budget.
+#[test]
+fn recording_uses_none_of_a_members_pages_or_budgets() {
+    for seed in [0x603, 0x79f, 0x7bf] {
+        let digest = |record| run(seed, Options { record, ..Options::default() }).digest;
+        assert_eq!(digest(true), digest(false), "{seed:#x}");
+    }
+}
+
 #[test]
 fn a_recording_lists_every_counted_fault() {
     let mut total = 0;

@@ -14,10 +14,12 @@ use crate::{
         watcher::{Stream, WatchHistory},
     },
 };
-use detcd_driver::recorder::{MemorySink, RecordingOptions as LifeRecording};
+use detcd_driver::recorder::{
+    DeferredRecords, MemorySink, RecordingOptions as LifeRecording, Sink, SinkDemand,
+};
 use detcd_jepsen_like::history::{Operation, Outcome, Request, messages};
 use detcd_proto::{etcdserverpb::WatchResponse, mvccpb, raftpb::Message};
-use detcd_runtime_sim::{Recorded, Slot, World, observer};
+use detcd_runtime_sim::{Recorded, Slot, World, WorldHandle, observer};
 use detcd_testkit::{
     shared::Shared,
     wal::{FOLDER, Record, is_log, records},
@@ -38,6 +40,29 @@ type Lives = Shared<Vec<(Slot, MemorySink)>>;
 /// The size of a part of a recording that can be replayed alone.
 const GROUP_BYTES: usize = 256 << 10;
 
+/// Stops recording once a fault has changed the member's mapped pages. Reading them would end the member sooner than
+/// in a run that is not recorded.
+struct LifeSink {
+    files: MemorySink,
+    member: Slot,
+    handle: WorldHandle,
+}
+
+impl Sink for LifeSink {
+    fn append_records(&mut self, records: &[u8]) {
+        self.files.append_records(records);
+    }
+
+    fn append_deferred(&mut self, work: DeferredRecords) {
+        self.files.append_deferred(work);
+    }
+
+    fn demand(&self) -> SinkDemand {
+        let is_damaged = self.handle.enter(|world| world.disk(self.member).has_changed_pages());
+        if is_damaged { SinkDemand::Stop } else { self.files.demand() }
+    }
+}
+
 impl RunRecorder {
     /// The world must keep its events.
     pub fn begin(harness: &Harness) -> RunRecorder {
@@ -45,7 +70,7 @@ impl RunRecorder {
         let observer = RaftStatusObserver { last: Vec::new(), raft_statuses: raft_statuses.clone() };
         let raft_steps = StepRecorder::default();
         let lives = Lives::default();
-        let recorded = lives.clone();
+        let (recorded, handle) = (lives.clone(), harness.cluster.handle().clone());
         let states = StateRecorder::new(harness);
         harness.cluster.handle().enter(|world| {
             world.add_observer(states.clone());
@@ -53,8 +78,8 @@ impl RunRecorder {
             world.add_observer(raft_steps.clone());
             world.traces_raft = true;
             world.record_life = Some(Arc::new(move |member| {
-                let sink = MemorySink::new(GROUP_BYTES);
-                recorded.lock().push((member, sink.clone()));
+                let sink = LifeSink { files: MemorySink::new(GROUP_BYTES), member, handle: handle.clone() };
+                recorded.lock().push((member, sink.files.clone()));
                 LifeRecording { sink: Box::new(sink), redaction_key: None }
             }));
         });
@@ -64,6 +89,8 @@ impl RunRecorder {
     /// Returns everything but the verdict. `times`: see [`crate::world::client::HistoryRecorder::times`].
     pub fn finish(self, harness: &Harness, world: &mut World, seen: RunHistory, times: &[u64]) -> Recording {
         let (seed, histories) = (harness.plan.seed, &harness.watch_histories);
+        // Its handle would keep the world alive.
+        world.record_life = None;
         let replayed = self.states.finish(world, seen.history);
         let events = world.take_events().unwrap_or_default();
         let raft_statuses = std::mem::take(&mut *self.raft_statuses.lock());

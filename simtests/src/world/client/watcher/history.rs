@@ -1,7 +1,7 @@
 //! Everything that one watcher was told, on all its streams. It says where the next stream has to begin.
 use crate::plan::watch::{Start, WatchOptions};
 use detcd_jepsen_like::check::watch::{Filter, Heard, Next};
-use detcd_proto::etcdserverpb::WatchResponse;
+use detcd_proto::{Message as _, etcdserverpb::WatchResponse};
 use detcd_runtime_sim::Slot;
 use detcd_testkit::shared::Shared;
 use std::sync::Arc;
@@ -90,7 +90,10 @@ impl WatchHistory {
                 inner.progress_ns = at_ns;
             }
             if let Some(stream) = inner.streams.as_mut().and_then(|streams| streams.last_mut()) {
-                stream.replies.push((at_ns, reply.clone()));
+                // A clone would share the member's buffer, which counts against its budget until it is dropped.
+                let copy =
+                    WatchResponse::decode(reply.encode_to_vec().as_slice()).expect("it was encoded here");
+                stream.replies.push((at_ns, copy));
             }
         });
     }
