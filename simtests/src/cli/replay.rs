@@ -72,7 +72,10 @@ impl Replay {
         let Case { plan, options, flags, saved, choices } = self.subject.case()?;
         let options = Options { trace: self.trace, record: self.outputs.is_any(), ..options };
         match options.lone_property() {
-            Some(property) => println!("property  {}\nrule      {}\n", property.name, property.rule),
+            Some(property) => println!(
+                "seed      {:#x}\nproperty  {}\nrule      {}\n",
+                plan.seed, property.name, property.rule
+            ),
             None => println!("{plan}"),
         }
         let ran = run::run_plan_with(plan, options, choices);

@@ -24,6 +24,7 @@ const TOPICS: &[(&str, &[&str])] = &[
     ("downgrade", &["operator: downgrade enabled"]),
     ("maintenance", &["operator: defragmented", "operator: hashed"]),
     ("many keys", &["operator: keys filled in"]),
+    ("large values", &["client: large value sent"]),
     ("heavy requests", &["client: heavy read", "client: many keys deleted", "client: lease with many keys"]),
     ("idle hours", &["operator: idle minutes"]),
     ("quota", &["seen: a member with a quota"]),
@@ -41,6 +42,17 @@ const TOPICS: &[(&str, &[&str])] = &[
     ("full disk", &["disk: full", "another program"]),
     ("I/O error", &["disk: sync failed", "disk: write failed", "disk: read failed"]),
     ("damaged file", &["disk: bit flipped", "disk: write misdirected", "flipped: "]),
+    (
+        "wipe or rollback",
+        &[
+            "reform: wiped",
+            "reform: member replaced",
+            "reform: leader replaced",
+            "judged: a disk that was rolled",
+            "judged: one lost",
+            "judged: two lost",
+        ],
+    ),
     ("lasting fault", &["judged: a quorum during a lasting fault"]),
 ];
 

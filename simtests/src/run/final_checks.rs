@@ -395,7 +395,10 @@ async fn members_showed_one_state(run: &FinalChecks<'_>) -> Option<Finding> {
 /// Applying the log from its first entry must give the state of the members; automatic compactions must keep to their
 /// settings.
 fn state_follows_from_log(run: &FinalChecks<'_>, has_model: bool) -> Option<Finding> {
-    let log = run.written_logs.log(&run.cluster)?;
+    let Some(log) = run.written_logs.log(&run.cluster) else {
+        run.cluster.handle().enter(|world| world.count("idle: the checks of the whole log"));
+        return None;
+    };
     if let Some(text) = run.written_logs.differs(&run.cluster, &log) {
         return Some(("state-of-log", text));
     }
@@ -472,9 +475,13 @@ async fn learners_serve(run: &FinalChecks<'_>) -> Option<Finding> {
 
 async fn nothing_leaks(run: &FinalChecks<'_>) -> Option<Finding> {
     let plan = &run.plan;
-    // Without triggers, some faults begin after everything has healed.
-    if !plan.checks_leaks || plan.faults.iter().any(|fault| fault.at_ns >= plan.storm_ns) {
+    // Some faults begin after everything has healed.
+    let has_late_fault = plan.faults.iter().any(|fault| fault.at_ns >= plan.storm_ns);
+    if !plan.checks_leaks || has_late_fault && !plan.checks_rest {
         return None;
+    }
+    if has_late_fault {
+        run.cluster.handle().sleep_until(plan.faults_end_ns() + run.timeout_ns).await;
     }
     run.observers_stop.set(true);
     let patience_ns = 24 * plan.settings.election.as_nanos() + 9_000_000_000;

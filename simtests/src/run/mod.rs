@@ -141,7 +141,7 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
         recording.conclude(&outcome.verdict, outcome.digest);
         outcome.text = options.trace.then(|| recording.text());
     }
-    if outcome.verdict == Verdict::Clean && options.spec != SpecChecks::Only {
+    if outcome.verdict == Verdict::Clean && (options.spec != SpecChecks::Only || options.property.is_some()) {
         for property in options.properties(seed) {
             let checked = check_property(property, seed, options);
             if checked.verdict != Verdict::Clean {

@@ -1,7 +1,7 @@
 //! The clients' connections, by which members account, limit and queue requests.
 use super::cluster::Cluster;
 use crate::plan::clients;
-use detcd_core::ClientError;
+use detcd_core::{ClientError, Moment, Span};
 use detcd_driver::{
     Caller, Node,
     load::{CallGuard, ClientLimit, ClientLimits, Connection, Method},
@@ -23,17 +23,19 @@ pub type Connections = Shared<BTreeMap<(Slot, u64), Listener>>;
 pub struct Listener {
     by_client: BTreeMap<u32, Connection>,
     limit: Option<clients::ClientLimit>,
-    calls: Vec<Weak<CallName>>,
+    /// Each with its beginning on the member's clock.
+    calls: Vec<(Moment, Weak<CallName>)>,
 }
 
 impl Listener {
     /// Whether all calls together reach a limit. Streams and calls that wait for a turn are not in flight.
-    fn may_be_at_limit(&self) -> bool {
-        let open = self.calls.iter().filter_map(Weak::upgrade);
+    fn may_be_at_limit(&self, now: Moment) -> bool {
+        let recent = self.calls.iter().rev().take_while(|(at, _)| now - *at <= Span::secs(1));
+        let open = self.calls.iter().filter_map(|(_, call)| call.upgrade());
         let in_flight =
             open.filter(|call| !["Lock", "Campaign", "Watch", "LeaseKeepAlive"].contains(&call.1));
         self.limit.is_some_and(|limit| {
-            self.calls.len() as u64 >= limit.calls_per_second
+            recent.count() as u64 >= limit.calls_per_second
                 || in_flight.count() as u64 >= limit.calls_in_flight
         })
     }
@@ -87,7 +89,7 @@ impl Cluster {
         let connection = listener.by_client.entry(client).or_insert_with(|| node.accept(Some(address), None));
         let (begun, name) =
             (node.begin_call(connection, &caller, Method::new(method)), Arc::new((client, method)));
-        if begun.is_err() && !listener.may_be_at_limit() {
+        if begun.is_err() && !listener.may_be_at_limit(self.clock(member)) {
             let text = format!(
                 "m{} refuses a call of c{client} ({method}), although no client is at its limit",
                 member + 1
@@ -95,7 +97,7 @@ impl Cluster {
             self.handle().enter(|world| world.report_violation("refusal", text));
         }
         let guard = begun?;
-        listener.calls.push(Arc::downgrade(&name));
+        listener.calls.push((self.clock(member), Arc::downgrade(&name)));
         Ok((node.with_caller(caller.with_call(guard.call().clone())), life, OpenCall(Some((guard, name)))))
     }
 
@@ -106,7 +108,7 @@ impl Cluster {
         listener
             .iter()
             .flat_map(|listener| &listener.calls)
-            .filter_map(|call| Some(*call.upgrade()?))
+            .filter_map(|(_, call)| Some(*call.upgrade()?))
             .collect()
     }
 }

@@ -4,9 +4,10 @@ use super::RevisionRecords;
 use detcd_core::store::Record;
 use detcd_jepsen_like::{
     check::{Stats, Verdict, check_all, etcd},
-    history::{History, OpId},
+    history::{History, OpId, Operation, Outcome, PutRequest, PutResponse, Request, Response},
 };
 use detcd_testkit::origin::InitialStore;
+use std::collections::BTreeMap;
 
 pub enum Linearizability {
     Legal(Stats),
@@ -29,8 +30,30 @@ pub fn linearizable(seen: RunHistory) -> Linearizability {
     match check(seen) {
         Verdict::Ok { stats } => Linearizability::Legal(stats),
         Verdict::Illegal(violation) => Linearizability::Illegal(violation.to_string()),
-        Verdict::Unknown(why) => Linearizability::Unknown(why),
+        Verdict::Unknown(why) => match check(RunHistory { history: &with_decided_puts(seen), ..seen }) {
+            Verdict::Ok { stats } => Linearizability::Legal(stats),
+            Verdict::Illegal(_) | Verdict::Unknown(_) => Linearizability::Unknown(why),
+        },
     }
+}
+
+/// Decides the puts of unknown fate: each succeeded at the revision that has its value, or never took effect. Both are
+/// possible for any such put, so a legal order of the result is legal for the original too.
+fn with_decided_puts(RunHistory { history, made, .. }: RunHistory) -> History {
+    let revisions = BTreeMap::from_iter(
+        made.values().flatten().rev().map(|record| ((record.key(), record.value()), record.mod_revision())),
+    );
+    let end = history.ops().iter().map(|op| op.ret.unwrap_or(op.call) + 1).max();
+    let decide = |op: &Operation| match (&op.request, &op.outcome) {
+        (Request::Put(put), Outcome::Unknown(_)) if !put.value.is_empty() => {
+            let revision = *revisions.get(&(&put.key[..], &put.value[..]))?;
+            let request = Request::Put(PutRequest { prev_kv: false, ..put.clone() });
+            let outcome = Outcome::Ok(Response::Put(PutResponse { revision, prev_kv: None }));
+            Some(Operation { request, outcome, ret: end, ..*op })
+        }
+        _ => Some(op.clone()),
+    };
+    history.ops().iter().filter_map(decide).collect()
 }
 
 /// The operations that prove the violation, the impossible one first.

@@ -15,10 +15,20 @@ use std::{collections::BTreeMap, sync::Arc};
 
 type Log = BTreeMap<u64, raftpb::Entry>;
 
+/// All entries that any member wrote. By Raft's log matching, an entry's index and term determine the log before it.
+#[derive(Default)]
+struct Ancestry {
+    /// By index and term, each with the term of the entry before it.
+    entries: BTreeMap<(u64, u64), (raftpb::Entry, u64)>,
+    /// The term at the index of each checkpoint.
+    checkpoints: BTreeMap<u64, u64>,
+}
+
 #[derive(Clone, Default)]
 pub struct WrittenLogs {
     /// The newest entry that each member wrote at each index.
     logs: Shared<BTreeMap<Slot, Log>>,
+    ancestry: Shared<Ancestry>,
     /// Entries committed before the run.
     past: Arc<Log>,
     /// The state after `past`, if its entries alone do not lead there.
@@ -30,13 +40,14 @@ impl WrittenLogs {
     pub fn starting_from(initial_data: &InitialData) -> WrittenLogs {
         let past = initial_data.entries.iter().map(|entry| (entry.index, entry.clone())).collect();
         let view = initial_data.view.clone().map(Arc::new);
-        WrittenLogs { logs: Shared::default(), past: Arc::new(past), view }
+        WrittenLogs { past: Arc::new(past), view, ..WrittenLogs::default() }
     }
 
     fn appending(&self, member: Slot, bytes: &[u8]) {
         let (records, mut logs) = (records(bytes), self.logs.lock());
-        let log = logs.entry(member).or_default();
+        let (log, mut ancestry) = (logs.entry(member).or_default(), self.ancestry.lock());
         for (index, term) in records.iter().filter_map(Record::checkpoint) {
+            ancestry.checkpoints.insert(index, term);
             // A checkpoint from the leader replaces a log that does not lead to it.
             if log.get(&index).is_none_or(|entry| entry.term != term) {
                 log.clear();
@@ -45,6 +56,12 @@ impl WrittenLogs {
         for entry in records.iter().filter_map(Record::entry) {
             while log.last_key_value().is_some_and(|(&last, _)| last >= entry.index) {
                 log.pop_last();
+            }
+            let before = entry.index - 1;
+            let previous =
+                ancestry.checkpoints.get(&before).copied().or_else(|| Some(log.get(&before)?.term));
+            if let Some(term) = previous.or((before <= self.past.len() as u64).then_some(0)) {
+                ancestry.entries.insert((entry.index, entry.term), (entry.clone(), term));
             }
             log.insert(entry.index, entry);
         }
@@ -60,11 +77,12 @@ impl WrittenLogs {
         }
     }
 
-    /// Every entry that the members have applied, if some member wrote all of them. The members must have converged.
+    /// Every entry that the members have applied. The members must have converged.
     pub fn log(&self, cluster: &Cluster) -> Option<BTreeMap<u64, raftpb::Entry>> {
         let logs = self.logs.lock();
         let updates: Vec<_> = cluster.updates().collect();
-        let applied = updates.first()?.1.raft_status.applied;
+        let first = &updates.first()?.1;
+        let applied = first.raft_status.applied;
         // Members with the same applied index have the same log, but one that received a checkpoint has not written all
         // of it. A member that is cut off for good may have written entries that no other has.
         let mut log = updates
@@ -72,8 +90,20 @@ impl WrittenLogs {
             .filter(|(_, update)| update.raft_status.applied == applied)
             .filter_map(|(slot, _)| logs.get(slot))
             .map(|log| self.past.iter().chain(log).map(|(&index, entry)| (index, entry.clone())).collect())
-            .find(|log: &Log| log.range(1..=applied).count() as u64 == applied)?;
+            .find(|log: &Log| log.range(1..=applied).count() as u64 == applied)
+            .or_else(|| self.log_ending_with(applied, first.log_position.term))?;
         log.split_off(&(applied + 1));
+        Some(log)
+    }
+
+    /// Joins the parts that different members wrote.
+    fn log_ending_with(&self, last: u64, mut term: u64) -> Option<Log> {
+        let (ancestry, mut log) = (self.ancestry.lock(), Log::clone(&self.past));
+        for index in (self.past.len() as u64 + 1..=last).rev() {
+            let (entry, previous) = ancestry.entries.get(&(index, term))?;
+            log.insert(index, entry.clone());
+            term = *previous;
+        }
         Some(log)
     }
 

@@ -29,7 +29,7 @@ mod two_steps;
 mod unsafe_changes;
 
 use self::Profiles::{Every, Except, Only};
-use super::{Plan, profile::Profile};
+use super::{Plan, feature::SINCE_VERSION, profile::Profile};
 use detcd_runtime_sim::{Concern, Rng};
 
 pub use features::with_features;
@@ -136,11 +136,10 @@ const STEPS: &[Step] = &[
 
 /// The plan of a seed in this version of a profile.
 pub fn plan(seed: u64, profile: Profile, version: u32) -> Plan {
-    if version >= super::feature::SINCE_VERSION {
-        return with_features(seed, &[]);
-    }
-    let mut plan = swarm::draw(seed, profile);
-    for step in STEPS.iter().filter(|step| step.applies(profile, version)) {
+    let has_features = version >= SINCE_VERSION;
+    let mut plan = if has_features { with_features(seed, &[]) } else { swarm::draw(seed, profile) };
+    let is_replaced = |step: &Step| has_features && step.since <= SINCE_VERSION;
+    for step in STEPS.iter().filter(|step| step.applies(profile, version) && !is_replaced(step)) {
         (step.draw)(&mut plan, profile);
     }
     plan

@@ -206,7 +206,14 @@ impl fmt::Display for FaultKind {
             Self::Fuse { member, effect, skip, power, from_boot } => {
                 let since = if *from_boot { " after a boot" } else { "" };
                 let with = if *power { ", with its machine" } else { "" };
-                write!(f, "m{} at {effect:?} {}{since}{with}", member + 1, skip + 1)
+                // `{:#}` is the form that the digests of saved failures cover.
+                let what = match effect {
+                    _ if f.alternate() => &format!("{effect:?}"),
+                    Effect::Append => "append number",
+                    Effect::Sync => "fsync number",
+                    Effect::Send => "message number",
+                };
+                write!(f, "m{} at {what} {}{since}{with}", member + 1, skip + 1)
             }
             Self::Partition { cuts, .. } => write_links(f, "from ", cuts),
             Self::Weather { weather } => weather.fmt(f),

@@ -122,7 +122,11 @@ const RULES: &[Rule] = &[
     rule("wire", &[Messages], "the transport delivers only messages that were sent, and each at most once"),
     rule("links", &[Messages], "running members connect to each other when their links work"),
     rule("event-budget", &[Traffic], "a run has no storm of messages and no busy loop"),
-    rule("refusal", &[Members], "a member refuses calls or raises NOSPACE only at a limit"),
+    rule(
+        "refusal",
+        &[Members],
+        "a member refuses calls only at a limit, and raises NOSPACE only if it has one",
+    ),
     rule("memory-limit", &[Start], "the memory that a member accounts for stays within its limit"),
     rule("bounded-queues", &[Messages], "no queue grows without limit"),
 ];

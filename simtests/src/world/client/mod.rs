@@ -219,6 +219,9 @@ impl Client {
         if !is_up || (self.cluster.serves_when_ready && self.cluster.node(self.member).is_none()) {
             return Ended::Unreachable;
         }
+        if matches!(&request, Request::Put(put) if put.value.len() > 1_000) {
+            self.count("client: large value sent");
+        }
         let id = self.recorder.call(self.number, request.clone());
         self.note(format_args!("#{id} > m{} {}", self.member + 1, Short(&request)));
         let (call, sent_ns, clocks) = (Call::Request(Arc::new(request)), handle.now(), self.cluster.clocks());

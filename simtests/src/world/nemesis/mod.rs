@@ -29,15 +29,19 @@ pub async fn inject(cluster: Cluster, faults: Vec<Fault>) {
 }
 
 pub fn begin(world: &mut World, kind: &FaultKind, lasting_ns: u64) {
-    let line = format!("{} for {} ms: {kind}", kind.name(), lasting_ns / 1_000_000);
-    world.record(&Event::Harness { line: &line });
+    note(world, &format!("{} for {} ms", kind.name(), lasting_ns / 1_000_000), kind);
     world.count(kind.name());
     faults::begin(world, kind, lasting_ns);
 }
 
 pub fn end(world: &mut World, kind: &FaultKind) {
-    world.record(&Event::Harness { line: &format!("end of {}: {kind}", kind.name()) });
+    note(world, &format!("end of {}", kind.name()), kind);
     faults::end(world, kind);
+}
+
+fn note(world: &mut World, title: &str, kind: &FaultKind) {
+    let (hashed, shown) = (format!("{title}: {kind:#}"), format!("{title}: {kind}"));
+    world.record_as(&Event::Harness { line: &hashed }, &Event::Harness { line: &shown });
 }
 
 /// Ends the storm: heals every link, disk, clock and CPU, and starts every member but those that fail permanently. The
