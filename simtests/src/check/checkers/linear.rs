@@ -44,8 +44,9 @@ fn with_decided_puts(RunHistory { history, made, .. }: RunHistory) -> History {
         made.values().flatten().rev().map(|record| ((record.key(), record.value()), record.mod_revision())),
     );
     let end = history.ops().iter().map(|op| op.ret.unwrap_or(op.call) + 1).max();
+    let is_unique = |op: &Operation| history.ops().iter().filter(|it| it.request == op.request).count() == 1;
     let decide = |op: &Operation| match (&op.request, &op.outcome) {
-        (Request::Put(put), Outcome::Unknown(_)) if !put.value.is_empty() => {
+        (Request::Put(put), Outcome::Unknown(_)) if !put.value.is_empty() && is_unique(op) => {
             let revision = *revisions.get(&(&put.key[..], &put.value[..]))?;
             let request = Request::Put(PutRequest { prev_kv: false, ..put.clone() });
             let outcome = Outcome::Ok(Response::Put(PutResponse { revision, prev_kv: None }));
