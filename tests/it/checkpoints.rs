@@ -105,6 +105,8 @@ async fn a_member_that_cannot_read_a_value_ends_and_starts_from_the_previous_che
     }
     rest(&members).await;
     members[0].kill();
+    // The entries of a start must not trigger a checkpoint, which would race with the damage.
+    members[0].set("snapshot-count", "10000");
     start(&mut members);
     let before = members[0].kv().range(all.clone()).await.unwrap().into_inner().kvs;
     assert_eq!(before.len(), 100);
