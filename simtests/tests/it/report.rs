@@ -23,7 +23,6 @@ use detcd_simtests::{
         run,
     },
 };
-use detcd_testkit::origin::plan::Origin;
 use std::{collections::BTreeSet, iter::Peekable, str::Chars, sync::OnceLock};
 
 /// Seeds with three and five members, watchers, faults and triggered faults.
@@ -122,9 +121,7 @@ fn derived_messages_and_roles_agree_with_the_counters() {
 #[test]
 fn every_export_of_a_real_run_can_be_read() {
     assert!(SEEDS.iter().any(|&seed| !recorded(seed).1.watchers.is_empty()));
-    // etcd's Raft model has no restored clusters.
-    let is_new = |seed| run::plan(seed, Options::default()).origin == Origin::New;
-    assert!(SEEDS.into_iter().any(is_new));
+
     for seed in SEEDS {
         let (_, recording) = recorded(seed);
         let one = |format| {
@@ -138,7 +135,10 @@ fn every_export_of_a_real_run_can_be_read() {
         assert_eq!(Recording::parse(&one(Format::Recording)).unwrap().events, recording.events);
 
         let steps = one(Format::Tla);
-        assert_eq!(steps.contains("InitState"), is_new(seed), "{seed}");
+        // Seed 7 starts in a state that etcd's Raft model lacks, and the export says so.
+        let remark = export::files(recording, Format::Tla).1.unwrap_or_default();
+        assert_eq!(remark.contains("does not begin with a new cluster"), seed == 7, "{remark}");
+        assert_eq!(steps.contains("InitState"), seed != 7);
         assert!(steps.lines().all(|line| serde_json::from_str::<serde_json::Value>(line).is_ok()));
 
         let shiviz = one(Format::Shiviz);
