@@ -228,8 +228,9 @@ impl Image {
         while let Some(child_level) = levels.last().filter(|child_level| child_level.len() > 1) {
             let mut branches = Level::new(self.page_count);
             for (at, child) in child_level.iter().enumerate() {
-                // With one child per branch, a level of page-sized keys would never shrink.
-                branches.add(at, child.key_len as usize, ELEMENT_BYTES + child.key_len as usize, 2);
+                // No branch may have one child: bbolt panics when it rebalances that child.
+                let count_min = if at + 1 == child_level.len() { u16::MAX } else { 2 };
+                branches.add(at, child.key_len as usize, ELEMENT_BYTES + child.key_len as usize, count_min);
             }
             branches.close();
             self.page_count = branches.next_page;

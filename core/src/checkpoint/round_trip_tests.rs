@@ -345,3 +345,21 @@ fn a_revision_bump_row_only_advances_the_revision() {
     assert_eq!(description(&loaded.view), description(&view));
     assert_eq!(loaded.view.keyspace.record_count(), 1);
 }
+
+#[test]
+fn no_branch_has_a_single_child() {
+    use super::page::{BRANCH_FLAG, Header, PAGE_BYTES};
+    let (mut world, mut branches) = (World::new(), Vec::new());
+    // Each row takes a leaf, and a branch page has room for 123.
+    for _ in 0..130 {
+        let put = pb::PutRequest { key: "k".into(), value: vec![0; 3_990].into(), ..Default::default() };
+        world.apply_request(Ask { put: Some(put), ..Default::default() });
+        let file = image(&world.state.view(), &LogPosition::default());
+        let headers = (0..)
+            .zip(file.chunks(PAGE_BYTES))
+            .filter_map(|(id, page)| Header::read(page).filter(|it| it.id == id));
+        branches = headers.filter(|header| header.flags == BRANCH_FLAG).collect();
+        assert!(branches.iter().all(|branch| branch.count > 1), "{branches:?}");
+    }
+    assert_eq!(branches.len(), 3);
+}
