@@ -120,7 +120,7 @@ pub struct Pressure {
     pub log_bytes: Option<u64>,
     pub raises_alarm: bool,
     pub transfers_leadership: bool,
-    /// Start a checkpoint if possible.
+    /// Start a checkpoint if possible, even during the backoff after a failure.
     pub checkpoint: bool,
     /// Delete all checkpoints but the newest, and the WAL segments that only they need.
     pub drops_older: bool,

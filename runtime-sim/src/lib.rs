@@ -44,6 +44,7 @@ pub use nodes::{Nodes, client_url, founder, peer_url};
 pub use oneshot::{Receiver, Sender, oneshot};
 pub use panics::{catch_panic, note_panics, panic_text};
 pub use runtime::{Boot, Sim, wall_nanos};
+pub use sleep::unless;
 pub use slot::Slot;
 pub use transcript::{Digest, Keep, Recorded, Transcript};
 pub use world::{MakeRecording, Observer, Setup, Task, Thread, Violation, World, WorldHandle};

@@ -6,8 +6,8 @@ use crate::{
 };
 use detcd_core::Moment;
 use std::{
-    future::Future,
-    pin::Pin,
+    future::{Future, poll_fn},
+    pin::{Pin, pin},
     task::{Context, Poll},
 };
 
@@ -69,4 +69,14 @@ impl Drop for Sleep {
             self.handle.cancel(key);
         }
     }
+}
+
+/// Returns the result of `work`, or None if `end` comes first.
+pub async fn unless<T>(work: impl Future<Output = T>, end: impl Future<Output = ()>) -> Option<T> {
+    let (mut work, mut end) = (pin!(work), pin!(end));
+    poll_fn(|cx| match work.as_mut().poll(cx) {
+        Poll::Ready(done) => Poll::Ready(Some(done)),
+        Poll::Pending => end.as_mut().poll(cx).map(|()| None),
+    })
+    .await
 }

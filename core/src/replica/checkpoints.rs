@@ -137,6 +137,12 @@ impl Checkpoints {
         }
     }
 
+    pub fn end_backoff(&mut self) {
+        if self.retry_deadline().is_some() {
+            self.phase = Phase::Idle;
+        }
+    }
+
     pub fn is_idle(&self) -> bool {
         matches!(self.phase, Phase::Idle)
     }

@@ -46,6 +46,8 @@ pub struct ResourceDemand {
     pub peer_needs_snapshot: bool,
     /// No file is purged until the leader has sent the lost entries again.
     pub has_lost_tail: bool,
+    /// Whether only the backoff after a failure keeps a checkpoint from starting.
+    pub is_backing_off: bool,
 }
 
 impl Replica {
@@ -56,6 +58,7 @@ impl Replica {
         let heap = keyspace.heap_usage().with_leases(leases);
         // After a failed spill, the retry or a restart spills all new values, however far they exceed their budget.
         let new_value_bytes = memory.hot_bytes.min(memory.bytes_since_checkpoint).min(heap.value_bytes);
+        let has_checkpoint_work = !is_relocating && self.applied > self.checkpoints.newest_index();
         ResourceDemand {
             heap,
             disk: DiskDemand {
@@ -68,10 +71,9 @@ impl Replica {
                     .map_or(0, |budget| memory.hot_bytes.min(2 * budget.hot).max(new_value_bytes)),
                 avoidable_spill_bytes: self.config.memory.map_or(0, |_| new_value_bytes),
                 is_checkpointing: self.checkpoints.is_in_progress(),
-                may_checkpoint: !is_relocating
-                    && self.checkpoints.is_idle()
-                    && self.applied > self.checkpoints.newest_index(),
+                may_checkpoint: has_checkpoint_work && self.checkpoints.is_idle(),
             },
+            is_backing_off: has_checkpoint_work && self.checkpoints.retry_deadline().is_some(),
             has_lost_tail: self.raft.has_lost_tail(),
             is_fully_compacted: keyspace.physical_compact_revision() == keyspace.revision(),
             compacted_metadata_bytes: keyspace.removed_header_bytes(),
@@ -101,7 +103,10 @@ impl Replica {
     pub(super) fn apply_pressure(&mut self, now: Moment, pressure: Pressure) {
         (self.memory.lacks_room, self.memory.log_bytes_max) = (pressure.lacks_room, pressure.log_bytes);
         self.checkpoints.lacks_disk_space = pressure.lacks_checkpoint_room;
-        self.pace.checkpoint |= pressure.checkpoint;
+        if pressure.checkpoint {
+            self.pace.checkpoint = true;
+            self.checkpoints.end_backoff();
+        }
         if pressure.raises_alarm {
             self.raise_no_space(now);
         }

@@ -119,6 +119,11 @@ async fn proclaim<R: Runtime>(
     if response.succeeded { Ok(response.header) } else { Err(ClientError::ElectionNotLeader) }
 }
 
+/// A pair that pins no mmapped file.
+fn copied(kv: KeyValue) -> KeyValue {
+    KeyValue { key: Bytes::copy_from_slice(&kv.key), value: Bytes::copy_from_slice(&kv.value), ..kv }
+}
+
 /// A stream of an election's leaders. Dropping it cancels its watch.
 pub struct LeaderStream<R: Runtime> {
     client: LocalClient<R>,
@@ -173,6 +178,7 @@ impl<R: Runtime> LeaderStream<R> {
         header: ResponseHeader,
         kv: KeyValue,
     ) -> Result<ObserveState, ClientError> {
+        let kv = copied(kv);
         let watch_request = WatchCreateRequest {
             key: kv.key.clone(),
             start_revision: header.revision + 1,
@@ -200,7 +206,8 @@ impl<R: Runtime> LeaderStream<R> {
             if is_delete(&event) {
                 return Ok(ObserveState::NotWatching);
             }
-            self.pending_responses.push_back(LeaderResponse { header: Some(header), kv: event.kv });
+            self.pending_responses
+                .push_back(LeaderResponse { header: Some(header), kv: event.kv.map(copied) });
         }
         Ok(ObserveState::FollowingLeader(replies))
     }

@@ -3,6 +3,8 @@
 //!
 //! The key of a cancelled caller must not block later waiters, so a recipe runs in a separate task, which outlives the
 //! call and deletes the key.
+//!
+//! A recipe can wait for days, so it copies what it keeps of a response: a key or a value can pin a whole mmapped file.
 use super::watch::WatchReplies;
 use crate::{
     Node, Runtime,
@@ -133,7 +135,7 @@ impl<R: Runtime> LocalClient<R> {
             entry,
             header: response.header,
             is_first,
-            existing_value: found.map(|kv| kv.value),
+            existing_value: found.map(|kv| Bytes::copy_from_slice(&kv.value)),
         })
     }
 
@@ -155,11 +157,14 @@ impl<R: Runtime> LocalClient<R> {
             if seeded!(is_lost, bugs, LockWithoutLeaseCheck = false) {
                 return Ok(None);
             }
-            let Some(predecessor) = first_kv_of_range(&response.responses, 1) else {
+            let predecessor =
+                first_kv_of_range(&response.responses, 1).map(|kv| Bytes::copy_from_slice(&kv.key));
+            let Some(predecessor) = predecessor else {
                 return Ok(response.header);
             };
             let revision = response.header.map_or(0, |header| header.revision);
-            self.wait_for_delete([entry.key.clone(), predecessor.key], revision).await?;
+            drop(response);
+            self.wait_for_delete([entry.key.clone(), predecessor], revision).await?;
         }
     }
 

@@ -49,6 +49,8 @@ pub struct Governor<R> {
     compacted_metadata_at_checkpoint: (Option<u64>, u64),
     /// When writes began to wait for the space of unlinked files that are still open or mmapped.
     files_pinned_since: Option<Moment>,
+    /// The disk has had no room for a checkpoint since the last attempt. Room that returns then ends a backoff.
+    lacked_checkpoint_room: bool,
     next_alarm_at: Moment,
     last_transfer_at: Option<Moment>,
     was_full: bool,
@@ -87,6 +89,7 @@ impl<R: Runtime> Governor<R> {
             has_grown: false,
             compacted_metadata_at_checkpoint: (None, 0),
             files_pinned_since: None,
+            lacked_checkpoint_room: false,
             next_alarm_at: Moment(0),
             last_transfer_at: None,
             was_full: false,
@@ -104,12 +107,14 @@ impl<R: Runtime> Governor<R> {
     pub fn before_turn(
         &mut self,
         now: Moment,
-        demand: ResourceDemand,
+        mut demand: ResourceDemand,
         pacer: &mut Pacer,
         batch: &mut Vec<Input>,
         effects: &mut Effects,
     ) {
         let mut pressure = Pressure::default();
+        self.lacked_checkpoint_room &= !demand.disk.is_checkpointing;
+        demand.disk.may_checkpoint |= demand.is_backing_off && self.lacked_checkpoint_room;
         let grows = demand.puts > self.last_put_count || demand.leases > self.last_lease_count;
         (self.last_put_count, self.last_lease_count, self.has_grown) =
             (demand.puts, demand.leases, self.has_grown || grows);
@@ -119,6 +124,7 @@ impl<R: Runtime> Governor<R> {
             let plan = self.plan_disk(now, budget, sample, &demand, memory_needed);
             (pressure.drops_older, pressure.cuts_segment) = (plan.drops_older_checkpoints, plan.cuts_segment);
             pressure.checkpoint = plan.wants_checkpoint;
+            self.lacked_checkpoint_room |= !plan.checkpoint_fits;
             // Do not spill during a checkpoint: the spill file would duplicate its values on disk until the next
             // checkpoint.
             pacer.lacks_spill_room = demand.disk.is_checkpointing

@@ -119,10 +119,8 @@ fn check_grant_over_quota(context: &mut Context) -> Checked {
     let mut has_lease_after = |seconds, input| {
         let end = solo.now + Span::secs(seconds);
         solo.turn(input);
-        while let written = solo.fsync()
-            && (written.is_some() || solo.advance(end))
-        {
-            solo.turn(written);
+        while let Some(inputs) = solo.next_inputs(end, true) {
+            solo.turn(inputs);
         }
         solo.replica.last_update().view.leases.exists(1)
     };

@@ -103,13 +103,10 @@ impl Clients {
 
     fn run_for(&mut self, solo: &mut Solo, span: Span, disk_works: bool) -> Checked {
         let end = solo.now + span;
-        loop {
-            let inputs = Vec::from_iter(disk_works.then(|| solo.fsync()).flatten());
-            if inputs.is_empty() && !solo.advance(end) {
-                return Ok(());
-            }
+        while let Some(inputs) = solo.next_inputs(end, disk_works) {
             self.turn(solo, inputs)?;
         }
+        Ok(())
     }
 
     fn turn(&mut self, solo: &mut Solo, inputs: Vec<Input>) -> Checked {

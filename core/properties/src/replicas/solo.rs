@@ -53,6 +53,12 @@ impl Solo {
         self.deadline <= end
     }
 
+    /// The inputs of the next turn until `end`: a completed WAL write, or none at a deadline.
+    pub fn next_inputs(&mut self, end: Moment, disk_works: bool) -> Option<Vec<Input>> {
+        let written = disk_works.then(|| self.fsync()).flatten();
+        (written.is_some() || self.advance(end)).then(|| Vec::from_iter(written))
+    }
+
     /// Completes the WAL write in flight.
     pub fn fsync(&mut self) -> Option<Input> {
         let (segment, upto, bytes) = self.write.take()?;

@@ -88,6 +88,9 @@ impl Oracle for Storage {
             Input::Pressure(pressure) => {
                 self.lacks_room = pressure.lacks_checkpoint_room;
                 self.may_drop_older = pressure.drops_older;
+                if pressure.checkpoint {
+                    self.retry_at = now;
+                }
             }
             _ => {}
         }

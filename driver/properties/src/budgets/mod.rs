@@ -13,6 +13,7 @@ mod plans;
 mod queues;
 mod story;
 mod unread;
+mod waiters;
 mod watcher;
 
 use cluster::Cluster;
@@ -46,10 +47,10 @@ pub const PROPERTIES: &[Property] = &[
     },
     Property {
         name: "disk-monitor",
-        rule: "a filling disk is sampled often, a tmpfs counts as memory, and stalled streams release the files they pin",
+        rule: "a filling disk is sampled often, a tmpfs counts as memory, and neither stalled streams nor waiting calls keep deleted files",
         share: 100,
         expected: &[],
-        play: monitor::play,
+        play: |context| monitor::play(context).and_then(|()| waiters::check_no_file_is_pinned(context)),
     },
     Property {
         name: "nospace",

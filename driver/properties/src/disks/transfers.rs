@@ -348,6 +348,11 @@ async fn send_damaged_checkpoints(
             let directory = bench.directory();
             let path = directory.paths(suffix).pop().ok_or("a restored member has no checkpoint")?;
             let damaged = damage.apply(&directory.files[&path], other, rng);
+            // Protobuf ignores the bits of the CRC's varint above the 32nd.
+            let envelope =
+                |bytes: &[u8]| <detcd_proto::snappb::Snapshot as detcd_proto::Message>::decode(bytes).ok();
+            let is_harmless = *suffix == ".snap"
+                && damaged.as_deref().and_then(envelope) == envelope(&directory.files[&path]);
             bench.disk(|disk| {
                 disk.remove(&path);
                 disk.fill(Files::from_iter(damaged.map(|bytes| (path.clone(), bytes))));
@@ -356,7 +361,7 @@ async fn send_damaged_checkpoints(
                 let held = rng.index(8192);
                 let skipped = fetch(bench, &restored.files[BACKEND][..held]).await?;
                 ensure!(skipped == held, "the member skips {skipped} bytes, and the peer has {held}");
-                ensure!(bench.logged("failed to send") > 0, "the damage is not reported");
+                same("the damage is reported", bench.logged("failed to send") > 0, !is_harmless)?;
                 same(
                     "a missing file is reported",
                     bench.logged("is missing") > 0,

@@ -4,7 +4,9 @@ use super::{Report, Tree};
 
 pub fn guards(tree: &Tree, report: Report) {
     let exists = |name: &str| {
-        let (test, seeded_bug) = (format!("fn {name}()"), format!("= \"{name}\","));
+        // A check of a property takes arguments, and a test takes none.
+        let end = if name.starts_with("check_") { "" } else { ")" };
+        let (test, seeded_bug) = (format!("fn {name}({end}"), format!("= \"{name}\","));
         tree.rust.iter().any(|source| source.text.contains(&test) || source.text.contains(&seeded_bug))
     };
     let is_list = |path: &str| path.starts_with("simtests/regressions/") && path.ends_with(".txt");

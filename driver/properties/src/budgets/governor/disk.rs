@@ -210,3 +210,20 @@ pub fn check_lost_tail(host: &Host, rng: &mut Rng) -> Result<(), String> {
     rig.turn(Span::ZERO, Some(sample(&usage, 0, rng)), Some(Kind::Append.input(0, 10)));
     same("an append passes before the purge", rig.has_admitted, rig.demand.has_lost_tail)
 }
+
+/// A checkpoint that failed on a full disk is retried when there is room. Any other failure waits out its backoff.
+pub fn check_room_ends_backoff(host: &Host, rng: &mut Rng) -> Result<(), String> {
+    let mut rig = Rig::new(host, None, true);
+    (rig.demand.checkpoint_index, rig.demand.applied, rig.demand.disk.data) =
+        (NEWEST_CHECKPOINT, APPLIED, 10 * MB);
+    for (free, is_checkpointing, retries) in
+        [(50, false, false), (0, false, false), (50, false, true), (50, true, false), (50, false, false)]
+    {
+        (rig.demand.disk.is_checkpointing, rig.demand.is_backing_off) = (is_checkpointing, !is_checkpointing);
+        let usage =
+            DiskUsage { free: free * MB, capacity: 300 * MB, wal_closed: 200 * MB, ..DiskUsage::default() };
+        rig.turn(Span::millis(50), Some(sample(&usage, 0, rng)), None);
+        same("whether a checkpoint ends its backoff", rig.pressure.checkpoint, retries)?;
+    }
+    Ok(())
+}
