@@ -63,8 +63,16 @@ pub struct Transcript {
 
 /// An event as a line of the transcript's text.
 pub fn line(at: u64, event: &Event<impl AsRef<str>>) -> String {
-    // A range can end with a zero byte, for which grep would take the whole trace for a binary file.
-    format!("{:>5}.{:09} {event}", at / 1_000_000_000, at % 1_000_000_000).replace('\0', "\\x00")
+    printable(&format!("{:>5}.{:09} {event}", at / 1_000_000_000, at % 1_000_000_000))
+}
+
+/// Escapes control characters. A range can end with a zero byte, for which grep would take a trace for a binary file.
+pub fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for c in text.chars() {
+        if c.is_control() { shown.extend(c.escape_default()) } else { shown.push(c) }
+    }
+    shown
 }
 
 impl Transcript {

@@ -1,14 +1,14 @@
 //! Calls and streams from a client to members, with the errors that tonic gives.
 use crate::{
     network::{Condition, Connection, Network},
-    pipe::{EndOnDrop, Pipe, unless},
+    pipe::{EndOnDrop, Pipe},
     witness::Witness,
 };
 use detcd_client_lints::messages::KnownRequest;
 use detcd_core::ClientError;
 use detcd_driver::{Caller, Node};
 use detcd_proto::{Message, etcdserverpb::AuthenticateRequest};
-use detcd_runtime_sim::{Sim, Slot, oneshot};
+use detcd_runtime_sim::{Sim, Slot, oneshot, unless};
 use std::{
     fmt,
     future::Future,

@@ -102,17 +102,6 @@ impl<T> Drop for EndOnDrop<T> {
     }
 }
 
-/// The output of `work`, or None if `end` comes before it.
-pub(crate) async fn unless<T>(work: impl Future<Output = T>, end: impl Future<Output = ()>) -> Option<T> {
-    let mut work = pin!(work);
-    let mut end = pin!(end);
-    poll_fn(|cx| match work.as_mut().poll(cx) {
-        Poll::Ready(output) => Poll::Ready(Some(output)),
-        Poll::Pending => end.as_mut().poll(cx).map(|()| None),
-    })
-    .await
-}
-
 /// The output of the future that ends first.
 pub(crate) async fn first<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
     let mut one = pin!(one);

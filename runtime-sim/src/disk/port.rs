@@ -184,8 +184,8 @@ impl SimFile {
         let SimDisk { handle, life } = &self.disk;
         let is_supported = handle.enter(|world| {
             let disk = world.disk(life.member);
-            let by_default =
-                method == "mmap" && (!life.number.is_multiple_of(4) || disk.space.size.is_some());
+            let by_default = method == "mmap"
+                && (!life.number.is_multiple_of(4) || disk.space.size.is_some() || disk.space.always_maps);
             disk.injector.as_ref().map_or(by_default, |injector| injector.has_mmap)
         });
         if !is_supported {

@@ -14,6 +14,8 @@ pub struct Space {
     pub foreign: u64,
     /// Whether a fault has ever taken space away.
     pub was_crowded: bool,
+    /// Whether the machine has a memory limit, which relies on a file system that maps files in every life.
+    pub always_maps: bool,
     /// Whether the disk poses as a tmpfs.
     pub is_in_memory: bool,
     /// The first file that an append did not fit into.

@@ -237,6 +237,7 @@ impl WorldHandle {
             left.push(Box::new(world.take_deferred()));
             left.push(Box::new(world.boot.take()));
             left.push(Box::new(world.archive.take()));
+            left.push(Box::new(world.record_life.take()));
             left.push(Box::new(std::mem::take(&mut world.observers)));
             left.push(Box::new(world.timers.take_all()));
             left

@@ -396,8 +396,11 @@ async fn members_showed_one_state(run: &FinalChecks<'_>) -> Option<Finding> {
 /// settings.
 fn state_follows_from_log(run: &FinalChecks<'_>, has_model: bool) -> Option<Finding> {
     let Some(log) = run.written_logs.log(&run.cluster) else {
-        run.cluster.handle().enter(|world| world.count("idle: the checks of the whole log"));
-        return None;
+        let (slot, update) = run.cluster.updates().next()?;
+        return Some((
+            "state-of-log",
+            format!("no log leads to entry {}, which m{} has applied", update.log_position.index, slot + 1),
+        ));
     };
     if let Some(text) = run.written_logs.differs(&run.cluster, &log) {
         return Some(("state-of-log", text));

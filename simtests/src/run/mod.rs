@@ -34,20 +34,20 @@ use crate::{
     plan::{Plan, auto_compaction::AutoCompaction, links::TightLinks, token::Engine},
     run::{harness::Harness, recording::recorder::RunRecorder},
     world::{
-        client::lock_client::unless,
         cluster::Cluster,
         nemesis::{Resizer, Supervisor, Triggers},
     },
 };
 use detcd_jepsen_like::history::History;
 use detcd_runtime_sim::{
-    HAS_MADSIM, Keep, RecordedChoices, World, choices, perform, perform_queued, perform_tasks,
+    HAS_MADSIM, Keep, RecordedChoices, World, choices, perform, perform_queued, perform_tasks, unless,
 };
 use detcd_testkit::origin::{InitialData, InitialStore};
 use std::sync::Arc;
 
 /// Maximum number of polls of member tasks in a run, which needs a few hundred thousand.
 const BUDGET: u64 = 5_000_000;
+/// Members tick for ever, so a check that hangs would never end its run.
 const FINAL_CHECKS_NS: u64 = 1_800_000_000_000;
 
 /// Runs a seed. Deterministic: everything follows from the seed and the options.
@@ -145,7 +145,7 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
         for property in options.properties(seed) {
             let checked = check_property(property, seed, options);
             if checked.verdict != Verdict::Clean {
-                // The token and the digest stay those of the run, which saved failures hold.
+                // The token, the event and the digest stay those of the run, which saved failures hold.
                 outcome = Outcome {
                     verdict: checked.verdict,
                     text: checked.text,
@@ -229,7 +229,6 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
     storm(&harness).await;
     let mut verdict = Verdict::Clean;
     if handle.enter(|world| world.violations().is_empty()) {
-        // A check that calls a member directly gets no response if the member dies.
         let checked = unless(Box::pin(final_checks::check(&harness)), handle.sleep(FINAL_CHECKS_NS)).await;
         let checked = checked.unwrap_or_else(|| Verdict::Broken("the final checks do not end".into()));
         if options.spec != SpecChecks::Only {
@@ -364,6 +363,7 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     world.add_observer(EmptyBackend::default());
     if !plan.settings.sizes.is_empty() {
         world.add_observer(Resizer::new(&harness.cluster));
+        world.add_observer(checkers::FullBudgets(harness.cluster.nodes().clone()));
     }
     world.link_settings = plan.links.map(TightLinks::settings).unwrap_or_default();
     world.link_settings.bugs = options.bugs;
@@ -379,7 +379,8 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     }
     for member in 0..members {
         world.disk_mut(member).knobs = plan.disk.clone();
-        world.disk_mut(member).space.size = plan.settings.size(member).disk_bytes;
+        let (space, size) = (&mut world.disk_mut(member).space, plan.settings.size(member));
+        (space.size, space.always_maps) = (size.disk_bytes, size.memory_bytes.is_some());
         world.start(member);
     }
 }

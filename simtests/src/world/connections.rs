@@ -23,14 +23,24 @@ pub type Connections = Shared<BTreeMap<(Slot, u64), Listener>>;
 pub struct Listener {
     by_client: BTreeMap<u32, Connection>,
     limit: Option<clients::ClientLimit>,
-    /// Each with its beginning on the member's clock.
+    /// At least the open and the recent ones, each with its beginning on the member's clock.
     calls: Vec<(Moment, Weak<CallName>)>,
 }
 
+const RATE_WINDOW: Span = Span::secs(1);
+
 impl Listener {
+    fn add_call(&mut self, now: Moment, name: &Arc<CallName>) {
+        if self.calls.len() == self.calls.capacity() {
+            self.calls.retain(|(at, call)| call.strong_count() > 0 || now - *at <= RATE_WINDOW);
+            self.calls.reserve(self.calls.len());
+        }
+        self.calls.push((now, Arc::downgrade(name)));
+    }
+
     /// Whether all calls together reach a limit. Streams and calls that wait for a turn are not in flight.
     fn may_be_at_limit(&self, now: Moment) -> bool {
-        let recent = self.calls.iter().rev().take_while(|(at, _)| now - *at <= Span::secs(1));
+        let recent = self.calls.iter().rev().take_while(|(at, _)| now - *at <= RATE_WINDOW);
         let open = self.calls.iter().filter_map(|(_, call)| call.upgrade());
         let in_flight =
             open.filter(|call| !["Lock", "Campaign", "Watch", "LeaseKeepAlive"].contains(&call.1));
@@ -97,7 +107,7 @@ impl Cluster {
             self.handle().enter(|world| world.report_violation("refusal", text));
         }
         let guard = begun?;
-        listener.calls.push((self.clock(member), Arc::downgrade(&name)));
+        listener.add_call(self.clock(member), &name);
         Ok((node.with_caller(caller.with_call(guard.call().clone())), life, OpenCall(Some((guard, name)))))
     }
 

@@ -135,10 +135,7 @@ fn every_export_of_a_real_run_can_be_read() {
         assert_eq!(Recording::parse(&one(Format::Recording)).unwrap().events, recording.events);
 
         let steps = one(Format::Tla);
-        // Seed 7 starts in a state that etcd's Raft model lacks, and the export says so.
-        let remark = export::files(recording, Format::Tla).1.unwrap_or_default();
-        assert_eq!(remark.contains("does not begin with a new cluster"), seed == 7, "{remark}");
-        assert_eq!(steps.contains("InitState"), seed != 7);
+        assert!(steps.contains("InitState"), "{seed}");
         assert!(steps.lines().all(|line| serde_json::from_str::<serde_json::Value>(line).is_ok()));
 
         let shiviz = one(Format::Shiviz);

@@ -4,7 +4,7 @@ use detcd_core::{ClientError, MemberId};
 use detcd_driver::Node;
 use detcd_jepsen_like::history::{History, Outcome, Request, Response};
 use detcd_proto::{etcdserverpb as pb, mvccpb};
-use detcd_runtime_sim::{Sim, Slot};
+use detcd_runtime_sim::{Sim, Slot, unless};
 use detcd_testkit::{difference::difference, quoted::Quoted};
 
 /// Waits until every living member runs, they agree on a leader, and all have applied the same entries; at most until
@@ -92,6 +92,20 @@ impl Contents {
     }
 }
 
+/// A member that dies leaves its calls pending.
+async fn while_alive<T>(
+    cluster: &Cluster,
+    (slot, life): (Slot, u64),
+    call: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
+    let death = async {
+        while cluster.node(slot).is_some_and(|(_, now)| now == life) {
+            cluster.handle().sleep(cluster.settings().election.as_nanos()).await;
+        }
+    };
+    unless(call, death).await.unwrap_or(Err(ClientError::Stopped))
+}
+
 /// Reads key by key what the memory limit refuses at once.
 async fn read_everything(node: &Node<Sim>) -> Result<pb::RangeResponse, ClientError> {
     let from = |key: &[u8], limit| pb::RangeRequest {
@@ -118,15 +132,15 @@ pub async fn equal_state(cluster: &Cluster) -> Option<String> {
     let mut first: Option<(Slot, Contents)> = None;
     // A learner does not answer HashKV; `same_everywhere` covers it.
     for slot in cluster.living().into_iter().filter(|&slot| cluster.votes(slot)) {
-        let (node, _) = cluster.node(slot)?;
-
-        let (range, hash) =
-            match (read_everything(&node).await, node.hash_kv(pb::HashKvRequest::default()).await) {
-                (Ok(range), Ok(hash)) => (range, hash),
-                (Err(error), _) | (_, Err(error)) => {
-                    return Some(format!("m{} does not tell its state: {error}", slot + 1));
-                }
-            };
+        let (node, life) = cluster.node(slot)?;
+        let read =
+            async { Ok((read_everything(&node).await?, node.hash_kv(pb::HashKvRequest::default()).await?)) };
+        let (range, hash) = match while_alive(cluster, (slot, life), Box::pin(read)).await {
+            Ok(both) => both,
+            Err(error) => {
+                return Some(format!("m{} does not tell its state: {error}", slot + 1));
+            }
+        };
         let contents = Contents {
             hash: hash.hash,
             revision: range.header.map_or(0, |header| header.revision),
@@ -154,7 +168,8 @@ pub async fn equal_state(cluster: &Cluster) -> Option<String> {
 
 /// Checks that every acknowledged put is there at its revision, unless that was compacted.
 pub async fn acknowledged(cluster: &Cluster, history: &History) -> Option<String> {
-    let (node, _) = cluster.node(*cluster.living().first()?)?;
+    let slot = *cluster.living().first()?;
+    let (node, life) = cluster.node(slot)?;
     for op in history.ops() {
         let (Request::Put(put), Outcome::Ok(Response::Put(answer))) = (&op.request, &op.outcome) else {
             continue;
@@ -165,7 +180,7 @@ pub async fn acknowledged(cluster: &Cluster, history: &History) -> Option<String
             serializable: true,
             ..Default::default()
         };
-        let found = match node.range(request).await {
+        let found = match while_alive(cluster, (slot, life), node.range(request)).await {
             Ok(response) => response.kvs.into_iter().next(),
             Err(ClientError::Compacted) => continue,
             Err(error) => {

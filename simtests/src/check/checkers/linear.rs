@@ -30,23 +30,41 @@ pub fn linearizable(seen: RunHistory) -> Linearizability {
     match check(seen) {
         Verdict::Ok { stats } => Linearizability::Legal(stats),
         Verdict::Illegal(violation) => Linearizability::Illegal(violation.to_string()),
-        Verdict::Unknown(why) => match check(RunHistory { history: &with_decided_puts(seen), ..seen }) {
+        Verdict::Unknown(why) => match check(RunHistory {
+            history: &with_decided_puts(seen.history, &first_revisions(seen.made)),
+            ..seen
+        }) {
             Verdict::Ok { stats } => Linearizability::Legal(stats),
             Verdict::Illegal(_) | Verdict::Unknown(_) => Linearizability::Unknown(why),
         },
     }
 }
 
+/// The revision at which a key first had a value.
+type FirstRevisions<'a> = BTreeMap<(&'a [u8], &'a [u8]), i64>;
+
+fn first_revisions(made: &RevisionRecords) -> FirstRevisions<'_> {
+    made.values()
+        .flatten()
+        .rev()
+        .map(|record| ((record.key(), record.value()), record.mod_revision()))
+        .collect()
+}
+
 /// Decides the puts of unknown fate: each succeeded at the revision that has its value, or never took effect. Both are
 /// possible for any such put, so a legal order of the result is legal for the original too.
-fn with_decided_puts(RunHistory { history, made, .. }: RunHistory) -> History {
-    let revisions = BTreeMap::from_iter(
-        made.values().flatten().rev().map(|record| ((record.key(), record.value()), record.mod_revision())),
-    );
+fn with_decided_puts(history: &History, revisions: &FirstRevisions) -> History {
     let end = history.ops().iter().map(|op| op.ret.unwrap_or(op.call) + 1).max();
-    let is_unique = |op: &Operation| history.ops().iter().filter(|it| it.request == op.request).count() == 1;
+    let mut attempts = BTreeMap::new();
+    for op in history.ops() {
+        if let Request::Put(put) = &op.request {
+            *attempts.entry((&put.key, &put.value)).or_insert(0) += 1;
+        }
+    }
     let decide = |op: &Operation| match (&op.request, &op.outcome) {
-        (Request::Put(put), Outcome::Unknown(_)) if !put.value.is_empty() && is_unique(op) => {
+        (Request::Put(put), Outcome::Unknown(_))
+            if !put.value.is_empty() && attempts[&(&put.key, &put.value)] == 1 =>
+        {
             let revision = *revisions.get(&(&put.key[..], &put.value[..]))?;
             let request = Request::Put(PutRequest { prev_kv: false, ..put.clone() });
             let outcome = Outcome::Ok(Response::Put(PutResponse { revision, prev_kv: None }));
@@ -79,4 +97,30 @@ fn check(RunHistory { history, made, initial, compacts }: RunHistory) -> Verdict
         ..etcd::Options::default()
     };
     check_all(history, &options).verdict
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_put_that_was_sent_once_is_decided() {
+        let mut history = History::default();
+        for (client, value) in (0..).zip(["applied", "lost", "twice", "twice"]) {
+            let op = history.call(client, 0, Request::put("k", value));
+            history.ret(op, 1, Outcome::Unknown("timeout".into()));
+        }
+        let revisions = [("applied", 2), ("twice", 3)]
+            .map(|(value, revision)| (("k".as_bytes(), value.as_bytes()), revision));
+        let decided = with_decided_puts(&history, &revisions.into());
+        let outcomes = Vec::from_iter(decided.ops().iter().map(|op| &op.outcome));
+        assert!(matches!(
+            outcomes[..],
+            [
+                Outcome::Ok(Response::Put(PutResponse { revision: 2, .. })),
+                Outcome::Unknown(_),
+                Outcome::Unknown(_)
+            ]
+        ));
+    }
 }

@@ -35,6 +35,7 @@ pub use membership::Membership;
 pub use modelled::ModelComparison;
 pub use permissions::Permissions;
 pub use queues::Queues;
+pub use resources::FullBudgets;
 pub use retention::{Retention, compactions};
 pub use reused_leases::ReusedLeases;
 pub use revisions::{READER, RevisionRecords, ShownRevisions};

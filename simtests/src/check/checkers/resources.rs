@@ -1,7 +1,40 @@
 //! A member stays within its memory limit, and stops the cluster's writes only for a limit that concerns them.
 use crate::world::cluster::Cluster;
+use detcd_runtime_sim::{Nodes, Slot, World, observer};
 
-use detcd_runtime_sim::Slot;
+/// A member keeps room for the worst case, which is less than this many times what it uses.
+const HEADROOM_MAX: u64 = 8;
+
+/// Judges the warnings that precede NOSPACE.
+pub struct FullBudgets(pub Nodes);
+
+impl FullBudgets {
+    fn noted(&self, member: Slot, line: &str, world: &mut World) {
+        let Some(node) = self.0.running(world, member) else { return };
+        let disk = world.disk(member);
+        let usage = if line.contains("memory limit") {
+            node.config().memory.map(|budget| (node.meters().memory_accounted.get(), budget.limit))
+        } else {
+            let (size, data) = (
+                disk.space.size.filter(|_| !disk.space.was_crowded),
+                node.latest().view.keyspace.bytes_total(),
+            );
+            size.zip(disk.free_bytes()).map(|(size, free)| (size - free + data, size))
+        };
+        if let Some((used, limit)) = usage.filter(|(used, limit)| used * HEADROOM_MAX < *limit) {
+            world.report_violation(
+                "refusal",
+                format!("m{} uses {used} of {limit} bytes, and logs: {line}", member + 1),
+            );
+        }
+    }
+}
+
+observer! {
+    impl Observer for FullBudgets (&mut self, world) {
+        Noted { member, line } if line.contains("; compact, delete keys, or") => { self.noted(member, line, world) }
+    }
+}
 
 pub fn check(cluster: &Cluster, slot: Slot) {
     let Some((node, _)) = cluster.node(slot) else { return };
@@ -25,7 +58,10 @@ pub fn check(cluster: &Cluster, slot: Slot) {
         let disk = world.disk(slot);
         disk.knobs.full || disk.knobs.full_folder.is_some() || disk.space.foreign > 0
     });
-    if !cluster.has_larger_peer(slot) && !cannot_spill {
+    let heap = view.heap_usage();
+    let is_overrun = cluster.has_larger_peer(slot) && node.meters().memory_needed.get() > limit;
+    let imposed = u64::from(is_overrun) * heap.index_bytes + u64::from(cannot_spill) * heap.value_bytes;
+    if used > limit + imposed {
         return report("memory-limit", format!("takes {used} bytes of memory, and its limit is {limit}"));
     }
     cluster.double_memory(slot);

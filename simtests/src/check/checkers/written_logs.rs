@@ -24,6 +24,19 @@ struct Ancestry {
     checkpoints: BTreeMap<u64, u64>,
 }
 
+impl Ancestry {
+    /// Adds an entry to one member's log. The `past` first entries were committed before the run.
+    fn append(&mut self, log: &mut Log, entry: raftpb::Entry, past: u64) {
+        let before = entry.index - 1;
+        let previous =
+            log.get(&before).map(|entry| entry.term).or_else(|| self.checkpoints.get(&before).copied());
+        if let Some(term) = previous.or((before <= past).then_some(0)) {
+            self.entries.insert((entry.index, entry.term), (entry.clone(), term));
+        }
+        log.insert(entry.index, entry);
+    }
+}
+
 #[derive(Clone, Default)]
 pub struct WrittenLogs {
     /// The newest entry that each member wrote at each index.
@@ -57,13 +70,7 @@ impl WrittenLogs {
             while log.last_key_value().is_some_and(|(&last, _)| last >= entry.index) {
                 log.pop_last();
             }
-            let before = entry.index - 1;
-            let previous =
-                ancestry.checkpoints.get(&before).copied().or_else(|| Some(log.get(&before)?.term));
-            if let Some(term) = previous.or((before <= self.past.len() as u64).then_some(0)) {
-                ancestry.entries.insert((entry.index, entry.term), (entry.clone(), term));
-            }
-            log.insert(entry.index, entry);
+            ancestry.append(log, entry, self.past.len() as u64);
         }
     }
 
@@ -73,38 +80,30 @@ impl WrittenLogs {
             let mut logs = self.logs.lock();
             let log = logs.entry(member).or_default();
             log.split_off(&(there.last_index() + 1));
-            log.extend(there.entries.into_iter().map(|entry| (entry.index, entry)));
+            for entry in there.entries {
+                self.ancestry.lock().append(log, entry, self.past.len() as u64);
+            }
         }
     }
 
     /// Every entry that the members have applied. The members must have converged.
     pub fn log(&self, cluster: &Cluster) -> Option<BTreeMap<u64, raftpb::Entry>> {
-        let logs = self.logs.lock();
-        let updates: Vec<_> = cluster.updates().collect();
-        let first = &updates.first()?.1;
-        let applied = first.raft_status.applied;
-        // Members with the same applied index have the same log, but one that received a checkpoint has not written all
-        // of it. A member that is cut off for good may have written entries that no other has.
-        let mut log = updates
-            .iter()
-            .filter(|(_, update)| update.raft_status.applied == applied)
-            .filter_map(|(slot, _)| logs.get(slot))
-            .map(|log| self.past.iter().chain(log).map(|(&index, entry)| (index, entry.clone())).collect())
-            .find(|log: &Log| log.range(1..=applied).count() as u64 == applied)
-            .or_else(|| self.log_ending_with(applied, first.log_position.term))?;
-        log.split_off(&(applied + 1));
-        Some(log)
+        let position = cluster.updates().next()?.1.log_position.clone();
+        self.entries_upto(1, (position.index, position.term))
     }
 
-    /// Joins the parts that different members wrote.
-    fn log_ending_with(&self, last: u64, mut term: u64) -> Option<Log> {
-        let (ancestry, mut log) = (self.ancestry.lock(), Log::clone(&self.past));
-        for index in (self.past.len() as u64 + 1..=last).rev() {
-            let (entry, previous) = ancestry.entries.get(&(index, term))?;
-            log.insert(index, entry.clone());
-            term = *previous;
-        }
-        Some(log)
+    /// The entries from index `first` to the one with this index and term, whichever members wrote them.
+    pub fn entries_upto(&self, first: u64, (last, mut term): (u64, u64)) -> Option<Log> {
+        let ancestry = self.ancestry.lock();
+        let entry_at = |index| {
+            let entry = self.past.get(&index).or_else(|| {
+                let (entry, previous) = ancestry.entries.get(&(index, term))?;
+                term = *previous;
+                Some(entry)
+            });
+            Some((index, entry?.clone()))
+        };
+        (first..=last).rev().map(entry_at).collect()
     }
 
     /// The state at which a replay of the log begins, and the index of the first entry that it applies.

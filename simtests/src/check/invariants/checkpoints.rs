@@ -19,13 +19,13 @@ pub struct Checkpoints {
     /// Checkpoints received from a leader, by member and index: no older data leads to them.
     jumped: BTreeSet<(Slot, u64)>,
     images: Images,
-    /// The members whose disks have been full enough to give up the older checkpoint.
-    crowded: BTreeSet<Slot>,
+    /// The members whose disks have been full enough to give up the older checkpoint, with their checkpoints since.
+    crowded: BTreeMap<Slot, BTreeSet<u64>>,
 }
 
 impl Checkpoints {
     pub fn new(causes: bool) -> Checkpoints {
-        Checkpoints { causes, jumped: BTreeSet::new(), images: Images::default(), crowded: BTreeSet::new() }
+        Checkpoints { causes, jumped: BTreeSet::new(), images: Images::default(), crowded: BTreeMap::new() }
     }
 
     fn note_usage(&mut self, member: Slot, world: &World) {
@@ -33,12 +33,13 @@ impl Checkpoints {
         if disk.space.size.zip(disk.free_bytes()).is_some_and(|(size, free)| {
             disk.knobs.full || disk.space.was_crowded || size - free > DISK_FLOOR_BYTES / 2
         }) {
-            self.crowded.insert(member);
+            self.crowded.insert(member, BTreeSet::new());
         }
     }
 
     fn appending(&mut self, member: Slot, bytes: &[u8], world: &mut World) {
         for (index, term) in records(bytes).iter().filter_map(Record::checkpoint) {
+            self.crowded.entry(member).and_modify(|since| since.extend([index]));
             self.marking(member, index, term, world);
         }
     }
@@ -119,8 +120,11 @@ impl Checkpoints {
         let needed = match (is_damaged, images) {
             (true, 0 | 1) => 0,
             (true, _) => 1,
-
-            (false, _) if has_jumped || self.crowded.contains(&member) => 1,
+            (false, _)
+                if has_jumped || self.crowded.get(&member).is_some_and(|since| since.len() <= KEPT) =>
+            {
+                1
+            }
             (false, _) => KEPT,
         };
         (indexes.len() < needed).then_some(indexes)

@@ -135,7 +135,8 @@ impl Writer {
         if self.members.contains_key(&member) {
             return Err("it restarts, and the specification writes to the disk all at once".into());
         }
-        let is_founder = after.ballot.term == 1 && after.base.0 == 0 && !after.entries.is_empty();
+        // The founders' entries may have left the memory already. The specification needs only their number.
+        let is_founder = after.ballot.term == 1 && (after.base.1 == 1 || !after.entries.is_empty());
         if !is_founder || after.entries.iter().any(|entry| entry.term != 1) {
             return Err("it does not begin with a new cluster".into());
         }

@@ -19,7 +19,7 @@ use detcd_driver::recorder::{
 };
 use detcd_jepsen_like::history::{Operation, Outcome, Request, messages};
 use detcd_proto::{etcdserverpb::WatchResponse, mvccpb, raftpb::Message};
-use detcd_runtime_sim::{Recorded, Slot, World, WorldHandle, observer};
+use detcd_runtime_sim::{Recorded, Slot, World, WorldHandle, observer, transcript::printable};
 use detcd_testkit::{
     shared::Shared,
     wal::{FOLDER, Record, is_log, records},
@@ -89,8 +89,6 @@ impl RunRecorder {
     /// Returns everything but the verdict. `times`: see [`crate::world::client::HistoryRecorder::times`].
     pub fn finish(self, harness: &Harness, world: &mut World, seen: RunHistory, times: &[u64]) -> Recording {
         let (seed, histories) = (harness.plan.seed, &harness.watch_histories);
-        // Its handle would keep the world alive.
-        world.record_life = None;
         let replayed = self.states.finish(world, seen.history);
         let events = world.take_events().unwrap_or_default();
         let raft_statuses = std::mem::take(&mut *self.raft_statuses.lock());
@@ -139,11 +137,6 @@ fn files(world: &World) -> Vec<MemberFile> {
         world.disk(member).durable(FOLDER).map(file)
     };
     (0..world.len()).flat_map(of).collect()
-}
-
-fn printable(text: &str) -> String {
-    let shown = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
-    text.chars().map(shown).collect()
 }
 
 /// A request in more detail than in the transcript, with the operations of a transaction.

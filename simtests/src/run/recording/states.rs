@@ -3,15 +3,14 @@
 //!
 //! No state of a member is kept: it would keep that member's mapped files in use, which changes the run.
 use super::{Divergence, LoggedEntry, Skip, entries::EntryTexts};
-use crate::run::harness::Harness;
+use crate::{check::checkers::WrittenLogs, run::harness::Harness};
 use detcd_core::{StateUpdate, View, state::State};
 use detcd_jepsen_like::history::History;
-use detcd_proto::raftpb::{Entry, Message, MessageType};
+use detcd_proto::raftpb::{Entry, Message};
 use detcd_runtime_sim::{Nodes, Slot, World, observer};
 use detcd_testkit::{
     difference::{difference, is_equal, origin},
     shared::Shared,
-    wal::{Record, is_log, records},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,10 +27,7 @@ pub struct StateRecorder {
 }
 
 struct Seen {
-    /// Every entry that was written, committed or not.
-    entries: BTreeMap<Position, Entry>,
-    /// The term of the entry before each one that was sent.
-    previous_terms: BTreeMap<Position, u64>,
+    written: WrittenLogs,
     rejections: BTreeSet<(u64, Slot, Slot, u64)>,
     /// The state of the replay.
     state: State,
@@ -85,12 +81,7 @@ impl StateRecorder {
     pub fn new(harness: &Harness) -> StateRecorder {
         let (state, from) = harness.written_logs.first_state(&harness.cluster);
         let seen = Seen {
-            entries: harness
-                .written_logs
-                .past()
-                .map(|entry| ((entry.index, entry.term), entry.clone()))
-                .collect(),
-            previous_terms: BTreeMap::new(),
+            written: harness.written_logs.clone(),
             rejections: BTreeSet::new(),
             start: from - 1,
             views: vec![state.view()],
@@ -112,24 +103,10 @@ impl StateRecorder {
         }
     }
 
-    fn appending(&self, bytes: &[u8]) {
-        let records = records(bytes);
-        let entries = records.iter().filter_map(Record::entry);
-        self.seen.lock().entries.extend(entries.map(|entry| ((entry.index, entry.term), entry)));
-    }
-
     fn sending(&self, from: Slot, to: Slot, message: &Message, world: &World) {
         self.look(from, world);
-        let mut seen = self.seen.lock();
         if message.reject {
-            seen.rejections.insert((world.now(), from, to, message.index));
-        }
-        if message.r#type == MessageType::MsgApp as i32 {
-            let mut previous = message.log_term;
-            for entry in &message.entries {
-                seen.previous_terms.insert((entry.index, entry.term), previous);
-                previous = entry.term;
-            }
+            self.seen.lock().rejections.insert((world.now(), from, to, message.index));
         }
     }
 
@@ -154,7 +131,6 @@ impl StateRecorder {
 
 observer! {
     impl Observer for StateRecorder (&mut self, world) {
-        Appending { name, bytes, .. } if is_log(name) => { self.appending(bytes) }
         Sending { from, to, message } => { self.sending(from, to, message, world) }
         Delivering { to, .. } => { self.look(to, world) }
         Synced { member, .. } => { self.look(member, world) }
@@ -197,19 +173,11 @@ impl Seen {
 
     /// Applies the entries up to this one, and returns the place of the state after it. None before the first entry,
     /// and while one of them is not written.
-    fn replay_to(&mut self, (last, mut term): Position, now: u64) -> Option<usize> {
+    fn replay_to(&mut self, (last, term): Position, now: u64) -> Option<usize> {
         let place = usize::try_from(last.checked_sub(self.start)?).ok().filter(|_| last > 0)?;
-        let mut missing = Vec::new();
-        for index in (self.start + self.views.len() as u64..=last).rev() {
-            // A lone member sends nothing. The newest of its entries has replaced the others.
-            let (position, entry) = self.entries.range((index, 0)..=(index, term)).next_back()?;
-            if index == last && entry.term != term {
-                return None;
-            }
-            term = self.previous_terms.get(position).copied().unwrap_or(entry.term);
-            missing.push(entry.clone());
-        }
-        for entry in missing.into_iter().rev() {
+        for entry in
+            self.written.entries_upto(self.start + self.views.len() as u64, (last, term))?.into_values()
+        {
             let is_refused = self.state.apply(&entry, &mut Vec::new()).outcome.is_err();
             self.views.push(self.state.view());
             self.log.push((now, entry, is_refused));

@@ -19,8 +19,7 @@ use detcd_jepsen_like::{
     },
 };
 use detcd_proto::{v3electionpb as election, v3lockpb as lock};
-use detcd_runtime_sim::{Sim, oneshot};
-use std::{future::poll_fn, pin::pin, task::Poll};
+use detcd_runtime_sim::{Sim, oneshot, unless};
 
 /// The prefix of the clients' keys.
 pub const PREFIX: &[u8] = b"turn/";
@@ -425,16 +424,6 @@ async fn release(node: Node<Sim>, contest: Contest, key: Vec<u8>, rev: i64) -> R
             node.resign(election::ResignRequest { leader }).await.map(drop)
         }
     }
-}
-
-/// Returns the result of `work`, or None if `end` comes first.
-pub(crate) async fn unless<T>(work: impl Future<Output = T>, end: impl Future<Output = ()>) -> Option<T> {
-    let (mut work, mut end) = (pin!(work), pin!(end));
-    poll_fn(|cx| match work.as_mut().poll(cx) {
-        Poll::Ready(done) => Poll::Ready(Some(done)),
-        Poll::Pending => end.as_mut().poll(cx).map(|()| None),
-    })
-    .await
 }
 
 /// The create revision of the oldest key.

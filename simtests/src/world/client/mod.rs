@@ -37,7 +37,7 @@ use crate::plan::clients::ClientSettings;
 use detcd_driver::{Caller, Node};
 use detcd_jepsen_like::history::{ClientError, Outcome, PutRequest, Request};
 use detcd_proto::etcdserverpb as pb;
-use detcd_runtime_sim::{Concern, Event, Rng, Sim, Slot, World, oneshot};
+use detcd_runtime_sim::{Concern, Event, Rng, Sim, Slot, World, oneshot, unless};
 use std::sync::Arc;
 
 /// The least time that [`Client::ask`] waits: a login takes longer than the timeout of most clients.
@@ -302,7 +302,7 @@ impl Client {
         let (member, user) = (self.member, self.user.clone());
         let (cluster, observers) = (self.cluster.clone(), self.observers.clone());
         let served = async move {
-            let outcome = lock_client::unless(
+            let outcome = unless(
                 Box::pin(serve(&cluster, &observers, (member, life), node, user, &call)),
                 guard.terminated(),
             )

@@ -1,10 +1,6 @@
 //! A client that polls members for their status, for leases and their remaining time, and for the leader of the
 //! election that lock clients hold.
-use super::{
-    Client,
-    events::ClientEvent,
-    lock_client::{NAME, unless},
-};
+use super::{Client, events::ClientEvent, lock_client::NAME};
 use detcd_core::ClientError;
 use detcd_driver::Node;
 use detcd_jepsen_like::check::lock::Granted;
@@ -12,7 +8,7 @@ use detcd_proto::{
     etcdserverpb::LeaseTimeToLiveRequest,
     v3electionpb::{LeaderRequest, LeaderResponse},
 };
-use detcd_runtime_sim::{Sim, WorldHandle};
+use detcd_runtime_sim::{Sim, WorldHandle, unless};
 
 /// Maximum number of responses to take from one Observe stream.
 const LEADERS_MAX: usize = 8;

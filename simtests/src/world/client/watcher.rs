@@ -8,7 +8,6 @@ use self::stream_watch::{Disposition, StreamWatch};
 use super::{
     closing::Closer,
     events::{ClientEvent, ClientObservers},
-    lock_client::unless,
     texts,
 };
 use crate::{
@@ -17,7 +16,7 @@ use crate::{
 };
 use detcd_core::ClientError;
 use detcd_proto::etcdserverpb::{WatchRequest, WatchResponse};
-use detcd_runtime_sim::{Event, Latency, Rng, Sender, Slot, oneshot};
+use detcd_runtime_sim::{Event, Latency, Rng, Sender, Slot, oneshot, unless};
 use detcd_testkit::{flag::Flag, shared::Shared};
 use std::{collections::VecDeque, fmt, sync::Arc};
 
