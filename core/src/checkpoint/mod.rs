@@ -20,7 +20,7 @@ mod inspect;
 mod loader;
 mod locate;
 mod new_cluster;
-mod page;
+pub mod page;
 mod replay;
 mod salvage;
 pub mod snap;

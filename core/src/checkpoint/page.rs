@@ -141,6 +141,7 @@ impl<'a> Elements<'a> {
         Ok(elements)
     }
 
+    #[expect(clippy::len_without_is_empty, reason = "only bounds a loop")]
     pub fn len(&self) -> usize {
         self.count
     }

@@ -82,6 +82,14 @@ const RULES: &[Rule] = &[
         never_in_tests: REAL_IO,
     },
     Rule {
+        package: "detcd-backend",
+        all_features: true,
+        may_declare: Some(&["detcd-core", "bytes", "futures-util"]),
+        never_declares: &[],
+        never: NOT_IN_PURE_CRATES,
+        never_in_tests: REAL_IO,
+    },
+    Rule {
         package: "detcd-pods",
         all_features: true,
         may_declare: Some(&["serde"]),

@@ -52,6 +52,7 @@ const STEPS: &[(&str, Run)] = &[
     ("coverage", |root| coverage::run(root, &coverage::Options { seeds: "1000".into(), check: true })),
     ("certificates", certificates),
     ("salvage", salvage),
+    ("backend", backend),
     ("cross check for macOS", |root| portability::cross_check(root, "aarch64-apple-darwin", "aarch64-macos")),
     ("cross check for arm64", |root| {
         portability::cross_check(root, "aarch64-unknown-linux-gnu", "aarch64-linux-gnu")
@@ -152,6 +153,19 @@ fn salvage(root: &Path) -> Result<(), Failure> {
     let mut tests = cargo::shared_build(root, "test");
     tests.env("WAL_DAMAGES", WAL_DAMAGES.to_string());
     cargo::run(tests, &["--lib", "--", "--nocapture", "check::salvage::"])
+}
+
+/// Runs the tests of the backend's writer with more seeds, and the one in which Go's bbolt judges its files.
+fn backend(root: &Path) -> Result<(), Failure> {
+    if !is_installed("go", "version") {
+        return crate::skip("Go is not installed");
+    }
+    let mut tests = Command::new("cargo");
+    tests.current_dir(root).env("BACKEND_SEEDS", "1000");
+    cargo::run(
+        tests,
+        &["test", "--locked", "--release", "--package=detcd-backend", "--features=bbolt", "--test=it"],
+    )
 }
 
 fn fill_members(root: &Path, options: &Options) -> Result<(), Failure> {

@@ -1,0 +1,84 @@
+//! The two meta pages. Behind bbolt's fields, in the same sector, follows a stamp: the link to the root page, and a CRC
+//! of fields and link. bbolt writes zeros there, so a flipped bit cannot pass for another program's commit.
+use crate::{Backend, PageFile, damage, node::Link};
+use detcd_core::{
+    checkpoint::page::{META_BODY_BYTES, Meta, PAGE_HEADER_BYTES},
+    crc32c,
+};
+use std::{io, ops::RangeInclusive};
+
+pub const META_PAGES: u32 = 2;
+/// Up to 64 KiB, the largest memory page of etcd's platforms. A full page then has far fewer than `u16::MAX` rows.
+const PAGE_SIZES_LOG2: RangeInclusive<u32> = 9..=16;
+const STAMP_AT: usize = PAGE_HEADER_BYTES + META_BODY_BYTES;
+const CRC_AT: usize = STAMP_AT + Link::BYTES;
+const STAMP_END: usize = CRC_AT + 4;
+
+#[derive(Clone, Copy)]
+pub struct MetaPage {
+    pub fields: Meta,
+    /// `None` after another program's commit.
+    pub root: Option<Link>,
+}
+
+fn crc(page: &[u8]) -> [u8; 4] {
+    crc32c::checksum(&page[PAGE_HEADER_BYTES..CRC_AT]).to_le_bytes()
+}
+
+fn decode(page: &[u8]) -> Option<MetaPage> {
+    let (fields, stamp) = (Meta::read(page)?, page.get(STAMP_AT..STAMP_END)?);
+    let is_foreign = stamp.iter().all(|byte| *byte == 0);
+    let is_valid = PAGE_SIZES_LOG2.into_iter().any(|log2| fields.page_size == 1 << log2)
+        && fields.transaction_id < u64::MAX / 2
+        && (is_foreign || page[CRC_AT..STAMP_END] == crc(page));
+    let root = if is_foreign { None } else { Some(Link::decode(fields.root, stamp).ok()?) };
+    is_valid.then_some(MetaPage { fields, root })
+}
+
+/// The newest valid meta page. The parity of its transaction ID is its page.
+pub async fn read_newest(file: &mut dyn PageFile) -> io::Result<MetaPage> {
+    let (first, mut second) = (decode(&file.read_at(0, STAMP_END).await?), None);
+    for size in PAGE_SIZES_LOG2.map(|log2| 1 << log2) {
+        if second.is_none() && first.is_none_or(|first| first.fields.page_size == size) {
+            second = decode(&file.read_at(size.into(), STAMP_END).await?)
+                .filter(|meta| meta.fields.page_size == size);
+        }
+    }
+    let id = |meta: Option<MetaPage>| meta.map(|meta| meta.fields.transaction_id);
+    let (page, newest, older) = if id(second) > id(first) { (1, second, first) } else { (0, first, second) };
+    let MetaPage { mut fields, root } = newest.ok_or_else(|| damage(0)("no sound page of metadata"))?;
+    // A tool that merely opens the file commits a free list. Any change to a row would have moved the root.
+    let unchanged = older.filter(|older| {
+        (older.fields.root, older.fields.transaction_id + 1) == (fields.root, fields.transaction_id)
+    });
+    // bbolt's copy of a file has the higher ID in page 0, whatever its parity.
+    fields.transaction_id += (fields.transaction_id + page) % 2;
+    Ok(MetaPage { fields, root: root.or_else(|| unchanged?.root) })
+}
+
+impl Backend {
+    /// Replaces the older meta page, and fsyncs. The pages that `root_page` leads to must be durable.
+    pub(crate) async fn write_meta(&mut self, root_page: u64, stamp: Option<Link>) -> io::Result<()> {
+        let (transaction_id, high_water) = (self.transaction_id + 1, self.free_list.end());
+        let (id, mut page) = ((transaction_id % 2) as u32, Vec::new());
+        Meta {
+            page_size: self.page_bytes as u32,
+            root: root_page,
+            high_water: high_water.into(),
+            transaction_id,
+        }
+        .write(id.into(), &mut page);
+        if let Some(link) = stamp {
+            page.truncate(STAMP_AT);
+            link.encode(&mut page);
+            page.extend(crc(&page));
+        }
+        page.resize(self.page_bytes, 0);
+        self.is_in_doubt = true;
+        self.file.write_at(self.offset(id), page.into()).await?;
+        self.file.sync().await?;
+        (self.is_in_doubt, self.transaction_id, self.high_waters[id as usize]) =
+            (false, transaction_id, high_water);
+        Ok(())
+    }
+}
