@@ -13,7 +13,8 @@ pub fn lacks_memory(why: &str) -> bool {
 
 /// Whether a log line says that a follower cannot store a snapshot, or that a leader may have no room to write one.
 fn lacks_snapshot_room(line: &str) -> bool {
-    line.contains("incoming database") && line.contains("no space")
+    (line.contains("incoming database") || line.contains("failed to apply snapshot"))
+        && line.contains("no space")
         || line.contains("short of memory or disk space")
 }
 
