@@ -176,6 +176,31 @@ fn a_transaction_that_fills_the_disk_returns_its_space() {
 }
 
 #[test]
+fn opening_after_a_kill_never_endangers_a_commit() {
+    let put = |backend: &mut Backend, value: &'static str| {
+        let mut transaction = backend.begin(None);
+        now(transaction.edit(b"lease", &[Edit { key: "k".into(), value: Some(value.into()) }]))?;
+        now(transaction.commit())
+    };
+    for (commit_calls, open_calls) in (0..8).flat_map(|one| (0..14).map(move |other| (one, other))) {
+        let (disk, mut backend) = Disk::create();
+        put(&mut backend, "acknowledged").unwrap();
+        let old = read(&disk.file());
+        disk.state().calls_left = Some(commit_calls);
+        put(&mut backend, "interrupted").ok();
+        let new = read(&disk.file());
+        disk.state().calls_left = Some(open_calls);
+        let (is_open, file) = (disk.open().is_ok(), disk.with_last_write_destroyed());
+        assert!([&old, &new].contains(&&read(&file)));
+        for at in [0, PAGE_BYTES].into_iter().filter(|_| is_open) {
+            let mut file = file.clone();
+            file[at..][..PAGE_BYTES].fill(0);
+            assert!(read(&file) == new, "a meta page refers to free pages");
+        }
+    }
+}
+
+#[test]
 fn keys_that_bbolt_refuses_and_unsorted_edits_change_nothing() {
     let (disk, mut backend) = Disk::create();
     let file = disk.file();

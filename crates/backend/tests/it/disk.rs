@@ -83,6 +83,16 @@ impl Disk {
         self.state().cached.clone()
     }
 
+    /// The file after a power loss that destroys the place of the last write, and keeps no other unsynced change.
+    pub fn with_last_write_destroyed(&self) -> Vec<u8> {
+        let state = self.state();
+        let mut file = state.durable.clone();
+        if let Some(Change::Write(at, bytes)) = state.unsynced.last() {
+            Change::Write(*at, vec![0; bytes.len()].into()).apply(&mut file);
+        }
+        file
+    }
+
     /// Keeps any of the sectors that were not fsynced.
     pub fn lose_power(&self, rng: &mut Rng) {
         let (state, tenths) = (&mut *self.state(), crate::pick(rng, &[1, 5, 9]));

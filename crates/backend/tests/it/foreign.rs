@@ -73,6 +73,18 @@ fn a_lowered_count_hides_no_rows() {
 }
 
 #[test]
+fn the_only_valid_meta_page_is_replaced_last() {
+    for (transaction_id, calls) in (0..60).flat_map(|calls| [(8, calls), (9, calls)]) {
+        let mut file = Vec::new();
+        Meta { transaction_id, ..newest_meta(FILES[2]).1 }.write(0, &mut file);
+        let disk = Disk::with(&[&file, &[0; PAGE_BYTES][..], &FILES[2][2 * PAGE_BYTES..]].concat());
+        disk.state().calls_left = Some(calls);
+        drop(disk.open());
+        assert!(read(&disk.with_last_write_destroyed()) == read(FILES[2]));
+    }
+}
+
+#[test]
 fn checksums_outlast_a_commit_that_changes_no_row() {
     let disk = Disk::with(FILES[2]);
     settle(&mut disk.open().unwrap());

@@ -140,6 +140,20 @@ fn writes_and_garbage_do_not_grow_with_the_data() {
 }
 
 #[test]
+fn a_step_reads_little_even_if_few_bytes_survive() {
+    let mut store = Store::new(0, 0);
+    for key in 1..50 {
+        store.write(0, Some(100_000));
+        store.write(key, Some(10));
+    }
+    store.commit(0).unwrap();
+    store.compact(store.revision);
+    store.disk.state().read_bytes = 0;
+    store.commit(100_000).unwrap();
+    assert!((1..1_000_000).contains(&store.disk.state().read_bytes));
+}
+
+#[test]
 fn dead_leaves_are_dropped_unread() {
     let mut store = Store::new(500, 4_000);
     (0..500).for_each(|_| store.write(0, Some(4_000)));
