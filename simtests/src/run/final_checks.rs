@@ -167,6 +167,9 @@ fn end_storm(harness: &Harness) {
 /// How long a member may take before its membership is checked again, in nanoseconds.
 const RECHECK_NS: u64 = 500_000_000;
 
+/// More rounds of writes than a leader has uncommitted entries.
+const REFILL_ROUNDS_MAX: u32 = 200;
+
 const LINKS_RECHECK_NS: u64 = 10_000_000;
 
 impl FinalChecks<'_> {
@@ -266,6 +269,17 @@ async fn quorum_outlasts_fault(run: &FinalChecks<'_>) -> Option<Finding> {
     handle
         .sleep_until(triggered.fold(run.plan.faults_end_ns().max(handle.now()), u64::max) + LINKS_RECHECK_NS)
         .await;
+    // A member that lost entries votes again once its log has its old length, even if they were never committed.
+    let lacks_vote = || cluster.living().into_iter().any(|slot| run.lost_tails.has_lost_tail(slot));
+    for round in (0..REFILL_ROUNDS_MAX).take_while(|_| lacks_vote()) {
+        run.deadline.set(handle.now() + run.patience_ns);
+        if let Some(silent) = first_silent(run, cluster.living(), &format!("refill-{round}")).await {
+            return Some((
+                "liveness",
+                format!("m{} has stopped answering in the healed cluster", silent + 1),
+            ));
+        }
+    }
     let leader = cluster.leader_slot()?;
     let voters = cluster.update(leader)?.view.members.iter().filter(|member| !member.is_learner).count();
     let mut others = Vec::from_iter(cluster.living().into_iter().filter(|slot| cluster.votes(*slot)));

@@ -7,6 +7,7 @@ use crate::{
             Queues, Retention, ReusedLeases, ShownRevisions, Statuses, Work, WrittenLogs, guarded_writes,
             watches::NoBrokenWatch,
         },
+        invariants::NoVoteWithoutTail,
         leaks::Folders,
         pace::{CLIENT_LINK, Traffic},
         probes::ClientProbes,
@@ -45,6 +46,7 @@ pub struct Harness {
     pub watch_histories: Vec<WatchHistory>,
     pub written_logs: WrittenLogs,
     pub retention: Retention,
+    pub lost_tails: NoVoteWithoutTail,
     pub model_comparison: ModelComparison,
     /// The store before the first request.
     pub initial: InitialStore,
@@ -98,6 +100,7 @@ impl Harness {
             watch_histories,
             written_logs: initial_data.map(WrittenLogs::starting_from).unwrap_or_default(),
             retention: Retention::default(),
+            lost_tails: NoVoteWithoutTail::default(),
             model_comparison: initial_data.map(ModelComparison::starting_from).unwrap_or_default(),
             initial: initial_data.map(|initial_data| initial_data.initial.clone()).unwrap_or_default(),
             clients_stop: Flag::default(),

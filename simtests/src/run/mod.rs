@@ -23,7 +23,7 @@ use crate::{
         epilogue::{self, EmptyBackend},
         invariants::{
             Canary, Checkpoints, ConfirmedReads, Durability, HaltsWithReason, LeaderRules, NoCorruption,
-            NoForgetfulVote, NoVoteWithoutTail, OneLeaderPerTerm, UnsafeChanges,
+            NoForgetfulVote, OneLeaderPerTerm, UnsafeChanges,
         },
         probes::{Probes, together},
         recovery::{ElectionPace, ProbePace},
@@ -313,7 +313,7 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     } else {
         Durability::new(members, options.causes).starting_from(past)
     });
-    world.add_observer(NoVoteWithoutTail::new(members));
+    world.add_observer(harness.lost_tails.clone());
     world.add_observer(Checkpoints::new(options.causes));
     world.add_observer(NoCorruption);
     world.add_observer(harness.written_logs.clone());

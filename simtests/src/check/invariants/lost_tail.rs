@@ -2,15 +2,18 @@
 //! have forgotten a vote as well. This happens only on a disk that drops synced data.
 use detcd_proto::raftpb::{Message, MessageType};
 use detcd_runtime_sim::{Slot, World, observer};
+use detcd_testkit::shared::Shared;
+use std::collections::BTreeSet;
 
+#[derive(Clone, Default)]
 pub struct NoVoteWithoutTail {
     /// The members that have reported a loss in their present life, and no recovery since.
-    lost: Vec<bool>,
+    lost: Shared<BTreeSet<Slot>>,
 }
 
 impl NoVoteWithoutTail {
-    pub fn new(members: usize) -> NoVoteWithoutTail {
-        NoVoteWithoutTail { lost: vec![false; members] }
+    pub fn has_lost_tail(&self, member: Slot) -> bool {
+        self.lost.lock().contains(&member)
     }
 
     // Not inlined, because the observer sees every message, and notes are few.
@@ -18,8 +21,11 @@ impl NoVoteWithoutTail {
     fn noted(&mut self, member: Slot, line: &str) {
         // The level comes first.
         let text = line.split_once(' ').map_or(line, |(_, text)| text);
-        self.lost[member] |= text.starts_with("the log ends before the commit index");
-        self.lost[member] &= !text.starts_with("the log is whole again");
+        if text.starts_with("the log ends before the commit index") {
+            self.lost.lock().insert(member);
+        } else if text.starts_with("the log is whole again") {
+            self.lost.lock().remove(&member);
+        }
     }
 }
 
@@ -39,8 +45,8 @@ fn sending(from: Slot, message: &Message, world: &mut World) {
 
 observer! {
     impl Observer for NoVoteWithoutTail (&mut self, world) {
-        Booting { member } => { self.lost[member] = false; }
+        Booting { member } => { self.lost.lock().remove(&member); }
         Noted { member, line } => { self.noted(member, line) }
-        Sending { from, message, .. } if self.lost[from] => { sending(from, message, world) }
+        Sending { from, message, .. } if self.has_lost_tail(from) => { sending(from, message, world) }
     }
 }
