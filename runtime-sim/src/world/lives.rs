@@ -208,6 +208,13 @@ impl World {
         self.members[life.member].lives == life.number
     }
 
+    /// Allows more polls, for a wait that the plan makes long. A budget that is used up stays so.
+    pub fn extend_budget(&mut self, polls: u64) {
+        if self.budget > 0 {
+            self.budget = self.budget.saturating_add(polls);
+        }
+    }
+
     /// Whether a task of this life may be polled. Takes the poll from the budget.
     pub(super) fn may_poll(&mut self, life: &Life, task: Task, waker: &Waker) -> bool {
         let machine = &self.members[life.member];

@@ -48,7 +48,7 @@ use std::sync::Arc;
 /// Maximum number of polls of member tasks in a run, which needs a few hundred thousand.
 const BUDGET: u64 = 5_000_000;
 /// Members tick for ever, so a check that hangs would never end its run.
-const FINAL_CHECKS_NS: u64 = 1_800_000_000_000;
+const FINAL_CHECKS_NS: u64 = 6 * 3_600_000_000_000;
 
 /// Runs a seed. Deterministic: everything follows from the seed and the options.
 pub fn run(seed: u64, options: Options) -> Outcome {

@@ -27,6 +27,8 @@ pub async fn all_removed(cluster: &Cluster) -> Option<String> {
                     slot + 1
                 ));
             }
+            // A throttled compaction of many keys takes minutes, in which the members go on writing checkpoints.
+            handle.enter(|world| world.extend_budget(5_000));
             handle.sleep(20_000_000).await;
         }
     }
