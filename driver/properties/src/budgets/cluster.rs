@@ -4,6 +4,9 @@ use detcd_core::replica::RESTART_FOR_SNAPSHOT;
 use detcd_runtime_sim::{Nodes, Observer, World, WorldEvent};
 use detcd_testkit::property::Stage;
 
+/// A purge waits for the next sample of the disk, which can come later than a snapshot's resend.
+const PURGE_NS: u64 = 150_000_000;
+
 #[derive(Clone)]
 pub struct Cluster {
     stage: Stage,
@@ -24,8 +27,8 @@ struct WithinLimits {
     /// For each member, whether it booted on a full disk and has not purged it yet. Unlike a real file system, the
     /// simulated disk brings removed files back after a power loss even if their space was reused.
     is_overdrawn: Vec<bool>,
-    /// For each member, its applied index when an incoming snapshot last found no room.
-    refused_snapshot_at: Vec<Option<u64>>,
+    /// For each member, the last applied index at which an incoming snapshot found no room, and when it first did.
+    refused_snapshot_at: Vec<Option<(u64, u64)>>,
 }
 
 impl Observer for WithinLimits {
@@ -51,11 +54,13 @@ impl Observer for WithinLimits {
         self.is_overdrawn[member] = is_excused && is_full(world, member);
         let space = &mut world.disk_mut(member).space;
         if let Some(name) = space.overflowed.take().filter(|_| space.foreign == 0 && !is_excused) {
-            // A snapshot does not announce its size, and can arrive before a purge. The resend must fit.
+            // A snapshot does not announce its size, and can arrive before a purge. A resend after it must fit.
             let applied =
                 self.nodes.running(world, member).map_or(0, |node| node.latest().raft_status.applied);
+            let refused = &mut self.refused_snapshot_at[member];
+            refused.take_if(|(index, _)| *index < applied);
             if name.contains("tmp.received.")
-                && self.refused_snapshot_at[member].replace(applied) < Some(applied)
+                && world.now() < refused.get_or_insert((applied, world.now())).1 + PURGE_NS
             {
                 world.count("budgets: a snapshot that must be sent again");
             } else {
