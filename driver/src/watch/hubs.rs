@@ -13,6 +13,7 @@ use crate::{
         encoder,
         outbox::Outbox,
         owner::{StreamKind, StreamOwner},
+        panic_sink::PanicSink,
         updates::{self, Admission, UpdateBacklog},
     },
 };
@@ -31,7 +32,7 @@ use std::{
     iter, mem,
     sync::{
         Arc, Weak,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll, Waker},
 };
@@ -166,7 +167,15 @@ impl WatchHubs {
         let share_key = call.as_ref().map(|call| call.share_key()).unwrap_or_default();
         let account = self.unread.bytes_max.map(|_| self.unread.open_account());
         let outbox = Outbox::new(self.replies_max, &self.limits, self.meters.clone(), account.clone(), call);
-        let hub_stream = Arc::new(HubStream { hub, request_slots, stream, owner, outbox, account });
+        let hub_stream = Arc::new(HubStream {
+            hub,
+            request_slots,
+            stream,
+            owner,
+            outbox,
+            account,
+            awaits_memory: false.into(),
+        });
         hub_stream
             .hub
             .push(HubMessage::Open {
@@ -189,11 +198,14 @@ pub struct HubStream {
     pub outbox: Outbox,
     /// The stream's account in the budget for unread responses; `None` without a memory limit.
     pub account: Option<Arc<StreamAccount>>,
+    /// The stream is in the queue of that budget.
+    awaits_memory: AtomicBool,
 }
 
 impl Waiter for HubStream {
     fn on_granted(&self, charge: Charge) {
         self.account.as_ref().and_then(|account| account.replace_prepaid_charge(Some(charge)));
+        self.awaits_memory.store(false, Ordering::Relaxed);
         self.notify_room();
     }
 }
@@ -249,7 +261,9 @@ impl HubStream {
                 return None;
             }
             if !unread.is_small(bytes) {
-                unread.semaphore.enqueue(bytes, Arc::downgrade(self) as _);
+                if !self.awaits_memory.swap(true, Ordering::Relaxed) {
+                    unread.semaphore.enqueue(bytes, Arc::downgrade(self) as _);
+                }
                 return None;
             }
         }
@@ -348,6 +362,10 @@ impl<R: Runtime> ResponseSink for Outboxes<R> {
 
     fn send_control(&mut self, stream: StreamId, response: WatchResponse) {
         if let Some(hub_stream) = self.open.get(&stream) {
+            // The stream may be waiting only for this watcher's events, and small events of others need no memory.
+            if response.canceled && hub_stream.awaits_memory.load(Ordering::Relaxed) {
+                hub_stream.notify_room();
+            }
             hub_stream.outbox.push_control(response);
         }
     }
@@ -357,27 +375,6 @@ impl<R: Runtime> ResponseSink for Outboxes<R> {
             hub_stream.owner.iter().for_each(StreamOwner::close);
             hub_stream.outbox.end(end);
         }
-    }
-}
-
-/// The sink for the simulator's extra empty turn. Panics on any output, since the previous turn should have sent it.
-struct PanicSink;
-
-impl ResponseSink for PanicSink {
-    fn defer_encoding(&mut self, draft: UnencodedEvents) -> Arc<dyn DeferredEncoding> {
-        panic!("left for the next input: {draft:?}")
-    }
-
-    fn try_send_events(&mut self, _: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
-        panic!("left for the next input: {reply:?}")
-    }
-
-    fn send_control(&mut self, _: StreamId, response: WatchResponse) {
-        panic!("left for the next input: {response:?}")
-    }
-
-    fn close_stream(&mut self, _: StreamId, end: StreamCloseReason) {
-        panic!("left for the next input: {end:?}")
     }
 }
 

@@ -3,4 +3,5 @@ pub mod encoder;
 pub mod hubs;
 pub mod outbox;
 pub mod owner;
+mod panic_sink;
 pub mod updates;

@@ -386,3 +386,14 @@ fn encode_in_parts(rt: &Executor, draft: UnencodedEvents, limits: &Limits) -> Ch
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    /// Only one seed in 10,000 replaces all starved watchers before a small write.
+    #[test]
+    fn a_cancelled_watcher_holds_back_no_small_event() {
+        for seed in [0xd077_ca3b, 0xd077_d546] {
+            assert_eq!(super::PROPERTY.check(seed, detcd_core::SeededBugs::NONE, false).0, Ok(()));
+        }
+    }
+}
