@@ -21,6 +21,7 @@ impl<R: Runtime> Uploader<'_, R> {
     pub(super) async fn connect(&mut self) -> Result<UploadSession, SessionEnded> {
         let (config, feed) = (self.node.config(), &self.archiver.feed);
         let me = seeded!(Some(self.upkeep.writer()), config.bugs, ArchiveIgnoresClaims = None);
+        let term = self.node.latest().raft_status.term;
         let survey = takeover::survey(self.store, config.cluster_id, me).await;
         let survey = survey.map_err(|error| self.record_failure("cannot read the archive", error))?;
         // Read the state after the listing, so that a chain that is ahead of the state must belong to a different
@@ -47,6 +48,8 @@ impl<R: Runtime> Uploader<'_, R> {
         }
         match tail {
             Some(tail) => self.continue_chain(&survey, tail).await,
+            // The survey is older than an election. A chain that has appeared since may spare a gap.
+            None if state.raft_status.term != term => Err(SessionEnded),
             None => self.begin_chain(&survey, &state).await,
         }
     }
