@@ -1,6 +1,9 @@
 //! The uploader's regular check that its newest full copy and the entries after it are still in the store, and that no
 //! other cluster writes to its chain.
-use crate::{Chain, ChainId, ChainName, Error, Manifest, Marker, Point, Store, catalog, fork, gzip};
+use crate::{
+    Chain, ChainId, ChainName, Error, FileName, Manifest, Marker, Point, Store, StoreError, catalog, fork,
+    gzip,
+};
 use detcd_core::{SeededBugs, seeded};
 
 /// One in so many audits lists all files since the full copy. The other audits list only the new files.
@@ -154,6 +157,12 @@ impl Audit {
         Ok(())
     }
 
+    async fn is_listed(&self, store: &dyn Store, file: FileName) -> Result<bool, Error> {
+        let mut chain = Chain::new(self.chain);
+        chain.list_files(store, file.last.index, Some(file.last.index + 1)).await?;
+        Ok(chain.files.contains(&file))
+    }
+
     /// Reads the next files in turn. A request counts as an eighth of an audit's bytes at least.
     async fn scrub_files(&mut self, store: &dyn Store, chain: &Chain, copy: Point) -> Result<(), Error> {
         if self.rounds < self.files.next_round {
@@ -165,7 +174,11 @@ impl Audit {
         let mut bytes = 0;
         for &file in unread.iter().chain(read) {
             let name = self.chain.file(file);
-            let packed = store.get(&name).await.map_err(|error| Error::of_get(&name, error))?;
+            let packed = match store.get(&name).await {
+                // Deleted since the listing. The next full listing finds a hole, which heals without a new chain.
+                Err(StoreError::NotFound) if !self.is_listed(store, file).await? => continue,
+                result => result.map_err(|error| Error::of_get(&name, error))?,
+            };
             gzip::check(&packed).map_err(|why| Error::damaged(&name, why))?;
             bytes += (packed.len() as u64).max(SCRUB_BYTES / 8);
             self.files = Scrub { cursor: file.last.index, next_round: self.rounds + bytes / SCRUB_BYTES };

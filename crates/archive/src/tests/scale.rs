@@ -2,6 +2,7 @@
 use super::{Uploader, done};
 use crate::{
     Answer, ChainId, ChainName, FileName, Listing, Memory, Object, Point, Store, StoreError, all_chains,
+    audit::{Audit, Fault},
     restore::{Request, Target, restore},
     retention::Removal,
 };
@@ -17,6 +18,8 @@ use std::{
 struct Bucket {
     memory: Memory,
     locked: BTreeSet<String>,
+    /// An object that is gone when it is read. If it is also locked, listings go on showing it.
+    vanishing: String,
     requests: AtomicUsize,
 }
 
@@ -26,6 +29,10 @@ impl Store for Bucket {
     }
 
     fn get<'a>(&'a self, name: &'a str) -> Answer<'a, Bytes> {
+        if name == self.vanishing {
+            done(self.delete(name)).ok();
+            return Box::pin(async { Err(StoreError::NotFound) });
+        }
         self.memory.get(name)
     }
 
@@ -152,4 +159,19 @@ fn revisions_never_repeat_over_a_sequence_of_restores() {
             (now, seen) = (now + lifetime, revision + 999 * lifetime as i64);
         }
     }
+}
+
+#[test]
+fn a_file_that_is_deleted_during_an_audit_is_a_hole_unless_it_stays_listed() {
+    let first_fault = |stays_listed: bool| {
+        let mut bucket = Bucket::default();
+        let mut uploader = Uploader::new(&bucket.memory, 0);
+        uploader.file("a");
+        bucket.vanishing = uploader.file("b");
+        bucket.locked.extend(stays_listed.then(|| bucket.vanishing.clone()));
+        let mut audit = Audit::new(uploader.chain, u64::MAX, Default::default());
+        (0..20).find_map(|_| done(audit.run(&bucket, point(1), 3)).unwrap().fault)
+    };
+    assert_eq!(first_fault(false), Some(Fault::Hole(2)));
+    assert!(matches!(first_fault(true), Some(Fault::Damaged(_))));
 }
