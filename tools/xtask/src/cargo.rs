@@ -1,6 +1,7 @@
 //! Runs cargo.
 
 use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -61,6 +62,22 @@ pub type Compile = fn(Command, &[&str]) -> Result<(), Failure>;
 pub fn run(mut cargo: Command, args: &[&str]) -> Result<(), Failure> {
     let status = cargo.args(args).status()?;
     if status.success() { Ok(()) } else { Err(Failure::new(format!("`cargo {}` failed", args.join(" ")))) }
+}
+
+/// Runs all tests. A failure has the beginning of each panic's message.
+pub fn test(mut cargo: Command) -> Result<(), Failure> {
+    const PANIC_LINES: u32 = 5;
+    let mut child = cargo.arg("--no-fail-fast").stdout(Stdio::piped()).spawn()?;
+    let (mut panics, mut lines_left) = (String::new(), 0_u32);
+    for line in BufReader::new(child.stdout.take().expect("it is piped")).split(b'\n') {
+        let line = String::from_utf8_lossy(&line?).into_owned();
+        println!("{line}");
+        lines_left = if line.contains(" panicked at ") { PANIC_LINES } else { lines_left.saturating_sub(1) };
+        if lines_left > 0 {
+            panics.extend([&line, "\n"]);
+        }
+    }
+    if child.wait()?.success() { Ok(()) } else { Err(Failure::new(panics + "`cargo test` failed")) }
 }
 
 /// Runs a command that compiles, and fails if the compiler warns. Unlike `-D warnings`, this needs no separate build:

@@ -45,7 +45,7 @@ fn builds<const DENIES_WARNINGS: bool>() -> [Step; 2] {
     ]
 }
 
-const TESTS: Step = ("tests", |root| cargo::run(cargo::shared_build(root, "test"), &["--no-fail-fast"]));
+const TESTS: Step = ("tests", |root| cargo::test(cargo::shared_build(root, "test")));
 
 /// The steps of `ci` besides `verify` and the tests.
 const SIMULATOR: &[Step] = &[
@@ -90,6 +90,9 @@ pub fn codegen(root: &Path, check: bool) -> Result<(), Failure> {
     cargo(root, &[&["run", "--locked", "--quiet", "--package", "detcd-codegen"], check].concat())
 }
 
+/// The summary repeats so many lines of each failure, for readers who get only the end of a long log.
+const REASON_LINES: usize = 30;
+
 /// Runs all steps even if one fails, then lists the failed ones.
 pub fn run_all(
     task: &str,
@@ -97,6 +100,7 @@ pub fn run_all(
     steps: &[(&str, impl Fn(&Path) -> Result<(), Failure>)],
 ) -> Result<(), Failure> {
     let (mut failed, mut incomplete, mut times) = (Vec::new(), Vec::new(), Vec::new());
+    let mut reasons = String::new();
     for (name, run) in steps {
         println!("== {name}");
         let (start, cpu_before) = (Instant::now(), children_cpu_seconds());
@@ -114,6 +118,7 @@ pub fn run_all(
             Err(Failure(text)) => {
                 println!("{text}\n== {name}: FAIL ({seconds:.1} s)\n");
                 failed.push(*name);
+                reasons.extend(text.lines().take(REASON_LINES).flat_map(|line| [line, "\n"]));
             }
         }
     }
@@ -127,7 +132,7 @@ pub fn run_all(
         }
         Ok(())
     } else {
-        Err(Failure::new(format!("{task}: FAILED: {}", failed.join(", "))))
+        Err(Failure::new(format!("{reasons}{task}: FAILED: {}", failed.join(", "))))
     }
 }
 
