@@ -4,12 +4,15 @@
 //! The bounds count visited records. They allow for the request's own size and for the number of leases and watchers, but
 //! not for the number of keys. They are sharp only in plans with heavy clients, whose limits are far below their keys.
 use crate::plan::{Plan, heavy::PUTS_PER_TXN};
+use detcd_driver::Milestone;
 use detcd_runtime_sim::{Nodes, Slot, Task, Thread, World, observer};
 
 /// The most searches, edits and steps of iterators for one unit of a limit, such as a deleted key.
 const RECORDS_PER_UNIT: u64 = 8;
 /// A new leader visits every lease, and so does a list of leases or a round of renewals.
 const RECORDS_PER_LEASE: u64 = 8;
+/// After an election, a round can have many renewals of each lease.
+const RECORDS_PER_RENEWAL: u64 = 2;
 /// A job may finish the slice in which its caller leaves.
 const ORPHAN_POLLS_MAX: u64 = 1;
 
@@ -22,6 +25,8 @@ pub struct BoundedWork {
     nodes: Nodes,
     core: u64,
     serving: u64,
+    /// The renewals that the running poll has served.
+    renewals: u64,
     /// The task that each member polled last after its caller had left, and how often in a row.
     orphans: Vec<(u64, u64)>,
 }
@@ -42,10 +47,17 @@ impl BoundedWork {
         let serving = slices.into_iter().max().unwrap_or(0) + plan.watchers.len();
         let records = |units: usize| RECORDS_PER_UNIT * (units as u64 + PUTS_PER_TXN);
         let orphans = vec![(0, 0); settings.slots()];
-        BoundedWork { nodes, core: records(applied + upkeep), serving: records(serving), orphans }
+        BoundedWork {
+            nodes,
+            core: records(applied + upkeep),
+            serving: records(serving),
+            renewals: 0,
+            orphans,
+        }
     }
 
     fn worked(&mut self, member: Slot, task: Task, records: u64, world: &mut World) {
+        let renewals = std::mem::take(&mut self.renewals);
         let bound = match task.thread {
             _ if task.name == CORE => self.core,
             Thread::Consensus | Thread::Serving => self.serving,
@@ -55,7 +67,7 @@ impl BoundedWork {
             return;
         }
         let leases = self.nodes.latest(world, member).map_or(0, |update| update.view.leases.len() as u64);
-        let bound = bound + RECORDS_PER_LEASE * leases;
+        let bound = bound + (RECORDS_PER_LEASE * leases).max(RECORDS_PER_RENEWAL * renewals);
         if records > bound {
             let (who, name) = (member + 1, task.name);
             let text = format!(
@@ -86,6 +98,7 @@ observer! {
     impl Observer for BoundedWork (&mut self, world) {
         Worked { member, task, is_orphan: true, .. } if task.name != WATCH_ENCODER => { self.orphan_worked(member, task, world) }
         Worked { member, task, work, .. } => { self.worked(member, task, work.records, world) }
+        Reached { milestone: Milestone::RenewalServed(_), .. } => { self.renewals += 1 }
         Booting { member } => { self.orphans[member] = (0, 0) }
     }
 }
