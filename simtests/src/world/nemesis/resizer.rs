@@ -35,7 +35,7 @@ fn raise_memory_limit(cluster: &Cluster, member: Slot, world: &mut World) {
 }
 
 /// Deleting keys does not help a member whose WAL took the next checkpoint's room during a fault, or one that lacks
-/// the memory for the tombstones of its larger peers.
+/// the memory for the tombstones of its larger peers. A learner needs no fault for that, because its disk raises no alarm.
 pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
     let is_short = |slot: &Slot| {
         cluster.has_raised_nospace(*slot) || cluster.node(*slot).is_some_and(|(node, _)| node.is_disk_full())
@@ -45,8 +45,11 @@ pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
         cluster.handle().sleep(interval_ns).await;
         for slot in short.into_iter().filter(is_short) {
             let lacks_memory = cluster.has_larger_peer(slot) && cluster.has_raised_nospace(slot);
+            let is_full_learner = cluster
+                .node(slot)
+                .is_some_and(|(node, _)| node.is_disk_full() && node.latest().raft_status.is_learner);
             cluster.handle().enter(|world| {
-                if world.disk(slot).space.was_crowded {
+                if world.disk(slot).space.was_crowded || is_full_learner {
                     enlarge_disk(slot, world);
                 }
                 if lacks_memory {
