@@ -127,6 +127,8 @@ pub struct Config {
     /// Internal limits, which no flag sets.
     pub limits: Limits,
     pub bugs: SeededBugs,
+    /// False only in the replay of an older recording, which must repeat its evictions, checkpoints and compaction slices.
+    pub decides_as_layout_8: bool,
 }
 
 impl Config {
@@ -154,6 +156,7 @@ impl Config {
             snapshot_count: 10_000,
             snapshot_catchup_entries: 5_000,
             log_memory_bytes: 2 << 20,
+            decides_as_layout_8: true,
             segment_bytes: 64_000_000,
             max_write_bytes: 1 << 20,
             max_message_bytes: 512 * 1024,

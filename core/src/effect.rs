@@ -2,7 +2,7 @@
 //! results as inputs.
 use crate::{
     ClientError, Member, MemberId, Note, Ticket, View, auth::TokenChange, checkpoint::LogPosition,
-    deferred::DeferredReply, store::Keyspace, view::StateUpdate, wal::SegmentName,
+    deferred::DeferredReply, raft::WalRead, store::Keyspace, view::StateUpdate, wal::SegmentName,
 };
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -13,6 +13,8 @@ pub enum Effect {
     /// Append `bytes` to this WAL segment, creating it if it is not the open segment, and fsync. The next `Persist` is
     /// emitted only after `Input::Persisted { upto }`.
     Persist { segment: SegmentName, upto: u64, bytes: Bytes },
+    /// Read entries back from the WAL. At most one read is in flight; it completes with `Input::WalRead`.
+    ReadWal(WalRead),
     /// Write a checkpoint of this state in the background. The next `WriteCheckpoint` is emitted only after
     /// `Input::CheckpointFailed`, or after `Input::CheckpointDone` once the WAL has recorded the checkpoint.
     WriteCheckpoint { view: Box<View>, log_position: Box<LogPosition> },

@@ -56,6 +56,10 @@ pub enum Input {
     Persisted {
         upto: u64,
     },
+    /// The result of `Effect::ReadWal`. It is empty if the read has failed.
+    WalRead {
+        entries: Vec<raftpb::Entry>,
+    },
     /// The disk has no space for the WAL write in flight. The write waits, and no part of it is on disk.
     DiskFull,
     /// `Effect::WriteCheckpoint` succeeded: the checkpoint is durable under its final name. `bytes` is its size. `cold`
@@ -116,7 +120,7 @@ pub struct Pressure {
     pub lacks_room: bool,
     /// No checkpoint may start, because it would fill the disk and block WAL writes.
     pub lacks_checkpoint_room: bool,
-    /// Bytes of applied entries to keep for members that lag. Beyond it, they get a snapshot.
+    /// Bytes of applied entries to keep in memory for members that lag.
     pub log_bytes: Option<u64>,
     pub raises_alarm: bool,
     pub transfers_leadership: bool,
@@ -124,6 +128,8 @@ pub struct Pressure {
     pub checkpoint: bool,
     /// Delete all checkpoints but the newest, and the WAL segments that only they need.
     pub drops_older: bool,
+    /// With `drops_older`: keep the segments that a peer needs after its snapshot.
+    pub spares_wal_for_peers: bool,
     /// Close the current WAL segment after the next write.
     pub cuts_segment: bool,
 }

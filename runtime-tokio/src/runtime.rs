@@ -160,13 +160,6 @@ impl Runtime for Tokio {
         }
     }
 
-    fn spawn_background(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.spawn_pinned(name, async {
-            detcd_platform::lower_thread_priority();
-            task.await;
-        });
-    }
-
     fn disk(&self) -> &DataDir {
         &self.0.disk
     }

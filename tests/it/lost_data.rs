@@ -30,6 +30,23 @@ fn restored(folder: &TempDir, copy: &Path) -> Member {
 }
 
 #[test]
+fn a_stop_leaves_a_restore_in_place_of_its_directory_intact() {
+    let folder = TempDir::new("db-swapped");
+    let (mut old, backup) = (started(&folder, &[]), folder.path().join("backup.db"));
+    retry(&old, &["put", "wanted", "1"]);
+    retry(&old, &["snapshot", "save", backup.to_str().unwrap()]);
+    retry(&old, &["del", "wanted"]);
+    fs::rename(old.setting("data-dir"), folder.path().join("old")).unwrap();
+    let mut member = restored(&folder, &backup);
+    assert_eq!(backend(&member), backend(&old));
+    // The member may have noticed the swap and exited.
+    old.signal(crate::support::Signal::TERM).ok();
+    old.wait_ended();
+    member.start_healthy();
+    assert_eq!(keys(&member), ["wanted"]);
+}
+
+#[test]
 fn the_backend_file_is_current_after_a_stop_and_empty_otherwise() {
     let [first, second, third] = ["db-first", "db-second", "db-third"].map(TempDir::new);
     let (mut member, copy) = (started(&first, &[]), first.path().join("copy.db"));

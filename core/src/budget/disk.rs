@@ -78,6 +78,8 @@ pub struct DiskPlan {
     pub is_urgent: bool,
     /// Delete all checkpoints but the newest, and the WAL segments that only they need.
     pub drops_older_checkpoints: bool,
+    /// Segments that a peer needs after its snapshot may stay nevertheless.
+    pub spares_wal_for_peers: bool,
     pub cuts_segment: bool,
     /// Disk space is about to be freed, so writes should wait for it.
     pub expects_free_space: bool,
@@ -147,6 +149,7 @@ impl DiskBudget {
             || usage.unlinked_bytes > demand.spilled_bytes + reserve / 2;
         // Another program has filled the disk. Only a checkpoint of a smaller state can free the WAL now.
         let is_stuck = !checkpoint_fits && !expects_free_space && usage.partial_checkpoint == 0;
+        let needs_older_space = growth_allowance < older.max(reserve);
         DiskPlan {
             fill: if is_stuck {
                 FillLevel::Full
@@ -159,8 +162,9 @@ impl DiskBudget {
             wants_checkpoint,
             is_urgent: is_low_on_space || current + usage.unlinked_bytes + image > bound,
             drops_older_checkpoints: older > 0
-                && (growth_allowance < older.max(reserve)
+                && (needs_older_space
                     || older + current + usage.unlinked_bytes + next_checkpoint_bytes > bound),
+            spares_wal_for_peers: !needs_older_space && usage.wal_older <= self.recommended_capacity(data),
             cuts_segment: usage.wal_open > wal_capacity / SEGMENT_SHARE_DIVISOR,
             expects_free_space,
         }

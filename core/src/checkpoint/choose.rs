@@ -186,6 +186,8 @@ mod tests {
             entries: entries.map(|index| Entry { term: 1, index, ..Entry::default() }).collect(),
             gap: None,
             lost_upto_index: 0,
+            overwritten_upto: 0,
+            highest_index: 0,
             purgeable_marks: Default::default(),
             snapshots: marks.iter().map(mark).collect(),
             restored_snapshot: None,

@@ -138,7 +138,10 @@ impl Raft {
             return self.step_down_for_successor(now);
         }
         if let Role::Leader(leader) = &mut self.role {
-            leader.progress.iter_mut().for_each(|(_, progress)| progress.begin_quorum_check_interval());
+            for (_, progress) in leader.progress.iter_mut() {
+                progress.expire_catch_up(now, self.settings.election_timeout);
+                progress.begin_quorum_check_interval();
+            }
         }
     }
 
@@ -163,7 +166,7 @@ impl Raft {
     }
 
     pub(super) fn handle_append_response(&mut self, from: MemberId, m: &Message) {
-        let (base, last) = (self.log.base_index(), self.log.last_index());
+        let (base, last) = (self.log.sendable_base(), self.log.last_index());
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(from) else { return };
         progress.active = true;
@@ -171,7 +174,8 @@ impl Raft {
             // A rejection hint has no term if the follower has already compacted that index.
             let hint_index = seeded!(
                 if m.log_term > 0 {
-                    self.log.last_possible_match(m.reject_hint, m.log_term).0
+                    let end = self.log.evicted().map_or(u64::MAX, |evicted| evicted.end_of_term(m.log_term));
+                    self.log.last_possible_match(m.reject_hint, m.log_term).0.min(end)
                 } else {
                     m.reject_hint
                 },
@@ -183,6 +187,7 @@ impl Raft {
             self.refuse_message(from, super::ACK_BEYOND_LOG_REASON);
         } else {
             progress.on_append_acked(m.index, base, self.bugs);
+            progress.catching_up_at.take_if(|_| progress.matched >= self.commit);
             self.finish_transfer_when_ready();
         }
     }
@@ -263,10 +268,13 @@ impl Raft {
             };
             let Some(next) = next else { continue };
             let newest = self.newest_snapshot.as_ref();
-            match newest.filter(|newest| snapshot::can_catch_up_from(newest, member, self.log.base_index())) {
+            match newest
+                .filter(|newest| snapshot::can_catch_up_from(newest, member, self.log.sendable_base()))
+            {
                 // Send snapshots only to recently active peers: an unreachable peer would not receive it.
                 Some(newest) if progress.is_recently_active() => {
                     progress.on_snapshot_started(newest.index);
+                    progress.catching_up_at = self.log.evicted().map(|_| self.flushed_at);
                     self.notes.push(Note::SnapshotSending { peer: member, next, index: newest.index });
                     let m = snapshot::message(member, newest);
                     self.outbox.push_back(Box::new(Message { from, term, ..m }));

@@ -1,4 +1,5 @@
-//! The in-memory Raft log: contiguous entries after a base, which is the last compacted entry.
+//! The in-memory Raft log: contiguous entries after a base, which is the last evicted entry.
+use super::evicted::EvictedTerms;
 use alloc::{collections::VecDeque, vec::Vec};
 use detcd_proto::raftpb::{Entry, EntryType};
 
@@ -18,6 +19,8 @@ pub struct Log {
     conf_changes: VecDeque<u64>,
     /// The first index that may have changed since the last `take_stable_prefix`.
     changed_from: u64,
+    /// `None` if evicted entries cannot be read back.
+    evicted: Option<EvictedTerms>,
 }
 
 #[derive(Clone, Debug)]
@@ -38,11 +41,44 @@ impl Log {
             slots: VecDeque::with_capacity(entries.len()),
             conf_changes: VecDeque::new(),
             changed_from: base.0 + 1,
+            evicted: None,
         };
         for entry in entries {
             log.append(entry);
         }
         log
+    }
+
+    /// Replaces the log with an empty one.
+    pub fn reset(&mut self, base: (u64, u64)) {
+        let floor = self.evicted().map(EvictedTerms::floor);
+        *self = Log::new(base, Vec::new());
+        if let Some(floor) = floor {
+            self.track_evicted();
+            self.forget_evicted(floor);
+        }
+    }
+
+    pub fn track_evicted(&mut self) {
+        self.evicted = Some(EvictedTerms::new((self.base_index, self.base_term)));
+    }
+
+    pub fn forget_evicted(&mut self, upto: u64) {
+        self.evicted.iter_mut().for_each(|evicted| evicted.forget_upto(upto));
+    }
+
+    pub fn evicted(&self) -> Option<&EvictedTerms> {
+        self.evicted.as_ref()
+    }
+
+    /// The entries after this index can be sent, from memory or from the WAL.
+    pub fn sendable_base(&self) -> u64 {
+        self.evicted().map_or(u64::MAX, EvictedTerms::floor).min(self.base_index)
+    }
+
+    /// Like [`Log::term`], down to [`Log::sendable_base`].
+    pub fn sendable_term(&self, index: u64) -> Option<u64> {
+        if index < self.base_index { self.evicted()?.term(index) } else { self.term(index) }
     }
 
     pub fn base_index(&self) -> u64 {
@@ -142,7 +178,9 @@ impl Log {
             return;
         };
         let (term, size_bytes) = (slot.entry.term, slot.cumulative_bytes);
-        self.slots.drain(..(upto - self.base_index) as usize);
+        for Slot { entry, .. } in self.slots.drain(..(upto - self.base_index) as usize) {
+            self.evicted.iter_mut().for_each(|evicted| evicted.push(entry.index, entry.term));
+        }
         // Release the excess capacity left over from startup or from retaining entries for a peer that was down.
         if self.slots.capacity() > 4 * self.slots.len().max(RETAINED_CAPACITY) {
             self.slots.shrink_to(2 * self.slots.len());
@@ -217,7 +255,8 @@ impl Log {
     }
 }
 
-fn size_bytes(entry: &Entry) -> u64 {
+/// The size of an entry in the log and in a message.
+pub fn size_bytes(entry: &Entry) -> u64 {
     entry.data.as_ref().map_or(0, |data| data.len() as u64) + ENTRY_OVERHEAD_BYTES
 }
 
@@ -235,5 +274,5 @@ fn partition_point(len: usize, predicate: impl Fn(usize) -> bool) -> usize {
     low
 }
 
-crate::saved::saved!(struct Log { base_index, base_term, evicted_bytes, slots, conf_changes; changed_from });
+crate::saved::saved!(struct Log { base_index, base_term, evicted_bytes, slots, conf_changes; changed_from } since 8 { evicted });
 crate::saved::saved!(struct Slot { entry, cumulative_bytes });

@@ -15,7 +15,7 @@
 //! | linearizable reads | `read_index` |
 //! | leadership transfer | `transfer` |
 //! | snapshots for lagging members | `snapshot` |
-//! | evicting entries from memory | `evict` |
+//! | evicting entries from memory, and sending them from the WAL | `evict`, `catch_up` |
 //! | messages that wait for an fsync | `durability` |
 //! | a disk that lost fsynced entries | `lost_tail` |
 //! | tracing for the specification checker | `trace` |
@@ -24,9 +24,11 @@
 //! calls [`Raft::tick`], calls [`Raft::flush`] once to batch the resulting work, and drains the `take_*` methods.
 //! Messages from `take_messages` may be sent immediately.
 mod candidate;
+mod catch_up;
 mod conf_change;
 mod durability;
 mod evict;
+mod evicted;
 mod follower;
 mod leader;
 mod log;
@@ -46,7 +48,9 @@ pub mod trace;
 mod transfer;
 mod vote;
 
+pub use catch_up::WalRead;
 pub use durability::Write;
+pub(crate) use log::size_bytes;
 pub use progress::ProgressMode;
 pub use status::{PeerStatus, RoleKind, Status};
 pub use vote::Ballot;
@@ -149,6 +153,8 @@ pub struct Raft {
     newest_snapshot: Option<SnapshotMetadata>,
     /// A needed snapshot from the leader, until the caller takes it for installation.
     received_snapshot: Option<SnapshotMetadata>,
+    /// The read of evicted entries in flight, and its start.
+    wal_read: Option<(WalRead, Moment)>,
     outbox: VecDeque<Box<Message>>,
     read_states: Vec<(u64, u64)>,
     notes: Vec<Note>,
@@ -195,6 +201,7 @@ impl Raft {
             needs_flush: false,
             newest_snapshot: None,
             received_snapshot: None,
+            wal_read: None,
             outbox: VecDeque::new(),
             read_states: Vec::new(),
             notes: Vec::new(),
@@ -230,6 +237,7 @@ impl Raft {
     /// Fires the timers that are due.
     pub fn tick(&mut self, now: Moment) {
         if self.is_leader() {
+            self.give_up_hung_read(now);
             self.tick_leader(now);
         } else if self.may_campaign() && (self.election_due <= now || self.may_campaign_as_sole_voter()) {
             self.campaign_by_timer(now);
@@ -428,7 +436,7 @@ impl Raft {
         self.log.bytes_between(self.durability.written_index(), self.log.last_index())
     }
 
-    /// The first index in the in-memory log. Earlier entries cannot be sent to peers.
+    /// The first index in the in-memory log.
     pub fn first_index(&self) -> u64 {
         self.log.base_index() + 1
     }

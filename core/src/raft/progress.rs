@@ -4,9 +4,14 @@
 //! in-flight window. A peer that needs compacted entries is sent a snapshot, and is then probed from the snapshot's
 //! index.
 use super::{Log, message};
-use crate::{MemberId, SeededBugs, seeded};
-use alloc::collections::VecDeque;
-use detcd_proto::raftpb::{Message, MessageType};
+use crate::{MemberId, Moment, SeededBugs, Span, seeded};
+use alloc::{collections::VecDeque, vec::Vec};
+use detcd_proto::raftpb::{Entry, Message, MessageType};
+
+/// The window for appends from the WAL. Unlike other appends, they do not share their memory with the log.
+const WAL_APPENDS_IN_FLIGHT_MAX: usize = 16;
+/// The WAL after a snapshot is kept for so many election timeouts of silence: the peer may restart to load the snapshot.
+const SILENCE_TIMEOUTS_MAX: u64 = 60;
 
 #[derive(Clone, Debug)]
 pub struct Progress {
@@ -29,6 +34,8 @@ pub struct Progress {
     pub acked_read_round: u64,
     /// The peer needs a snapshot that could not be sent, because none is suitable or the peer is inactive.
     pub needs_snapshot: bool,
+    /// From a snapshot until the peer has all committed entries: when it was last known to be active.
+    pub catching_up_at: Option<Moment>,
     /// Set when the peer rejects an index that it had acked. Its acks are ignored until its next heartbeat response,
     /// because stale acks would cause a tight loop of appends and rejections.
     is_ignoring_acks: bool,
@@ -78,6 +85,7 @@ impl Progress {
             force_append: true,
             acked_read_round: 0,
             needs_snapshot: false,
+            catching_up_at: None,
             is_ignoring_acks: false,
             probe_last_index: 0,
             inflight: VecDeque::new(),
@@ -145,6 +153,12 @@ impl Progress {
     /// Starts the interval up to the next quorum check.
     pub fn begin_quorum_check_interval(&mut self) {
         self.was_active = core::mem::take(&mut self.active);
+    }
+
+    /// Ends the catch-up of a peer that has been silent for too long.
+    pub fn expire_catch_up(&mut self, now: Moment, election_timeout: Span) {
+        let active_at = self.catching_up_at.map(|at| if self.active { now } else { at });
+        self.catching_up_at = active_at.filter(|at| now - *at < election_timeout.times(SILENCE_TIMEOUTS_MAX));
     }
 
     /// Resumes probing on a heartbeat response, so that a lost probe cannot stall replication forever.
@@ -222,23 +236,28 @@ impl Progress {
             ProgressMode::Probe { waiting: false } => false,
             ProgressMode::Replicate => self.inflight.len() >= limits.inflight_messages,
         };
-        let has_new_entries = !is_window_full && self.next <= log.last_index();
+        // Evicted entries are sent when they have been read.
+        let sends_entries = !is_window_full && !self.is_next_in_wal(log);
+        let has_new_entries = sends_entries && self.next <= log.last_index();
         let has_new_commit = commit.min(self.next - 1) > self.sent_commit;
         if !has_new_entries && !has_new_commit && !self.force_append {
             return Ok(None);
         }
         let index = self.next - 1;
         let is_probe = is_window_full || matches!(self.mode, ProgressMode::Probe { .. });
-        let log_term = match log.term(index) {
+        let log_term = match log.sendable_term(index) {
             Some(term) => term,
             // The seeded bug is limited to probes: with pipelined entries, this would loop forever.
             None => seeded!(None, limits.bugs, CompactedTermZero = is_probe.then_some(0)).ok_or(self.next)?,
         };
-        let entries = if is_window_full {
-            alloc::vec::Vec::new()
-        } else {
-            log.slice(self.next, u64::MAX, limits.message_bytes)
-        };
+        let entries =
+            if sends_entries { log.slice(self.next, u64::MAX, limits.message_bytes) } else { Vec::new() };
+        Ok(Some(self.append(to, log_term, entries, commit)))
+    }
+
+    /// Builds the append of `entries`, which begin at `next` and follow an entry of term `log_term`.
+    pub fn append(&mut self, to: MemberId, log_term: u64, entries: Vec<Entry>, commit: u64) -> Message {
+        let index = self.next - 1;
         let last = index + entries.len() as u64;
         self.force_append = false;
         self.sent_commit = self.sent_commit.max(commit.min(last));
@@ -253,7 +272,26 @@ impl Progress {
             }
             ProgressMode::Replicate | ProgressMode::Snapshot { .. } => {}
         }
-        Ok(Some(Message { index, log_term, entries, commit, ..message::to(MessageType::MsgApp, to) }))
+        Message { index, log_term, entries, commit, ..message::to(MessageType::MsgApp, to) }
+    }
+
+    fn is_next_in_wal(&self, log: &Log) -> bool {
+        self.next <= log.base_index() && self.next > log.sendable_base()
+    }
+
+    pub fn wants_wal_read(&self, log: &Log, limits: Limits) -> bool {
+        self.is_next_in_wal(log)
+            && self.mode == ProgressMode::Replicate
+            && self.inflight.len() < limits.inflight_messages.min(WAL_APPENDS_IN_FLIGHT_MAX)
+    }
+
+    /// The index from which the peer continues after a snapshot.
+    pub fn position_after_snapshot(&self) -> Option<u64> {
+        self.catching_up_at.map(|_| match self.mode {
+            ProgressMode::Snapshot { pending } => pending,
+            ProgressMode::Probe { .. } => self.next - 1,
+            ProgressMode::Replicate => self.matched,
+        })
     }
 
     /// The index of the snapshot in flight to the peer.
@@ -272,6 +310,6 @@ impl Progress {
 crate::saved::saved!(struct Progress {
     matched, highest_acked, next, mode, active, was_active, sent_commit, force_append, acked_read_round, needs_snapshot, is_ignoring_acks,
     probe_last_index, inflight
-});
+} since 8 { catching_up_at });
 crate::saved::saved!(enum ProgressMode { 0 Probe { waiting: waiting } 1 Replicate {} 2 Snapshot { pending: pending } });
 crate::saved::saved!(struct Limits { message_bytes, inflight_messages, bugs });

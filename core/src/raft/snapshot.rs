@@ -10,9 +10,9 @@
 //! 4. [`Raft::take_restored_index`] tells the caller to replace the state machine. No later entry is applied before
 //!    that.
 use super::membership::Membership;
-use super::{Log, Progress, Raft, Role, message, trace::TracePoint};
+use super::{Progress, Raft, Role, message, trace::TracePoint};
 use crate::{MemberId, Moment, Note};
-use alloc::{boxed::Box, vec::Vec};
+use alloc::boxed::Box;
 use detcd_proto::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 
 /// Snapshots with a higher index are rejected, so that later log indexes cannot overflow.
@@ -34,6 +34,13 @@ impl Raft {
     pub fn register_snapshot(&mut self, newest: SnapshotMetadata) {
         if self.newest_snapshot.as_ref().is_none_or(|known| known.index < newest.index) {
             self.newest_snapshot = Some(newest);
+        }
+    }
+
+    /// Lets the peers that wait for a snapshot try the newest at their next response, before another is made for them.
+    pub fn retry_snapshots(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.progress.iter_mut().for_each(|(_, progress)| progress.needs_snapshot = false);
         }
     }
 
@@ -126,7 +133,7 @@ impl Raft {
         }
         let (old_commit, index) = (self.commit, metadata.index);
         assert!(index >= self.commit, "a snapshot lowered the commit index");
-        self.log = Log::new((index, metadata.term), Vec::new());
+        self.log.reset((index, metadata.term));
         self.commit = index;
         self.is_applying_conf_change = false;
         self.durability.reset_to_snapshot(old_commit, metadata.clone());

@@ -166,6 +166,11 @@ impl Replica {
         effects: &mut Effects,
     ) -> Replica {
         let mut rng = Rng::from_seed(seed);
+        // A read of the WAL takes the first entry with the right index and term. But a forced cluster overwrites entries
+        // without a new term.
+        let ambiguous_upto = recovered.as_ref().map_or(0, |RecoveredData { wal, .. }| {
+            if config.force_new_cluster { wal.highest_index } else { wal.overwritten_upto }
+        });
         let boot_state = match recovered {
             Some(recovered) => BootState::from_recovered(&config, recovered),
             None => BootState::new(&config),
@@ -248,6 +253,8 @@ impl Replica {
             is_replaying: true,
             config,
         };
+        replica.raft.enable_wal_reads();
+        replica.raft.forget_wal_upto(ambiguous_upto);
         replica.raft.record_lost_tail(boot_state.lost_tail_index);
         if let Some(newest) = newest {
             replica.raft.register_snapshot(newest);

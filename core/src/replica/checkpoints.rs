@@ -31,6 +31,8 @@ pub struct Checkpoints {
     is_newest_unreadable: bool,
     /// The checkpoints and WAL files to delete at the end of the turn.
     pending_purge: Option<PurgeBounds>,
+    /// The last purge, if it has spared a part of the WAL for a peer.
+    deferred_purge: Option<PurgeBounds>,
     pub storage_version: StorageVersion,
     /// Whether the disk has no space for another checkpoint, as reported by the last [`Pressure`](crate::Pressure).
     pub lacks_disk_space: bool,
@@ -90,6 +92,7 @@ impl Checkpoints {
             failures: 0,
             is_newest_unreadable: false,
             pending_purge: None,
+            deferred_purge: None,
             storage_version: StorageVersion::default(),
             lacks_disk_space: false,
         }
@@ -327,6 +330,9 @@ impl Replica {
         let conf_state = conf_state.unwrap_or_default();
         self.checkpoints.storage_version.on_checkpoint_recorded();
         self.raft.register_snapshot(SnapshotMetadata { conf_state, index, term });
+        if self.config.decides_as_layout_8 {
+            self.raft.retry_snapshots();
+        }
         let kept = &mut self.checkpoints.retained_indexes;
         if kept.last() != Some(&index) {
             kept.push(index);
@@ -335,6 +341,7 @@ impl Replica {
         let catch_up_from = index.saturating_sub(self.config.snapshot_catchup_entries);
         let before = self.raft.first_index();
         let first = self.raft.evict_upto(catch_up_from);
+        self.raft.forget_wal_upto(catch_up_from.min(self.raft.wal_needed_after()));
         if first > before {
             self.notes.push(Note::LogCompacted { index: first - 1 });
         }
@@ -359,15 +366,20 @@ impl Replica {
         if seeded!(self.raft.has_lost_tail(), self.config.bugs, VotePromiseForgotten = false) {
             return;
         }
-        if let Some(PurgeBounds { checkpoints_below, log_upto }) = self.checkpoints.pending_purge.take() {
-            effects.push(Effect::Forget { checkpoints_below, log_upto });
+        let Checkpoints { pending_purge, deferred_purge, .. } = &mut self.checkpoints;
+        let released = deferred_purge.take_if(|purge| purge.log_upto <= self.raft.wal_needed_after());
+        if let Some(purge) = pending_purge.take().or(released) {
+            let log_upto = purge.log_upto.min(self.raft.wal_needed_after());
+            *deferred_purge = (log_upto < purge.log_upto).then_some(purge);
+            self.raft.forget_wal_upto(log_upto);
+            effects.push(Effect::Forget { checkpoints_below: purge.checkpoints_below, log_upto });
         }
     }
 }
 
 crate::saved::saved!(struct Checkpoints {
     phase, retained_indexes, newest_bytes, wal_offset, recovered_wal_bytes, failures, is_newest_unreadable, pending_purge, storage_version
-} since 6 { lacks_disk_space });
+} since 6 { lacks_disk_space } since 8 { deferred_purge });
 crate::saved::saved!(enum Phase {
     0 Idle {}
     1 Backoff { until: until }

@@ -3,6 +3,9 @@ use super::{Replica, wal_writes::WritePurpose};
 use crate::{Effect, Effects, MemberId, Moment, StateUpdate, raft::Write, seeded};
 use alloc::sync::Arc;
 
+/// Lagging peers keep at most this multiple of `log_memory_bytes` in memory. Older entries come from the WAL.
+const LAGGING_LOG_FACTOR: u64 = 32;
+
 impl Replica {
     pub(super) fn finish_turn(&mut self, now: Moment, effects: &mut Effects) {
         // A member does not participate in Raft until its bootstrap entries are durable.
@@ -61,6 +64,12 @@ impl Replica {
         }
         if let Some(bytes) = self.memory.log_bytes_max {
             self.raft.evict_ignoring_peers(bytes);
+        }
+        if self.config.decides_as_layout_8 {
+            self.raft.evict_ignoring_peers(self.config.log_memory_bytes.saturating_mul(LAGGING_LOG_FACTOR));
+        }
+        if let Some(read) = self.raft.take_wal_read() {
+            effects.push(Effect::ReadWal(read));
         }
         self.spill_if_due(now, effects);
     }

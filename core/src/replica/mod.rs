@@ -223,6 +223,13 @@ impl Replica {
                     }
                 }
             }
+            Input::WalRead { entries } => {
+                if entries.is_empty() {
+                    // New entries must not follow damage in their segment.
+                    self.wal_writes.wal.rotate_after_next_write();
+                }
+                self.raft.on_wal_read(entries);
+            }
             Input::DiskFull => self.is_disk_full = true,
             Input::CheckpointDone { index, bytes, cold } => {
                 if self.on_checkpoint_written(index, bytes)

@@ -119,6 +119,9 @@ impl Replica {
             self.raft.transfer_leadership(now, Some(to)).ok();
         }
         if pressure.drops_older {
+            if !pressure.spares_wal_for_peers {
+                self.raft.forget_wal_upto(self.checkpoints.newest_index());
+            }
             self.checkpoints.purge_all_but_newest();
         }
         if pressure.cuts_segment {

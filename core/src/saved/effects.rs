@@ -75,6 +75,10 @@ pub fn effect_checksum(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)
             keyspace.revision().save(to);
             14
         }
+        Effect::ReadWal(read) => {
+            read.save(to);
+            15
+        }
     };
     let checksum = crc32c::checksum(&to.bytes);
     to.bytes.clear();
@@ -83,7 +87,7 @@ pub fn effect_checksum(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)
 
 /// A human-readable name for a kind number from [`effect_checksum`].
 pub fn effect_name(kind: u8) -> &'static str {
-    const EFFECT_NAMES: [&str; 15] = [
+    const EFFECT_NAMES: [&str; 16] = [
         "a write to the log",
         "a checkpoint",
         "a removal of old files",
@@ -99,6 +103,7 @@ pub fn effect_name(kind: u8) -> &'static str {
         "the end of the member",
         "the release of a removed member",
         "a spill file",
+        "a read of the log",
     ];
     EFFECT_NAMES.get(usize::from(kind)).copied().unwrap_or("an effect of a later version")
 }

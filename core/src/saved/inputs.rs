@@ -24,7 +24,7 @@ saved!(enum MemberChange {
 saved!(struct Pace { compaction_visits, relocation_visits, publishes_relocation, checkpoint, spill });
 saved!(struct Pressure {
     lacks_room, lacks_checkpoint_room, log_bytes, raises_alarm, transfers_leadership, checkpoint, drops_older, cuts_segment
-});
+} since 8 { spares_wal_for_peers });
 saved!(struct View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade });
 saved!(struct RestoredState { view, log_position, bytes });
 
@@ -139,6 +139,10 @@ impl Saved for Input {
                 draft.save(to);
                 revision.save(to);
             }
+            Input::WalRead { entries } => {
+                kind(22);
+                entries.save(to);
+            }
             Input::Pace(pace) => {
                 kind(19);
                 pace.save(to);
@@ -192,6 +196,7 @@ impl Saved for Input {
             19 => Input::Pace(Saved::load(from)?),
             20 => Input::Pressure(Saved::load(from)?),
             21 => Input::CheckpointTooLarge { draft: Saved::load(from)?, revision: Saved::load(from)? },
+            22 => Input::WalRead { entries: Saved::load(from)? },
             _ => return Err(SavedStateError),
         })
     }

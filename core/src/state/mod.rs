@@ -117,7 +117,7 @@ pub enum ApplyEvent {
 impl State {
     pub fn new(config: &Config) -> State {
         State {
-            store: Store::new(config.bugs).with_compaction_hashes_max(config.limits.compaction_hashes),
+            store: Store::new(config.bugs).with_limits_of(config),
             leases: lease::Table::with_bugs(config.bugs),
             auth: auth::Table::default(),
             members: Members::new(Arc::default(), Arc::default(), config.max_learners, config.bugs),
@@ -136,8 +136,7 @@ impl State {
         let View { keyspace, mut leases, auth, members, removed, alarms, cluster_version, downgrade } = view;
         leases.raise_ttls(config.lease_ttl_secs_min());
         State {
-            store: Store::from_keyspace(keyspace, config.bugs)
-                .with_compaction_hashes_max(config.limits.compaction_hashes),
+            store: Store::from_keyspace(keyspace, config.bugs).with_limits_of(config),
             leases,
             auth,
             members: Members::new(members, removed, config.max_learners, config.bugs),

@@ -1,16 +1,19 @@
 //! Compaction: the compaction revision advances immediately, and the compacted records are removed in batches.
 //!
 //! A batch visits a bounded number of records, hashes them, and removes the obsolete records. Reads depend only on the
-//! compaction revision, so each member can remove records at its own pace.
+//! compaction revision, so each member can remove records at its own pace. It skips unchanged records in
+//! runs (`stable_runs`).
 use super::{
     Keyspace, Record, Store,
     compactions::{CompactionJob, Compactions},
     footprint::SUBTRACT,
     order::{ByRevision, KeyRevision},
+    stable_runs::StableRun,
     tree::PREFETCH_BATCH,
 };
 use crate::{ClientError, seeded};
 use alloc::{sync::Arc, vec::Vec};
+use core::ops::Range;
 
 /// Hashing this many bytes takes about as long as visiting a record.
 const BYTES_PER_VISIT: usize = 4096;
@@ -57,61 +60,35 @@ impl Store {
     /// however often clients compact, at most one more scan is outstanding. Returns the unused budget if the scan
     /// finishes, else 0.
     pub fn compact_merged(&mut self, budget: usize, merged_max: usize) -> usize {
-        let keyspace = &mut self.keyspace;
-        let Compactions { pending, hashes_max, .. } = &*keyspace.compactions;
+        let Compactions { pending, hashes_max, .. } = &*self.keyspace.compactions;
         let Some(CompactionJob { next_revision, .. }) = pending.front() else { return budget };
         // Compactions requested after this scan began cannot join it: their cursors are still at the start.
         let merged = pending.iter().take_while(|job| job.next_revision == *next_revision).take(merged_max);
         let (mut jobs, mut next_revision): (Vec<CompactionJob>, _) =
             (merged.cloned().collect(), *next_revision);
-        let bound = jobs.last().map_or(keyspace.compact_revision, |job| job.bound);
+        let bound = jobs.last().map_or(self.keyspace.compact_revision, |job| job.bound);
         // Hash only the last `hashes_max` compactions: earlier hashes would be evicted immediately.
         let unhashed = jobs.len().saturating_sub(*hashes_max);
-        let rest = keyspace.change_log.range(
-            |change: &ByRevision| change.0.revision() < next_revision,
-            |change: &ByRevision| change.0.mod_revision() <= bound,
-        );
-        let len = rest.len();
         let mut budget_left = budget;
-        let batch: Vec<Record> = rest
-            .map(|(change, ())| change.0.clone())
-            .take_while(|record| {
-                let has_budget = budget_left > 0;
-                budget_left = budget_left.saturating_sub(record.visit_cost());
-                has_budget
-            })
-            .collect();
-        let is_last = batch.len() == len;
-        for (nth, record) in batch.iter().enumerate() {
-            if nth % PREFETCH_BATCH == 0 {
-                keyspace.prefetch_keys(batch[nth..].iter().map(Record::key));
+        let is_last = loop {
+            let run = self.stable_runs.next(next_revision);
+            let end = run.map_or((bound, i64::MAX), |(first, _)| first);
+            let (batch, is_complete) = self.keyspace.batch(next_revision..end, &mut budget_left);
+            self.compact_records(&batch, bound, &mut jobs[unhashed..]);
+            if let Some((main, sub)) = batch.last().map(Record::revision) {
+                next_revision = (main, sub + 1);
             }
-            let survives = keyspace.survives_compaction(record, bound);
-            // Reuse `survives` for the newest compaction, because its tree lookup dominates the cost.
-            let is_hashed = |job: &CompactionJob| match job.bound == bound {
-                true => record.mod_revision() > job.previous_bound || survives && !record.is_tombstone(),
-                false => keyspace.is_hashed_by_compaction(record, job.previous_bound, job.bound),
+            let Some((first, run)) = run.filter(|_| is_complete && budget_left > 0) else {
+                break is_complete && run.is_none();
             };
-            for job in jobs.iter_mut().skip(unhashed) {
-                if job.has_valid_hash
-                    && record.mod_revision() <= job.bound
-                    && seeded!(
-                        is_hashed(job),
-                        self.bugs,
-                        HashWithoutTombstones = is_hashed(job) && !record.is_tombstone()
-                    )
-                {
-                    job.checksum.add_record(record, &mut self.scratch);
-                }
-            }
-            let (main, sub) = record.revision();
-            next_revision = (main, sub + 1);
-            if !seeded!(survives, self.bugs, TombstoneAtCompactRev = survives && !record.is_tombstone()) {
-                keyspace.remove(record);
-            }
-        }
-        let Compactions { pending, hashes, hashes_max } = Arc::make_mut(&mut keyspace.compactions);
+            // The run is older than every pending compaction and still live, so each of their hashes covers it.
+            jobs[unhashed..].iter_mut().for_each(|job| run.add_to(&mut job.checksum));
+            self.stable_runs.extend(first, run);
+            (next_revision, budget_left) = ((run.last.0, run.last.1 + 1), budget_left - 1);
+        };
+        let Compactions { pending, hashes, hashes_max } = Arc::make_mut(&mut self.keyspace.compactions);
         if is_last {
+            self.stable_runs.end_run();
             pending.drain(..jobs.len());
             hashes
                 .extend(jobs.iter().skip(unhashed).filter(|job| job.has_valid_hash).map(CompactionJob::hash));
@@ -123,6 +100,45 @@ impl Store {
                 *pending_job = CompactionJob { next_revision, ..job };
             }
             0
+        }
+    }
+
+    /// Adds consecutive records to the hashes of `jobs`, and removes those that a compaction at `bound` does not keep.
+    fn compact_records(&mut self, batch: &[Record], bound: i64, jobs: &mut [CompactionJob]) {
+        let keyspace = &mut self.keyspace;
+        for (nth, record) in batch.iter().enumerate() {
+            if nth % PREFETCH_BATCH == 0 {
+                keyspace.prefetch_keys(batch[nth..].iter().map(Record::key));
+            }
+            let survives = keyspace.survives_compaction(record, bound);
+            let is_stable =
+                survives && self.stable_runs.is_enabled() && keyspace.is_live_at(record, keyspace.revision);
+            let run = is_stable.then(|| StableRun::of(record, &mut self.scratch));
+            // Reuse `survives` for the newest compaction, because its tree lookup dominates the cost.
+            let is_hashed = |job: &CompactionJob| match job.bound == bound {
+                true => record.mod_revision() > job.previous_bound || survives && !record.is_tombstone(),
+                false => keyspace.is_hashed_by_compaction(record, job.previous_bound, job.bound),
+            };
+            for job in jobs.iter_mut().filter(|job| job.has_valid_hash && record.mod_revision() <= job.bound)
+            {
+                if let Some(run) = run {
+                    run.add_to(&mut job.checksum);
+                } else if seeded!(
+                    is_hashed(job),
+                    self.bugs,
+                    HashWithoutTombstones = is_hashed(job) && !record.is_tombstone()
+                ) {
+                    job.checksum.add_record(record, &mut self.scratch);
+                }
+            }
+            if let Some(run) = run {
+                self.stable_runs.extend(record.revision(), run);
+            } else if seeded!(survives, self.bugs, TombstoneAtCompactRev = survives && !record.is_tombstone())
+            {
+                self.stable_runs.end_run();
+            } else {
+                keyspace.remove(record);
+            }
         }
     }
 }
@@ -142,6 +158,22 @@ impl Keyspace {
     /// The revision of the last compaction whose records are all removed, or -1 if there is none.
     pub fn physical_compact_revision(&self) -> i64 {
         self.compactions.pending.front().map_or(self.compact_revision, |job| job.previous_bound)
+    }
+
+    /// The first records in `revisions` that `budget` pays for, and whether they are all.
+    fn batch(&self, revisions: Range<(i64, i64)>, budget: &mut usize) -> (Vec<Record>, bool) {
+        let rest = self.change_log.range(
+            |change: &ByRevision| change.0.revision() < revisions.start,
+            |change: &ByRevision| change.0.revision() < revisions.end,
+        );
+        let len = rest.len();
+        let batch = Vec::from_iter(rest.map(|(change, ())| change.0.clone()).take_while(|record| {
+            let has_budget = *budget > 0;
+            *budget = budget.saturating_sub(record.visit_cost());
+            has_budget
+        }));
+        let is_complete = batch.len() == len;
+        (batch, is_complete)
     }
 
     fn remove(&mut self, record: &Record) {

@@ -79,15 +79,16 @@ impl BucketChecksum {
     }
 
     /// Adds a record to the checksum. For a cold record it combines the stored row checksum, because reading the value
-    /// could block on the disk.
-    pub fn add_record(&mut self, record: &Record, scratch: &mut Vec<u8>) {
+    /// could block on the disk. Returns the number of bytes added.
+    pub fn add_record(&mut self, record: &Record, scratch: &mut Vec<u8>) -> u32 {
         scratch.clear();
         record.write_backend_key(scratch);
         if let Some(row) = record.row_info() {
             self.0 = crc32c::combine(crc32c::chain(self.0, scratch), row.checksum, row.len as u32);
-            return;
+            return (scratch.len() + row.len) as u32;
         }
         record.write_backend_value(scratch);
         self.0 = crc32c::chain(self.0, scratch);
+        scratch.len() as u32
     }
 }

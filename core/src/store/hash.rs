@@ -143,7 +143,7 @@ impl Keyspace {
     }
 
     /// Whether the record is the live version of its key at revision `at`.
-    fn is_live_at(&self, record: &Record, at: i64) -> bool {
+    pub(super) fn is_live_at(&self, record: &Record, at: i64) -> bool {
         !record.is_tombstone()
             && self.version_at(record.key(), at).is_some_and(|newest| newest.revision() == record.revision())
     }

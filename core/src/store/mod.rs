@@ -22,6 +22,7 @@ mod relocate;
 mod restore;
 mod saved;
 mod shared_keys;
+mod stable_runs;
 mod stored_pair;
 pub mod tree;
 mod version_run;

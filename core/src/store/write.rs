@@ -1,9 +1,9 @@
 //! The only writer of the keyspace.
 use super::{
     BlockPacker, Change, Keyspace, MappedFile, Record, header::RecordMeta, record::LARGE_VALUE_BYTES,
-    relocate::Relocation,
+    relocate::Relocation, stable_runs::StableRuns,
 };
-use crate::{KeyRange, SeededBugs};
+use crate::{Config, KeyRange, SeededBugs};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 
@@ -24,6 +24,7 @@ pub struct Store {
     pub(crate) entry_bytes: usize,
     pub(crate) bugs: SeededBugs,
     pub(super) write_stats: WriteStats,
+    pub(super) stable_runs: StableRuns,
 }
 
 /// Counters of the records and bytes written to the store.
@@ -48,9 +49,12 @@ impl Store {
         Store { keyspace: Keyspace { bugs, ..keyspace }, bugs, ..Store::default() }
     }
 
-    /// Sets how many compaction hashes to keep.
-    pub fn with_compaction_hashes_max(mut self, max: usize) -> Store {
-        Arc::make_mut(&mut self.keyspace.compactions).hashes_max = max;
+    pub fn with_limits_of(mut self, config: &Config) -> Store {
+        Arc::make_mut(&mut self.keyspace.compactions).hashes_max = config.limits.compaction_hashes;
+        if config.decides_as_layout_8 {
+            // So a write adds at most two slices to the next compaction.
+            self.stable_runs = StableRuns::new(config.limits.compaction_slice.saturating_mul(2));
+        }
         self
     }
 
@@ -182,7 +186,8 @@ impl WriteTxn<'_> {
     }
 
     fn add(&mut self, record: Record, value_len: usize, replaced: Option<Record>) {
-        let Store { keyspace, write_stats, .. } = &mut *self.store;
+        let Store { keyspace, write_stats, stable_runs, .. } = &mut *self.store;
+        replaced.iter().for_each(|replaced| stable_runs.on_replaced(replaced));
         keyspace.revision = self.main_revision;
         let bytes_before = keyspace.bytes;
         keyspace.add(record.clone());

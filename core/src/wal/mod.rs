@@ -8,6 +8,7 @@
 //! [`WalTail::valid_bytes`]. [`ReplayedWal::check_continues_from`] verifies that the WAL continues a checkpoint. If a
 //! member refuses to start, `salvage` reports what can be salvaged: `runs` finds the intact records, `bit_flip` corrects
 //! single bit flips, `origin` decides which records this member wrote, and `merge` combines them into one Raft log.
+//! `scan` finds entries in the WAL of a running member.
 mod bit_flip;
 mod damage;
 mod frame;
@@ -19,6 +20,7 @@ mod reader;
 mod replayed;
 mod runs;
 mod salvage;
+mod scan;
 mod segment;
 mod torn_write;
 mod writer;
@@ -31,6 +33,7 @@ pub use merge::SupersededEntries;
 pub use reader::{Reader, read_owner};
 pub use replayed::{BOOTSTRAP_TERM, CheckpointPosition, IndexGap, ReplayedWal, WalTail};
 pub use salvage::{SalvageAnalysis, SalvageBase, UnusedReason, UnusedRun, WalEnd, salvage_analysis};
+pub use scan::{Scan, ScanCursor, ScanStep};
 pub use segment::{SegmentName, contiguous_segments, obsolete_segments};
 pub use writer::Writer;
 

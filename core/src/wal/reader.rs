@@ -43,6 +43,7 @@ pub struct Reader {
     is_first_segment: bool,
     /// Entries before this index need not be kept.
     keep_from_index: u64,
+
     bugs: SeededBugs,
 }
 
@@ -315,6 +316,10 @@ impl Reader {
     /// Appends `entry`. Existing entries from its index on are truncated, as when a new leader overwrites a conflicting
     /// tail.
     fn append_entry(&mut self, entry: raftpb::Entry) -> Result<(), DamageReason> {
+        if entry.index <= self.wal.highest_index {
+            self.wal.overwritten_upto = self.wal.highest_index;
+        }
+        self.wal.highest_index = self.wal.highest_index.max(entry.index);
         if entry.index > self.wal.last_index().saturating_add(1) {
             self.truncate_to_committed_prefix();
         }

@@ -25,6 +25,10 @@ pub struct ReplayedWal {
     /// If the member has lost entries: the highest index that it once had and may have acknowledged. Otherwise 0. Once
     /// `entries` reaches this index again, the member has every committed entry that it lost.
     pub lost_upto_index: u64,
+    /// No entry after this index has been overwritten or discarded by a later entry.
+    pub overwritten_upto: u64,
+    /// The highest index of any entry in the files, also of those that `entries` omits.
+    pub highest_index: u64,
     /// The checkpoint marks (etcd's snapshot records) in write order. A new WAL starts with a mark at index 0.
     pub snapshots: Vec<walpb::Snapshot>,
     /// The indexes of the marks that a purge up to their own index would remove. Segment names fall below older marks

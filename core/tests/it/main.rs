@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod client_errors;
+mod compaction_cost;
 mod one_member;
 mod paced;
 mod properties;

@@ -217,6 +217,8 @@ impl TestNode {
                 Effect::Forget { checkpoints_below, log_upto } => {
                     self.purge_requests.push((checkpoints_below, log_upto));
                 }
+                // Reads hang here.
+                Effect::ReadWal(_) => {}
                 Effect::Send { message, .. } => self.outbox.push(*message),
                 Effect::SendCheckpoint { message, .. } => self.outgoing_snapshots.push(*message),
                 Effect::StageCheckpoint { draft, snapshot } => {
@@ -518,4 +520,34 @@ fn seeded_bug_votes_despite_lost_entries_after_a_restart() {
     assert!(grants_vote_with_partly_recovered_log(SeededBugs::only(
         detcd_core::SeededBug::VotePromiseForgotten
     )));
+}
+
+#[test]
+fn a_hung_read_of_the_wal_gives_way_to_a_snapshot() {
+    let mut trio = ThreeMemberCluster::with_config(|config| Config {
+        snapshot_count: 1000,
+        log_memory_bytes: 0,
+        ..config
+    });
+    let leader = trio.make_third_member_lag();
+    assert!(trio.nodes[leader].outgoing_snapshots.is_empty());
+    trio.run_for(Span::secs(6));
+    assert_eq!(trio.nodes[leader].outgoing_snapshots.len(), 1);
+}
+
+#[test]
+fn the_wal_after_a_snapshot_outlasts_a_restart_of_its_receiver_but_not_its_death() {
+    let mut trio = ThreeMemberCluster::new();
+    let leader = trio.make_third_member_lag();
+    let index = trio.deliver_snapshot().1.snapshot.unwrap().metadata.index;
+    trio.turn(
+        leader,
+        Input::CheckpointSent { to: MemberId(3), index, shipment: SnapshotSendResult::Complete },
+    );
+    trio.is_third_member_isolated = true;
+    trio.put(40);
+    trio.run_for(Span::secs(30));
+    assert_eq!(trio.nodes[leader].purge_requests.last().unwrap().1, index);
+    trio.run_for(Span::secs(40));
+    assert!(trio.nodes[leader].purge_requests.last().unwrap().1 > index);
 }

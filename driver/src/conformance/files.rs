@@ -1,6 +1,7 @@
 //! The contract of a runtime's files.
 //!
 //! - `open` creates an empty file and its parent directories, or opens an existing file without changing it.
+//! - `open_read_only` creates nothing, and sees the appends of another handle, also to a WAL segment.
 //! - `append` writes at the current end of the file. The bytes are immediately visible to every handle. WAL segments
 //!   are an exception: see [`Disk::open`](crate::Disk::open).
 //! - `read_at` returns up to `len` bytes: fewer only at the end, and none beyond it. A `len` far beyond the end costs
@@ -16,6 +17,7 @@ use std::io::ErrorKind;
 /// Checks the contract of files. Leaves test files in the directory `conformance/files`.
 pub async fn files<R: Runtime>(rt: &R) {
     open_creates_missing_files(rt).await;
+    a_reader_follows_the_writer(rt).await;
     reads_stop_at_end_of_file(rt).await;
     truncation_only_shortens(rt).await;
     handles_share_one_file(rt).await;
@@ -55,6 +57,20 @@ async fn open_creates_missing_files<R: Runtime>(rt: &R) {
         b"one two!",
         "a file opened again is appended to at its end"
     );
+}
+
+async fn a_reader_follows_the_writer<R: Runtime>(rt: &R) {
+    let open_reader = || rt.disk().open_read_only("conformance/files/shared.wal");
+    for _ in 0..2 {
+        assert_eq!(open_reader().await.err().map(|error| error.kind()), Some(ErrorKind::NotFound));
+    }
+    let (mut writer, mut reader) =
+        (open(rt, "shared.wal").await, open_reader().await.expect("the file exists"));
+    append(&mut writer, b"one").await;
+    assert!(read_all(&mut reader).await.starts_with(b"one"));
+    drop(reader);
+    append(&mut writer, b" two").await;
+    assert_eq!(&read_all(&mut writer).await[..], b"one two");
 }
 
 async fn reads_stop_at_end_of_file<R: Runtime>(rt: &R) {

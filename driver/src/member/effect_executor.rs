@@ -10,7 +10,7 @@ use crate::{
         incarnations::Incarnations,
         snapshot_transfer::{SenderCommand, SnapshotDecision},
     },
-    storage::{checkpoint_writer::CheckpointCommand, wal_writer::WalWrite},
+    storage::{checkpoint_writer::CheckpointCommand, wal_reader, wal_writer::WalWrite},
     sync::{
         latch::Latch,
         latest_state::LatestState,
@@ -21,8 +21,10 @@ use crate::{
     watch::hubs::WatchHubs,
 };
 use detcd_core::{
-    ClientError, Effect, MemberId, Moment, Note, Span, View, checkpoint::LogPosition,
-    raft::ACK_BEYOND_LOG_REASON, store::Keyspace,
+    ClientError, Effect, Input, MemberId, Moment, Note, Span, View,
+    checkpoint::LogPosition,
+    raft::{ACK_BEYOND_LOG_REASON, WalRead},
+    store::Keyspace,
 };
 use std::{sync::Arc, task::Waker};
 
@@ -30,6 +32,9 @@ pub struct EffectExecutor<R: Runtime> {
     pub rt: R,
     pub me: MemberId,
     pub wal_writes: Mailbox<WalWrite>,
+    /// `None` until the first read: most members never need the reader's thread.
+    pub wal_reads: Option<Mailbox<WalRead>>,
+    pub inbox: Mailbox<Input>,
     pub checkpoints: Mailbox<CheckpointCommand>,
     pub spills: Mailbox<Box<Keyspace>>,
     /// Snapshots to send to peers.
@@ -70,6 +75,10 @@ impl<R: Runtime> EffectExecutor<R> {
                     .push(WalWrite { segment, upto, bytes })
                     .expect("the core keeps one write in flight");
             }
+            Effect::ReadWal(read) => self
+                .wal_reads
+                .get_or_insert_with(|| wal_reader::spawn(&self.rt, self.inbox.clone()))
+                .push_completion(read),
             Effect::WriteCheckpoint { view, log_position } => {
                 self.queue_checkpoint_work(CheckpointCommand::Write { view, log_position })
             }
@@ -165,6 +174,7 @@ impl<R: Runtime> EffectExecutor<R> {
         self.pending_requests.stop(&ClientError::Timeout);
         self.watch_hubs.stop();
         self.wal_writes.close();
+        self.wal_reads.iter().for_each(Mailbox::close);
         self.checkpoints.close();
         self.spills.close();
         self.outgoing_snapshots.close();

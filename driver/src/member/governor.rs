@@ -123,6 +123,7 @@ impl<R: Runtime> Governor<R> {
         if let (Some(budget), Some(sample)) = (self.config.disk, &sample) {
             let plan = self.plan_disk(now, budget, sample, &demand, memory_needed);
             (pressure.drops_older, pressure.cuts_segment) = (plan.drops_older_checkpoints, plan.cuts_segment);
+            pressure.spares_wal_for_peers = pressure.drops_older && plan.spares_wal_for_peers;
             pressure.checkpoint = plan.wants_checkpoint;
             self.lacked_checkpoint_room |= !plan.checkpoint_fits;
             // Do not spill during a checkpoint: the spill file would duplicate its values on disk until the next

@@ -208,6 +208,8 @@ async fn assemble<R: Runtime>(
         rt: rt.clone(),
         me: node.inner.config.me.id,
         wal_writes: Mailbox::bounded(1),
+        wal_reads: None,
+        inbox: inbox.clone(),
         checkpoints: Mailbox::bounded(1),
         spills: Mailbox::bounded(1),
         outgoing_snapshots: Mailbox::bounded(1),
@@ -242,7 +244,7 @@ async fn assemble<R: Runtime>(
         budgets: budgets.clone(),
     };
     start_snapshot_transfer(&node, &executor, &checkpoints);
-    rt.spawn_background("checkpoint-writer", checkpoint_writer::run(checkpoints));
+    rt.spawn_pinned("checkpoint-writer", checkpoint_writer::run(checkpoints));
     rt.spawn_pinned("spill-writer", spills.run(executor.spills.clone(), inbox.clone()));
     if node.config().memory.is_some() {
         rt.spawn_pinned("memory-watch", monitor::monitor_memory(node.clone(), inbox.clone()));

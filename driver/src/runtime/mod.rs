@@ -84,10 +84,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     }
     /// Like `spawn`, but on a dedicated thread if the runtime has threads, so the task may block on the disk.
     fn spawn_pinned(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static);
-    /// Like `spawn_pinned`, but at a low scheduling priority, for long-running work.
-    fn spawn_background(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.spawn_pinned(name, task);
-    }
+
     /// The number of CPUs that the member may use.
     fn cpus(&self) -> usize {
         1
@@ -176,8 +173,10 @@ pub trait Disk: Send + Sync + 'static {
     type File: File;
     /// Opens a file for reading and appending. Creates it and its parent directories if they are missing.
     ///
-    /// A WAL segment (`*.wal`) has one handle at a time. When it is reopened, zeros may follow the appended data.
+    /// A WAL segment (`*.wal`) has one such handle at a time. When it is reopened, zeros may follow the appended data.
     fn open(&self, name: &str) -> impl Future<Output = io::Result<Self::File>> + Send;
+    /// Opens an existing file, also a WAL segment that is being written. Fails with `NotFound` if it is missing.
+    fn open_read_only(&self, name: &str) -> impl Future<Output = io::Result<Self::File>> + Send;
     /// The sorted base names of the files in a directory. A missing directory counts as empty.
     fn list(&self, dir: &str) -> impl Future<Output = io::Result<Vec<String>>> + Send;
     /// Renames a file, replacing `to` if it exists. The target directory must exist. Durable only after `sync_dir`.

@@ -7,4 +7,5 @@ pub mod recovery;
 pub mod recovery_errors;
 pub mod spill_writer;
 mod wal_files;
+pub mod wal_reader;
 pub mod wal_writer;

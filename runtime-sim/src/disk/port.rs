@@ -85,6 +85,17 @@ impl Disk for SimDisk {
         Ok(SimFile { disk: self.clone(), inode, holder })
     }
 
+    async fn open_read_only(&self, name: &str) -> io::Result<SimFile> {
+        self.intercept("open", name)?;
+        let opened = self.name_operation("open", name, |world, member| {
+            let disk = world.disk_mut(member);
+            let inode = disk.exists(name).then(|| disk.open(name))?;
+            Some((inode, disk.hold(inode, name)))
+        });
+        let (inode, holder) = opened.await.ok_or_else(|| not_found(name))?;
+        Ok(SimFile { disk: self.clone(), inode, holder })
+    }
+
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         self.intercept("list", folder)?;
         Ok(self.name_operation("list", folder, |world, member| world.disk_mut(member).list(folder)).await)

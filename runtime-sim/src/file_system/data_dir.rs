@@ -26,6 +26,10 @@ impl Disk for MemoryDataDir {
         self.system.open(&self.root.join(name), OpenMode::Read).map(ReadOnly)
     }
 
+    async fn open_read_only(&self, name: &str) -> io::Result<ReadOnly> {
+        self.open(name).await
+    }
+
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         let folder = self.root.join(folder);
         let listed = match self.system.list(&folder) {

@@ -256,6 +256,11 @@ impl Cluster {
         self.on(id, |world, slot| change(&mut world.disk_mut(slot).knobs));
     }
 
+    pub fn set_disk_sizes(&self, bytes: u64) {
+        self.handle
+            .enter(|world| (0..MACHINES).for_each(|slot| world.disk_mut(slot).space.size = Some(bytes)));
+    }
+
     /// Makes every write to this disk fail, or succeed again.
     pub fn fill_disk(&self, id: MemberId, is_full: bool) {
         self.change_disk(id, |disk| disk.full = is_full);

@@ -10,4 +10,5 @@ mod one;
 mod recorded;
 mod restored;
 mod three;
+mod wal_reads;
 mod watch_load;

@@ -167,6 +167,15 @@ fn a_recording_with_budgets_is_read() {
     }
 }
 
+/// A simulated leader wrote it. It compacts twice, and sends a follower entries from its WAL.
+#[test]
+fn a_recording_with_reads_of_the_wal_is_read() {
+    assert_eq!(
+        replayed(include_bytes!("layout-8.recording")).replica().view().keyspace.compact_revision(),
+        13
+    );
+}
+
 fn replayed(file: &[u8]) -> Replayer {
     let mut replayer = Replayer::open(&file.to_vec().into()).unwrap();
     let mut turns = 0;

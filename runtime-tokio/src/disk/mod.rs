@@ -3,6 +3,7 @@ mod access;
 mod file_system;
 mod lock;
 pub(crate) mod mmap;
+mod ownership;
 mod path_check;
 mod preallocation;
 mod scratch;
@@ -37,6 +38,7 @@ pub struct DataDir {
     /// using.
     segment_locks: Mutex<BTreeMap<String, fs::File>>,
     open_files: Mutex<usage::OpenFiles>,
+    directories: Mutex<ownership::OwnDirectories>,
     is_fsync_enabled: bool,
 }
 
@@ -92,6 +94,7 @@ impl DataDir {
             locks,
             segment_locks: Mutex::default(),
             open_files: Mutex::default(),
+            directories: Mutex::default(),
             is_fsync_enabled: true,
         })
     }
@@ -102,6 +105,39 @@ impl DataDir {
 
     fn open_files(&self) -> MutexGuard<'_, usage::OpenFiles> {
         self.open_files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fails if the file `name` is in a directory that is no longer this member's. A backup that is unpacked over the data
+    /// keeps the directories, and shows in the WAL.
+    fn check_ownership(&self, name: &str, creates_directory: bool) -> io::Result<()> {
+        if let Some((segment, file)) = self.segment_locks().last_key_value()
+            && ownership::is_at(file, &self.path(segment)) == Some(false)
+        {
+            return Err(ownership::replaced(&self.path(segment)));
+        }
+        name.rsplit_once('/').map_or(Ok(()), |(dir, _)| self.enter(dir, creates_directory))
+    }
+
+    fn enter(&self, dir: &str, creates: bool) -> io::Result<()> {
+        self.directories.lock().unwrap_or_else(PoisonError::into_inner).enter(&self.root, dir, creates)
+    }
+
+    fn wrap(
+        &self,
+        file: fs::File,
+        path: PathBuf,
+        path_check: Option<PathCheck>,
+        preallocates: bool,
+    ) -> DataFile {
+        DataFile {
+            file_ref: self.open_files().record_open(&path),
+            path_check,
+            file,
+            path,
+            is_fsync_enabled: self.is_fsync_enabled,
+            preallocation: Preallocation::new(preallocates),
+            unsynced: crate::process::seeded_bugs::UnsyncedWrites::default(),
+        }
     }
 
     fn lock_segment(&self, name: &str, path: &Path) -> io::Result<()> {
@@ -151,14 +187,7 @@ impl Disk for DataDir {
 
     async fn open(&self, name: &str) -> io::Result<DataFile> {
         let path = self.path(name);
-        if let Some(dir) = path.parent().filter(|dir| !dir.is_dir()) {
-            // `kubeadm reset` empties the directory of a member that is still stopping. Its data must not come back.
-            if self.segment_locks().keys().any(|segment| segment.starts_with("member/")) {
-                let member = self.path("member");
-                fs::metadata(&member).map_err(with_path(&member))?;
-            }
-            create_dir_durably(dir)?;
-        }
+        self.check_ownership(name, true)?;
         let is_segment = name.ends_with(".wal");
         let mut options = fs::OpenOptions::new();
         options.create(true).truncate(false).read(true).write(true).append(!is_segment).mode(0o600);
@@ -167,18 +196,18 @@ impl Disk for DataDir {
             self.lock_segment(name, &path)?;
             file.seek(SeekFrom::End(0)).map_err(with_path(&path))?;
         }
-        Ok(DataFile {
-            file_ref: self.open_files().record_open(&path),
-            path_check: is_segment.then(|| PathCheck::new(&file, &path)).flatten(),
-            file,
-            path,
-            is_fsync_enabled: self.is_fsync_enabled,
-            preallocation: Preallocation::new(is_segment && self.is_fsync_enabled),
-            unsynced: crate::process::seeded_bugs::UnsyncedWrites::default(),
-        })
+        let path_check = is_segment.then(|| PathCheck::new(&file, &path)).flatten();
+        Ok(self.wrap(file, path, path_check, is_segment && self.is_fsync_enabled))
+    }
+
+    async fn open_read_only(&self, name: &str) -> io::Result<DataFile> {
+        let path = self.path(name);
+        let file = fs::File::open(&path).map_err(with_path(&path))?;
+        Ok(self.wrap(file, path, None, false))
     }
 
     async fn list(&self, dir: &str) -> io::Result<Vec<String>> {
+        self.enter(dir, false)?;
         let path = self.path(dir);
         let entries = match fs::read_dir(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -197,6 +226,7 @@ impl Disk for DataDir {
     }
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.check_ownership(to, false)?;
         fs::rename(self.path(from), self.path(to)).map_err(with_path(&self.path(from)))?;
         self.open_files().record_rename(&self.path(from), self.path(to));
         mmap::record_rename(&self.path(from), &self.path(to));
@@ -208,6 +238,7 @@ impl Disk for DataDir {
     }
 
     async fn remove(&self, name: &str) -> io::Result<()> {
+        self.check_ownership(name, false)?;
         let path = self.path(name);
         let bytes = fs::metadata(&path).map_or(0, |metadata| metadata.len());
         fs::remove_file(&path).map_err(with_path(&path))?;
@@ -409,6 +440,45 @@ mod tests {
             fs::rename(away.join("0.wal"), here.join("0.wal")).unwrap();
             file.sync().await.unwrap();
         });
+    }
+
+    #[test]
+    fn a_replaced_directory_is_left_alone_and_a_lost_wal_still_allows_a_copy_of_the_state() {
+        let fill = |root: &Path| {
+            for name in ["member/wal/0.wal", "member/snap/a", "member/snap/b"] {
+                fs::create_dir_all(root.join(name).parent().unwrap()).unwrap();
+                fs::write(root.join(name), "").unwrap();
+            }
+        };
+        for (moved, is_refilled, may_write) in [
+            ("", true, false),
+            ("member", true, false),
+            ("member/snap", true, false),
+            ("member/wal/0.wal", true, false),
+            ("member", false, false),
+            ("member/wal", false, true),
+            ("member/snap", false, true),
+        ] {
+            let dir = TempDir::new("disk");
+            let root = dir.path().join("data");
+            fill(&root);
+            let disk = DataDir::open(&root).unwrap();
+            block_on(async {
+                disk.open("member/wal/0.wal").await.unwrap();
+                disk.list("member/snap").await.unwrap();
+                fs::rename(root.join(moved), dir.path().join("away")).unwrap();
+                if is_refilled {
+                    fill(&root);
+                }
+                let results = [
+                    disk.open("member/snap/a").await.map(drop),
+                    disk.rename("member/snap/a", "member/snap/b").await,
+                    disk.remove("member/snap/b").await,
+                ];
+                assert_eq!(results.map(|result| result.is_ok()), [may_write; 3], "{moved}");
+                assert_eq!(root.join("member").exists(), is_refilled || may_write, "{moved}");
+            });
+        }
     }
 
     #[test]

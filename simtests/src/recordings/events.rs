@@ -310,6 +310,7 @@ impl Events {
                 | Input::CheckpointTooLarge { .. }
                 | Input::CheckpointDone { .. }
                 | Input::CheckpointFailed { .. }
+                | Input::WalRead { .. }
                 | Input::CheckpointSent { .. }
                 | Input::Pace(_)
                 | Input::CheckpointStaged { .. } => {
@@ -338,6 +339,7 @@ impl Events {
                 | Effect::WriteCheckpoint { .. }
                 | Effect::Forget { .. }
                 | Effect::StageCheckpoint { .. }
+                | Effect::ReadWal(_)
                 | Effect::DropCheckpoint { .. }
                 | Effect::Expelled
                 | Effect::Spill { .. }

@@ -81,6 +81,7 @@ pub fn input(input: &Input) -> String {
         }
         Input::DiskFull => "the disk is full".to_owned(),
         Input::CheckpointDone { index, bytes, .. } => format!("checkpoint {index} is durable, {bytes} bytes"),
+        Input::WalRead { entries } => format!("{} entries were read from the log", entries.len()),
         Input::CheckpointFailed { index } => format!("checkpoint {index} failed"),
         Input::CheckpointSent { to, index, shipment } => format!("snapshot {index} to {to}: {shipment:?}"),
         Input::CheckpointArrived { from, draft, .. } => {
@@ -98,6 +99,7 @@ pub fn effect(effect: &Effect) -> Option<String> {
     Some(match effect {
         Effect::Persist { upto, bytes, .. } => format!("write {upto}: {} bytes", bytes.len()),
         Effect::WriteCheckpoint { log_position, .. } => format!("write checkpoint {}", log_position.index),
+        Effect::ReadWal(read) => format!("read the log from {} for {}", read.first, read.peer),
         Effect::Forget { log_upto, .. } => format!("remove the log up to {log_upto}"),
         Effect::SendCheckpoint { to, message: sent } | Effect::Send { to, message: sent } => {
             format!("to {to}: {}", message(sent))

@@ -141,6 +141,8 @@ impl Cluster {
                     .insert(index, RestoredState { view: *view, log_position: *log_position, bytes });
                 self.deliver(slot, delay(rng), Input::CheckpointDone { index, bytes, cold });
             }
+            // These hosts keep no WAL.
+            Effect::ReadWal(_) => self.deliver(slot, 0, Input::WalRead { entries: Vec::new() }),
             Effect::Spill { .. } => self.deliver(
                 slot,
                 3 * delay(rng),

@@ -30,6 +30,7 @@ fn changed(effect: &Effect, field: usize) -> Option<Effect> {
         (Effect::Persist { segment, .. }, 0) => segment.seq += 1,
         (Effect::Persist { upto, .. }, 1) => *upto += 1,
         (Effect::Persist { bytes, .. }, 2) if !bytes.is_empty() => bytes.clear(),
+        (Effect::ReadWal(read), 0) => read.first += 1,
         (Effect::WriteCheckpoint { log_position, .. }, 0) => log_position.term += 1,
         (Effect::Forget { checkpoints_below, .. }, 0) => *checkpoints_below += 1,
         (Effect::Forget { log_upto, .. }, 1) => *log_upto += 1,

@@ -131,6 +131,7 @@ impl Cluster {
                     .insert(index, RestoredState { view: *view, log_position: *log_position, bytes });
                 Some(Input::CheckpointDone { index, bytes, cold: cold(rng) })
             }
+            Effect::ReadWal(_) => Some(Input::WalRead { entries: Vec::new() }),
             Effect::Spill { .. } => Some(Input::Spilled { cold: cold(rng) }),
             Effect::Send { to, message } => {
                 let peer = self.reachable(slot, to)?;

@@ -77,7 +77,7 @@ pub fn check_values(rng: &mut Rng) -> Result<(), String> {
         check_arbitrary::<(Option<i64>, Vec<bool>, [u8; 2])>(&bytes)?;
         check_arbitrary::<AdminRequest>(&bytes)?;
         check_arbitrary::<SeededBugs>(&bytes)?;
-        check_arbitrary::<Input>(&[&[*rng.pick(&[16, 18, 19, 20, 21, 22])], &bytes[..]].concat())?;
+        check_arbitrary::<Input>(&[&[*rng.pick(&[16, 18, 19, 20, 21, 100])], &bytes[..]].concat())?;
     }
     let number = rng.u64() >> rng.below(64);
     same("a narrowed number", reload(&number), u32::try_from(number).ok())?;

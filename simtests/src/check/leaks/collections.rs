@@ -67,9 +67,10 @@ impl<'a> Bounds<'a> {
             "state.store.keyspace.compactions.hashes" => self.limits.compaction_hashes,
             // Loading and relocation fold old versions, so a fresh start from a snapshot can have fewer entries.
             "state.store.keyspace.history" => len("state.store.keyspace.change_log"),
+            "state.store.stable_runs.runs" => len("state.store.keyspace.change_log") / 2,
             _ if is_under("state.") => self.fresh?.get(&name["state.".len()..]).copied().unwrap_or(0),
             // Entries leave the memory with the next checkpoint, and snapshots under way delay that.
-            "raft.log.slots" => return None,
+            "raft.log.slots" | "raft.log.evicted.starts" => return None,
             "raft.log.conf_changes" => len("raft.log.slots"),
             _ if is_under("raft.membership.") => self.members,
             "raft.role.leader.progress" => self.members.saturating_sub(1),

@@ -26,6 +26,8 @@ struct Life {
     named: BTreeMap<u64, usize>,
     /// A checkpoint may have been unreadable. The member then keeps an older one.
     has_failed_to_send: bool,
+    /// The member may keep its WAL for a while for a peer that has fallen silent since.
+    has_sent_snapshot: bool,
     /// The log is shorter than before the member lost its state. Only the old segments show how long it was.
     lacks_tail: bool,
 }
@@ -51,7 +53,12 @@ impl Life {
             Some((snap::SNAP_DIR, name, what, name.contains("received")))
         });
         let of_log = segments.iter().filter_map(|name| {
-            Some((wal::FOLDER, name, self.fault_of_segment(name, segments, catchup_entries)?, false))
+            Some((
+                wal::FOLDER,
+                name,
+                self.fault_of_segment(name, segments, catchup_entries)?,
+                self.has_sent_snapshot,
+            ))
         });
         let surplus = |(folder, name, what, has_timeout)| {
             let name = format!("{folder}/{name}");
@@ -124,6 +131,9 @@ observer! {
         Renamed { member, name } => { self.renamed(member, name) }
         Noted { member, line } if line.starts_with("Warn") && line.contains("failed to send database") => {
             self.edit(member, |life| life.has_failed_to_send = true)
+        }
+        Noted { member, line } if line.contains("sending snapshot") => {
+            self.edit(member, |life| life.has_sent_snapshot = true)
         }
         Noted { member, line } if line.contains("the log ends before the commit index") => {
             self.edit(member, |life| life.lacks_tail = true)

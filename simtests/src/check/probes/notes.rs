@@ -2,7 +2,7 @@
 use detcd_runtime_sim::World;
 
 /// The beginning of a log line, after its level, and the event that it shows.
-const NOTES: [(&str, &str); 31] = [
+const NOTES: [(&str, &str); 33] = [
     ("became pre-candidate", "seen: a member asks whether it could win"),
     ("became candidate", "seen: a member stands for election"),
     ("became leader", "seen: a member wins an election"),
@@ -21,6 +21,8 @@ const NOTES: [(&str, &str); 31] = [
     ("getting everything from the leader", "rare: a start from nothing, all checkpoints are damaged"),
     ("failed to save snapshot", "seen: a checkpoint fails"),
     ("purged", "seen: a segment is forgotten"),
+    ("sending entries from the WAL", "seen: a member catches up from its leader's WAL"),
+    ("cannot read entries from the WAL", "rare: a leader cannot read its WAL back"),
     ("sending snapshot", "seen: a member needs a checkpoint of its leader's"),
     ("snapshot needed", "seen: a member needs a checkpoint that there is none of"),
     ("sent database snapshot", "seen: a checkpoint is sent"),

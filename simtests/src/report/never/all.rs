@@ -188,6 +188,7 @@ pub const OF_ALL: &[&str] = &[
 
 /// The further counters of plans with features.
 pub const OF_FEATURES: &[&str] = &[
+    "seen: a member catches up from its leader's WAL",
     "another program fills the disk",
     "judged: a disk that was rolled back",
     "judged: deadlines of leases",
