@@ -25,7 +25,8 @@ pub enum Effect {
     /// that index needs. A failure only wastes disk space.
     Forget { checkpoints_below: u64, log_upto: u64 },
     /// Send a snapshot message and its checkpoint to a peer, in the background. Completes with `Input::CheckpointSent`.
-    SendCheckpoint { to: MemberId, message: Box<raftpb::Message> },
+    /// With a `view`, no file has the checkpoint, and its image is generated on the way.
+    SendCheckpoint { to: MemberId, message: Box<raftpb::Message>, view: Option<Box<View>> },
     /// Load the received snapshot file `draft` and make it a durable checkpoint, in the background. At most one is in
     /// flight; it completes with `Input::CheckpointStaged`.
     StageCheckpoint { draft: u64, snapshot: Box<raftpb::SnapshotMetadata> },

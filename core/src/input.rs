@@ -130,6 +130,8 @@ pub struct Pressure {
     pub drops_older: bool,
     /// With `drops_older`: keep the segments that a peer needs after its snapshot.
     pub spares_wal_for_peers: bool,
+    /// Send the present state to the peers that wait for a checkpoint.
+    pub streams_snapshot: bool,
     /// Close the current WAL segment after the next write.
     pub cuts_segment: bool,
 }

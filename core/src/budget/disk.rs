@@ -149,7 +149,9 @@ impl DiskBudget {
             || usage.unlinked_bytes > demand.spilled_bytes + reserve / 2;
         // Another program has filled the disk. Only a checkpoint of a smaller state can free the WAL now.
         let is_stuck = !checkpoint_fits && !expects_free_space && usage.partial_checkpoint == 0;
-        let needs_older_space = growth_allowance < older.max(reserve);
+        let returning_bytes =
+            usage.older_checkpoints + usage.unlinked_bytes.saturating_sub(demand.spilled_bytes);
+        let wal_room = wal_allowance.unwrap_or((usage.free + returning_bytes).saturating_sub(reserved_bytes));
         DiskPlan {
             fill: if is_stuck {
                 FillLevel::Full
@@ -162,9 +164,10 @@ impl DiskBudget {
             wants_checkpoint,
             is_urgent: is_low_on_space || current + usage.unlinked_bytes + image > bound,
             drops_older_checkpoints: older > 0
-                && (needs_older_space
+                && (growth_allowance < older.max(reserve)
                     || older + current + usage.unlinked_bytes + next_checkpoint_bytes > bound),
-            spares_wal_for_peers: !needs_older_space && usage.wal_older <= self.recommended_capacity(data),
+            spares_wal_for_peers: wal_room >= usage.wal_older.max(reserve)
+                && usage.wal_older <= self.recommended_capacity(data),
             cuts_segment: usage.wal_open > wal_capacity / SEGMENT_SHARE_DIVISOR,
             expects_free_space,
         }

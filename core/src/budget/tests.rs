@@ -77,3 +77,22 @@ fn a_quiet_member_keeps_both_checkpoints() {
     let quiet = plan(8_000 * MB, 1_000 * MB, usage);
     assert!(!quiet.drops_older_checkpoints && !quiet.wants_checkpoint && !quiet.is_urgent);
 }
+
+#[test]
+fn the_wal_for_a_peer_may_use_the_room_of_the_older_checkpoint() {
+    const GB: u64 = 1_000_000_000;
+    let spares = |capacity, wal_older| {
+        let usage = DiskUsage {
+            newest_checkpoint: 2 * GB,
+            older_checkpoints: 2 * GB,
+            wal: wal_older,
+            wal_older,
+            ..DiskUsage::default()
+        };
+        let usage = DiskUsage { capacity, free: capacity - 4 * GB - wal_older, ..usage };
+        let demand = DiskDemand { data: 2 * GB, ..DiskDemand::default() };
+        DiskBudget::default().plan(&usage, &demand, false).spares_wal_for_peers
+    };
+    assert!(spares(7 * GB, GB) && !spares(7 * GB, 2 * GB));
+    assert!(spares(100 * GB, 6 * GB) && !spares(100 * GB, 7 * GB));
+}

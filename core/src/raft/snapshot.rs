@@ -12,7 +12,7 @@
 use super::membership::Membership;
 use super::{Progress, Raft, Role, message, trace::TracePoint};
 use crate::{MemberId, Moment, Note};
-use alloc::boxed::Box;
+use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 
 /// Snapshots with a higher index are rejected, so that later log indexes cannot overflow.
@@ -53,6 +53,26 @@ impl Raft {
     pub fn peer_needs_snapshot(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.progress.values().any(|progress| progress.needs_snapshot && progress.is_recently_active())
+    }
+
+    /// Sends the active peers that wait for a snapshot one that is available only now.
+    pub fn offer_snapshot(&mut self, offered: &SnapshotMetadata) {
+        let Role::Leader(leader) = &self.role else { return };
+        let waiting = leader.progress.iter().filter(|(peer, progress)| {
+            progress.needs_snapshot
+                && progress.is_recently_active()
+                && can_catch_up_from(offered, *peer, self.log.sendable_base())
+        });
+        for peer in Vec::from_iter(waiting.map(|(peer, _)| peer)) {
+            if let Role::Leader(leader) = &mut self.role
+                && let Some(progress) = leader.progress.get_mut(peer)
+            {
+                progress.on_snapshot_started(offered.index);
+                progress.catching_up_at = Some(self.flushed_at);
+                self.notes.push(Note::SnapshotSending { peer, next: progress.next, index: offered.index });
+            }
+            self.send(message(peer, offered));
+        }
     }
 
     /// Reports that the snapshot transfer to `peer` has succeeded (`complete`) or failed.

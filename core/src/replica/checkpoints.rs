@@ -36,6 +36,8 @@ pub struct Checkpoints {
     pub storage_version: StorageVersion,
     /// Whether the disk has no space for another checkpoint, as reported by the last [`Pressure`](crate::Pressure).
     pub lacks_disk_space: bool,
+    /// A request of this turn's [`Pressure`](crate::Pressure).
+    pub streams_snapshot: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -95,6 +97,7 @@ impl Checkpoints {
             deferred_purge: None,
             storage_version: StorageVersion::default(),
             lacks_disk_space: false,
+            streams_snapshot: false,
         }
     }
 
@@ -378,7 +381,8 @@ impl Replica {
 }
 
 crate::saved::saved!(struct Checkpoints {
-    phase, retained_indexes, newest_bytes, wal_offset, recovered_wal_bytes, failures, is_newest_unreadable, pending_purge, storage_version
+    phase, retained_indexes, newest_bytes, wal_offset, recovered_wal_bytes, failures, is_newest_unreadable, pending_purge, storage_version;
+    streams_snapshot
 } since 6 { lacks_disk_space } since 8 { deferred_purge });
 crate::saved::saved!(enum Phase {
     0 Idle {}

@@ -1,7 +1,7 @@
 //! The phases that finish every turn. They batch the work caused by the turn's inputs into a few large effects.
 use super::{Replica, wal_writes::WritePurpose};
 use crate::{Effect, Effects, MemberId, Moment, StateUpdate, raft::Write, seeded};
-use alloc::sync::Arc;
+use alloc::{boxed::Box, sync::Arc};
 
 /// Lagging peers keep at most this multiple of `log_memory_bytes` in memory. Older entries come from the WAL.
 const LAGGING_LOG_FACTOR: u64 = 32;
@@ -80,16 +80,28 @@ impl Replica {
         for message in self.raft.take_messages() {
             let to = MemberId(message.to);
             effects.push(if message.snapshot.is_some() {
-                Effect::SendCheckpoint { to, message }
+                Effect::SendCheckpoint { to, message, view: None }
             } else {
                 Effect::Send { to, message }
             });
         }
+        self.stream_snapshots(effects);
         for note in self.raft.take_notes() {
             effects.note(note);
         }
         for note in self.notes.drain(..) {
             effects.note(note);
+        }
+    }
+
+    /// Without room for the checkpoint that a peer needs, sends it the present state. Raft's outbox must be empty.
+    fn stream_snapshots(&mut self, effects: &mut Effects) {
+        if core::mem::take(&mut self.checkpoints.streams_snapshot) {
+            self.raft.offer_snapshot(&self.log_position().metadata());
+            for message in self.raft.take_messages() {
+                let view = Some(Box::new(self.state.view()));
+                effects.push(Effect::SendCheckpoint { to: MemberId(message.to), message, view });
+            }
         }
     }
 

@@ -103,6 +103,7 @@ impl Replica {
     pub(super) fn apply_pressure(&mut self, now: Moment, pressure: Pressure) {
         (self.memory.lacks_room, self.memory.log_bytes_max) = (pressure.lacks_room, pressure.log_bytes);
         self.checkpoints.lacks_disk_space = pressure.lacks_checkpoint_room;
+        self.checkpoints.streams_snapshot = pressure.streams_snapshot && self.raft.is_leader();
         if pressure.checkpoint {
             self.pace.checkpoint = true;
             self.checkpoints.end_backoff();

@@ -28,7 +28,7 @@ pub fn effect_checksum(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)
             log_upto.save(to);
             2
         }
-        Effect::SendCheckpoint { to: peer, message } => {
+        Effect::SendCheckpoint { to: peer, message, view: _ } => {
             peer.save(to);
             message.save(to);
             3

@@ -24,7 +24,7 @@ saved!(enum MemberChange {
 saved!(struct Pace { compaction_visits, relocation_visits, publishes_relocation, checkpoint, spill });
 saved!(struct Pressure {
     lacks_room, lacks_checkpoint_room, log_bytes, raises_alarm, transfers_leadership, checkpoint, drops_older, cuts_segment
-} since 8 { spares_wal_for_peers });
+} since 8 { spares_wal_for_peers, streams_snapshot });
 saved!(struct View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade });
 saved!(struct RestoredState { view, log_position, bytes });
 

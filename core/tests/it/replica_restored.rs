@@ -72,7 +72,7 @@ impl Leader {
                         cold: None,
                     });
                 }
-                Effect::SendCheckpoint { to, message } => {
+                Effect::SendCheckpoint { to, message, .. } => {
                     let index = message.snapshot.expect("a snapshot").metadata.index;
                     self.sent_snapshots.push(index);
                     next_inputs.push(Input::CheckpointSent {

@@ -88,8 +88,8 @@ impl<R: Runtime> EffectExecutor<R> {
             }
             // These queues are bounded by the core: at most one snapshot is in flight to each peer, and one is
             // incoming.
-            Effect::SendCheckpoint { to, message } => {
-                self.outgoing_snapshots.push_completion(SenderCommand::Send { to, message })
+            Effect::SendCheckpoint { to, message, view } => {
+                self.outgoing_snapshots.push_completion(SenderCommand::Send { to, message, view })
             }
             Effect::StageCheckpoint { draft, snapshot } => {
                 self.snapshot_decisions

@@ -52,6 +52,7 @@ pub struct Governor<R> {
     /// The disk has had no room for a checkpoint since the last attempt. Room that returns then ends a backoff.
     lacked_checkpoint_room: bool,
     next_alarm_at: Moment,
+    next_stream_at: Moment,
     last_transfer_at: Option<Moment>,
     was_full: bool,
     was_leader: bool,
@@ -91,6 +92,7 @@ impl<R: Runtime> Governor<R> {
             files_pinned_since: None,
             lacked_checkpoint_room: false,
             next_alarm_at: Moment(0),
+            next_stream_at: Moment(0),
             last_transfer_at: None,
             was_full: false,
             was_leader: false,
@@ -164,16 +166,17 @@ impl<R: Runtime> Governor<R> {
                 .release_checkpoints_below
                 .store(if is_starved { demand.checkpoint_index } else { 0 }, Relaxed);
         }
-        // Without room for a checkpoint, this leader has no snapshot for a lagging peer. Another leader may have one.
-        let strands_peer = demand.peer_needs_snapshot
-            && self.disk.is_some_and(|DiskState { plan, .. }| {
-                !plan.checkpoint_fits && !plan.expects_free_space && plan.fill == FillLevel::Full
-            })
-            && !demand.disk.is_checkpointing;
-        if is_wal_full
-            || strands_peer
-            || waited.is_some_and(|waited| waited > self.config.election_timeout.times(2))
+        // A view must not pin files whose space is about to return. Each attempt walks all rows, hence the pause.
+        if demand.peer_needs_snapshot
+            && self
+                .disk
+                .is_some_and(|DiskState { plan, .. }| !plan.checkpoint_fits && !plan.expects_free_space)
+            && !(demand.disk.is_checkpointing || demand.is_relocating)
+            && now >= self.next_stream_at
         {
+            (pressure.streams_snapshot, self.next_stream_at) = (true, now + self.config.election_timeout);
+        }
+        if is_wal_full || waited.is_some_and(|waited| waited > self.config.election_timeout.times(2)) {
             self.try_transfer_leadership(now, &demand, &mut pressure);
         }
         if pressure != self.last_pressure {

@@ -1,9 +1,10 @@
 //! A member that lags far behind gets a snapshot over a bad link.
 use crate::{
-    cluster::{Cluster, simulate},
+    cluster::{Cluster, configs, simulate},
     corruption::three,
+    wal_reads::{assert_converges, join},
 };
-use detcd_core::{Config, Limits, Span, checkpoint::snap::SNAP_DIR};
+use detcd_core::{Config, DiskBudget, Limits, Span, checkpoint::snap::SNAP_DIR};
 use detcd_driver::PeerCall;
 use detcd_runtime_sim::Latency;
 
@@ -80,5 +81,33 @@ fn a_snapshot_continues_where_the_broken_stream_ended() {
         assert!(*skipped().last().unwrap() >= 3 * PASSES);
         assert_eq!(cluster.get(&node, "later199").await, Ok(Some("x".repeat(200))));
         assert_eq!(cluster.halted(), []);
+    });
+}
+
+#[test]
+fn a_leader_without_room_for_a_checkpoint_streams_its_state_and_resumes() {
+    simulate(async |cluster| {
+        cluster.set_disk_size(0, 1 << 30);
+        let disk = Some(DiskBudget::default());
+        let config =
+            Config { snapshot_count: 100, snapshot_catchup_entries: 5, disk, ..configs(1).remove(0) };
+        let leader = cluster.ready(&config).await;
+        for at in 0..120 {
+            cluster.put(&leader, &format!("key{at}"), &"x".repeat(500)).await.unwrap();
+        }
+        cluster.sleep(Span::secs(1)).await;
+        let images = || {
+            Vec::from_iter(cluster.files(config.me.id).into_keys().filter(|name| name.ends_with(".snap.db")))
+        };
+        let before = images();
+        cluster.set_disk_size(
+            0,
+            cluster.files(config.me.id).values().map(|file| file.len() as u64).sum::<u64>() + 40_000,
+        );
+        cluster.change_links(|link| link.stream_bytes_max = PASSES);
+        let learner = join(cluster, &leader).await;
+        assert_converges(cluster, &leader, &learner).await;
+        until_logged(cluster, &format!("skipped-bytes={}", 3 * PASSES)).await;
+        assert_eq!(images(), before);
     });
 }

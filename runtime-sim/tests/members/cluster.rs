@@ -256,9 +256,8 @@ impl Cluster {
         self.on(id, |world, slot| change(&mut world.disk_mut(slot).knobs));
     }
 
-    pub fn set_disk_sizes(&self, bytes: u64) {
-        self.handle
-            .enter(|world| (0..MACHINES).for_each(|slot| world.disk_mut(slot).space.size = Some(bytes)));
+    pub fn set_disk_size(&self, slot: Slot, bytes: u64) {
+        self.handle.enter(|world| world.disk_mut(slot).space.size = Some(bytes));
     }
 
     /// Makes every write to this disk fail, or succeed again.

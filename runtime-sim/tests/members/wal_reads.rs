@@ -24,7 +24,7 @@ async fn write(cluster: &Cluster, node: &TestNode, prefix: &str) {
     }
 }
 
-async fn assert_converges(cluster: &Cluster, leader: &TestNode, follower: &TestNode) {
+pub async fn assert_converges(cluster: &Cluster, leader: &TestNode, follower: &TestNode) {
     cluster.until(async || follower.latest().log_position == leader.latest().log_position).await;
     assert_eq!(follower.latest().view.keyspace.hash_kv(0), leader.latest().view.keyspace.hash_kv(0));
     assert_eq!(cluster.halted(), []);
@@ -71,7 +71,7 @@ fn a_snapshot_replaces_entries_that_cannot_be_read() {
     });
 }
 
-async fn join(cluster: &Cluster, leader: &TestNode) -> TestNode {
+pub async fn join(cluster: &Cluster, leader: &TestNode) -> TestNode {
     // The leader adds no member until its links have been stable for a while.
     cluster.sleep(Span::secs(6)).await;
     let me = configs(4).remove(3).me;
@@ -93,7 +93,7 @@ async fn join(cluster: &Cluster, leader: &TestNode) -> TestNode {
 fn one_snapshot_is_enough_although_checkpoints_pass_it() {
     simulate(async |cluster| {
         let disk = Some(DiskBudget { floor: 0, reserve: 1000 });
-        cluster.set_disk_sizes(1 << 30);
+        cluster.set_disk_size(0, 1 << 30);
         let limits = Limits { snapshot_piece_bytes: 1024, ..Limits::default() };
         let (configs, nodes) =
             three(cluster, |config| Config { log_memory_bytes: 0, limits, disk, ..config }).await;

@@ -107,14 +107,9 @@ impl DataDir {
         self.open_files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Fails if the file `name` is in a directory that is no longer this member's. A backup that is unpacked over the data
-    /// keeps the directories, and shows in the WAL.
+    /// Fails if the file `name` is in a directory that is no longer this member's.
     fn check_ownership(&self, name: &str, creates_directory: bool) -> io::Result<()> {
-        if let Some((segment, file)) = self.segment_locks().last_key_value()
-            && ownership::is_at(file, &self.path(segment)) == Some(false)
-        {
-            return Err(ownership::replaced(&self.path(segment)));
-        }
+        ownership::check_wal(&self.root, &self.segment_locks())?;
         name.rsplit_once('/').map_or(Ok(()), |(dir, _)| self.enter(dir, creates_directory))
     }
 
@@ -479,6 +474,17 @@ mod tests {
                 assert_eq!(root.join("member").exists(), is_refilled || may_write, "{moved}");
             });
         }
+    }
+
+    #[test]
+    fn the_segments_of_a_backup_show_that_it_has_replaced_the_files() {
+        let dir = TempDir::new("disk");
+        let disk = DataDir::open(dir.path()).unwrap();
+        block_on(disk.open("member/wal/7.wal")).unwrap();
+        fs::remove_file(dir.path().join("member/wal/7.wal")).unwrap();
+        assert!(block_on(disk.open("member/snap/a")).is_ok());
+        fs::write(dir.path().join("member/wal/0.wal"), "").unwrap();
+        assert!(block_on(disk.open("member/snap/a")).is_err());
     }
 
     #[test]

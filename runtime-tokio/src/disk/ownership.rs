@@ -37,8 +37,22 @@ impl OwnDirectories {
     }
 }
 
+/// A backup that is unpacked over the data keeps the directories, but its segments take the place of the newest of `locked`.
+pub fn check_wal(root: &Path, locked: &BTreeMap<String, fs::File>) -> io::Result<()> {
+    let Some((name, newest)) = locked.last_key_value() else { return Ok(()) };
+    let path = root.join(name);
+    let is_foreign = |other: &Path| {
+        other.extension().is_some_and(|end| end == "wal") && locked.keys().all(|own| root.join(own) != other)
+    };
+    let is_own = is_at(newest, &path).unwrap_or_else(|| {
+        !fs::read_dir(path.with_file_name(""))
+            .is_ok_and(|entries| entries.flatten().any(|entry| is_foreign(&entry.path())))
+    });
+    if is_own { Ok(()) } else { Err(replaced(&path)) }
+}
+
 /// Whether `path` names this file. `None` if it names nothing. Other errors prove no change.
-pub fn is_at(file: &fs::File, path: &Path) -> Option<bool> {
+fn is_at(file: &fs::File, path: &Path) -> Option<bool> {
     let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
     match (file.metadata(), fs::metadata(path)) {
         (Ok(open), Ok(named)) => Some(id(open) == id(named)),
@@ -47,9 +61,9 @@ pub fn is_at(file: &fs::File, path: &Path) -> Option<bool> {
     }
 }
 
-pub fn replaced(path: &Path) -> io::Error {
+fn replaced(path: &Path) -> io::Error {
     io::Error::other(format!(
-        "{} was deleted or replaced while the member ran, and is left alone",
+        "{} was deleted or replaced while the member ran, and is left alone until a restart",
         path.display()
     ))
 }

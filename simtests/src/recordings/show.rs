@@ -101,7 +101,7 @@ pub fn effect(effect: &Effect) -> Option<String> {
         Effect::WriteCheckpoint { log_position, .. } => format!("write checkpoint {}", log_position.index),
         Effect::ReadWal(read) => format!("read the log from {} for {}", read.first, read.peer),
         Effect::Forget { log_upto, .. } => format!("remove the log up to {log_upto}"),
-        Effect::SendCheckpoint { to, message: sent } | Effect::Send { to, message: sent } => {
+        Effect::SendCheckpoint { to, message: sent, .. } | Effect::Send { to, message: sent } => {
             format!("to {to}: {}", message(sent))
         }
         Effect::StageCheckpoint { draft, snapshot } => {

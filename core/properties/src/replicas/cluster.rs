@@ -1,6 +1,10 @@
 //! Executes the effects of replicas with random delays and failures, and runs their turns in the order of time.
 use super::machine::Machine;
-use detcd_core::{Effect, Input, MemberId, Moment, Note, SnapshotSendResult, Span, view::RestoredState};
+use detcd_core::{
+    Effect, Input, MemberId, Moment, Note, SnapshotSendResult, Span, checkpoint::LogPosition,
+    view::RestoredState,
+};
+use detcd_proto::raftpb::SnapshotMetadata;
 use detcd_runtime_sim::{Rng, Slot};
 use detcd_testkit::{cold_records, property::Checked};
 use std::collections::BTreeMap;
@@ -155,8 +159,13 @@ impl Cluster {
                 Some(peer) => self.deliver(peer, 0, Input::Receive { from, message }),
                 None => {}
             },
-            Effect::SendCheckpoint { to, message } => {
-                let index = message.snapshot.as_ref().map_or(0, |snapshot| snapshot.metadata.index);
+            Effect::SendCheckpoint { to, message, view } => {
+                let SnapshotMetadata { conf_state, index, term } =
+                    message.snapshot.clone().unwrap_or_default().metadata;
+                let log_position = LogPosition { index, term, conf_state };
+                self.checkpoints.extend(
+                    view.map(|view| (index, RestoredState { view: *view, log_position, bytes: 1000 })),
+                );
                 let mut shipment = *rng.pick(&[SnapshotSendResult::Failed, SnapshotSendResult::Unreadable]);
                 if let Some(peer) = self.connected(slot, to).filter(|_| rng.permille(700)) {
                     self.deliver(peer, 0, Input::CheckpointArrived { from, message, draft: index });

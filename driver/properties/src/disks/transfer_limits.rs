@@ -93,7 +93,7 @@ impl Case {
         files.insert(format!("{}/{}", snap::SNAP_DIR, snap::file_name(TERM, INDEX)), snap::encode(&snapshot));
         let (sender, receiver) = self.endpoints(connect(stage, files).await);
         let message = Box::new(Message { snapshot: Some(snapshot), ..message(MessageType::MsgSnap, TERM) });
-        sender.work.push_completion(SenderCommand::Send { to: receiver.me, message });
+        sender.work.push_completion(SenderCommand::Send { to: receiver.me, message, view: None });
         sender.rt.spawn("sender", sender.clone().run());
 
         stage.sleep_ms(self.stall_ms).await;

@@ -4,8 +4,10 @@
 use super::{codec::cold_records, tape::Tape, workload};
 use detcd_core::{
     AdminRequest, Config, Effect, Effects, Input, Limits, MemberChange, MemberId, MemoryBudget, Moment,
-    Pacer, Replica, Retention, SnapshotSendResult, Span, Ticket, view::RestoredState,
+    Pacer, Replica, Retention, SnapshotSendResult, Span, Ticket, checkpoint::LogPosition,
+    view::RestoredState,
 };
+use detcd_proto::raftpb::SnapshotMetadata;
 use detcd_runtime_sim::{Rng, Slot};
 use detcd_testkit::property::Stage;
 use std::collections::BTreeMap;
@@ -141,8 +143,13 @@ impl Cluster {
                 peer.inbox.push(Input::Receive { from, message });
                 None
             }
-            Effect::SendCheckpoint { to, message } => {
-                let index = message.snapshot.as_ref()?.metadata.index;
+            Effect::SendCheckpoint { to, message, view } => {
+                let SnapshotMetadata { conf_state, index, term } =
+                    message.snapshot.clone().unwrap_or_default().metadata;
+                let log_position = LogPosition { index, term, conf_state };
+                self.checkpoints.extend(
+                    view.map(|view| (index, RestoredState { view: *view, log_position, bytes: 1000 })),
+                );
                 let mut shipment = *rng.pick(&[SnapshotSendResult::Failed, SnapshotSendResult::Unreadable]);
                 if let Some(peer) = self.reachable(slot, to).filter(|_| !fails) {
                     let copy = |_| Input::CheckpointArrived { from, message: message.clone(), draft: index };

@@ -49,6 +49,7 @@ fn order(rng: &mut Rng) -> AdminRequest {
 fn pressure(rng: &mut Rng) -> Pressure {
     Pressure {
         spares_wal_for_peers: rng.coin(),
+        streams_snapshot: rng.coin(),
         lacks_room: rng.coin(),
         lacks_checkpoint_room: rng.permille(100),
         log_bytes: rng.coin().then(|| rng.below(2000)),

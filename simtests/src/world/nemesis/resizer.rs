@@ -11,11 +11,10 @@ pub fn lacks_memory(why: &str) -> bool {
     why.contains("the data needs a memory limit of about")
 }
 
-/// Whether a log line says that a follower cannot store a snapshot, or that a leader may have no room to write one.
+/// Whether a log line says that a follower cannot store a snapshot.
 fn lacks_snapshot_room(line: &str) -> bool {
     (line.contains("incoming database") || line.contains("failed to apply snapshot"))
         && line.contains("no space")
-        || line.contains("short of memory or disk space")
 }
 
 fn enlarge_disk(member: Slot, world: &mut World) {

@@ -134,13 +134,14 @@ pub fn check_sample(host: &Host, rng: &mut Rng) -> Result<(), String> {
         ("a filling disk is sampled often", has_grown && (free < floor || uses_memory), samples_often),
         ("other disks are not", !has_grown || is_roomy, !samples_often),
         (
-            "a leader without a snapshot gives way",
+            "a leader without room streams its state",
             is_stuck && demand.peer_needs_snapshot,
-            pressure.transfers_leadership,
+            pressure.streams_snapshot,
         ),
+        ("a leader stays while no write waits", true, !pressure.transfers_leadership),
         (
-            "a transfer has a reason",
-            pressure.transfers_leadership,
+            "streaming has a reason",
+            pressure.streams_snapshot,
             demand.peer_needs_snapshot && pressure.lacks_checkpoint_room,
         ),
     ])
