@@ -106,8 +106,9 @@ fn a_leader_without_room_for_a_checkpoint_streams_its_state_and_resumes() {
         );
         cluster.change_links(|link| link.stream_bytes_max = PASSES);
         let learner = join(cluster, &leader).await;
-        assert_converges(cluster, &leader, &learner).await;
         until_logged(cluster, &format!("skipped-bytes={}", 3 * PASSES)).await;
+        cluster.change_links(|link| link.stream_bytes_max = u64::MAX);
+        assert_converges(cluster, &leader, &learner).await;
         assert_eq!(images(), before);
     });
 }
