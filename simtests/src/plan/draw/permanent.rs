@@ -23,7 +23,7 @@ pub fn draw(rng: &mut Rng, scale: Scale, pre_vote: bool, faults: &mut Vec<Fault>
                     } else {
                         FaultKind::Misdirected { member, place }
                     };
-                    // The damage waits until the log has entries. Only a boot reads the log, so most members crash.
+                    // The damage waits until the log has entries. Only a boot reads all of it, so most members crash.
                     let at_ns = rng.between(storm_ns / 4, storm_ns - 1);
                     faults.push(Fault { at_ns, lasting_ns: 0, kind });
                     if rng.permille(700) {

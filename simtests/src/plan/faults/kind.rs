@@ -56,7 +56,7 @@ pub enum FaultKind {
     FailingSyncs { member: Slot, permille: u64, stay_readable: bool },
     /// The disk is `full`, or some of its writes fail.
     FailingWrites { member: Slot, full: bool, permille: u64 },
-    /// Latent sector errors: a member cannot boot, and ends if it has mapped a checkpoint. Only a boot reads the log.
+    /// Latent sector errors: a member cannot boot, and ends if it has mapped a checkpoint.
     FailingReads { member: Slot, reboots: bool },
     /// A bit flips in a synced entry of the log.
     BitRot { member: Slot, place: u64 },

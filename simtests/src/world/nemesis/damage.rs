@@ -86,8 +86,10 @@ pub fn has_another_start(disk: &DiskContents) -> bool {
     let log = if disk.space.size.is_some() { read(disk.cached(FOLDER)) } else { read(disk.durable(FOLDER)) };
     let Some(Some(log)) = log else { return false };
     let usable = log.committed_checkpoints().filter(|start| {
-        let image = format!("{CHECKPOINTS}/{}", snap::image_name(start.index));
-        log.check_continues_from(*start).is_ok() && (start.index == 0 || disk.exists(&image))
+        // A power loss can undo a part of a purge.
+        let files = [snap::image_name(start.index), snap::checksums_name(start.index)];
+        let is_whole = files.iter().all(|name| disk.exists(&format!("{CHECKPOINTS}/{name}")));
+        log.check_continues_from(*start).is_ok() && (start.index == 0 || is_whole)
     });
     let usable: BTreeSet<u64> = usable.map(|start| start.index).collect();
     usable.len() > 1 && usable.last().is_some_and(|newest| log.last_index() >= *newest)
