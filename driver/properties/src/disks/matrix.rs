@@ -28,7 +28,10 @@ mod tests {
     #[test]
     fn every_method_of_the_ports_is_injected() {
         let ports = read("driver/src/runtime");
-        assert_eq!([trait_methods(&ports, "Disk"), trait_methods(&ports, "File")].concat(), METHODS);
+        let mut methods = [trait_methods(&ports, "Disk"), trait_methods(&ports, "File")].concat();
+        // The simulated disk injects the errors of `open` into both ways of opening.
+        methods.retain(|method| *method != "open_read_only");
+        assert_eq!(methods, METHODS);
     }
 
     #[test]
