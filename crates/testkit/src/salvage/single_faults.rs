@@ -91,7 +91,13 @@ impl Sample {
     fn overwrite_header(&self, rng: &mut Rng) -> Result<(), String> {
         let (mut segments, block) = (self.wal.segments.clone(), part(&self.foreign.segments[0].1, 0, BLOCK));
         let rest = self.wal.frames.iter().filter(|it| it.start() > (0, BLOCK)).skip(1);
-        let breaks_off = self.foreign.frames.iter().any(|it| it.bytes.start < BLOCK && BLOCK < it.bytes.end);
+        // A short rest of the foreign frame can equal the bytes that follow the block.
+        let differs = |len| part(&segments[0].1, BLOCK, len) != part(&self.foreign.segments[0].1, BLOCK, len);
+        let breaks_off = self
+            .foreign
+            .frames
+            .iter()
+            .any(|it| it.start() < (0, BLOCK) && BLOCK < it.bytes.end && differs(it.bytes.end - BLOCK));
         if self.foreign.owner == self.wal.owner
             || !breaks_off
             || rest.map(|it| it.bytes.len()).sum::<usize>() <= BLOCK
