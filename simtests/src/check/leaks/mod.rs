@@ -141,10 +141,12 @@ impl<'a> Leaks<'a> {
             let fresh = self.fresh.as_ref().and_then(|(_, sizes)| sizes.as_ref());
             let mut surplus = Bounds::of(cluster, &node.latest().view, fresh).surplus(&sizes);
             if let Some(patient) = self.patient_clients {
+                // A throttled compaction may take minutes. Its waiters count as a surplus once it has ended.
+                let mut compactions = 0..sizes.get("compactions").copied().unwrap_or(0);
                 let (excused, calls): (Vec<_>, Vec<_>) = cluster
                     .open_calls(member, life)
                     .into_iter()
-                    .partition(|(client, _)| patient.contains(client));
+                    .partition(|(client, _)| patient.contains(client) || compactions.next().is_some());
                 let calls =
                     calls.iter().map(|(client, method)| format!("a call of c{client} ({method}) waiting"));
                 let used = node.capacity_in_use().into_iter().filter(|(name, used)| {
