@@ -117,8 +117,7 @@ pub struct Config {
     pub cold_from_bytes: Option<u64>,
     /// The memory budget; `None` if there is no memory limit.
     pub memory: Option<MemoryBudget>,
-    /// The disk budget. With `None`, the member does not monitor disk space, and keeps two checkpoints until a write
-    /// fails.
+    /// The disk budget. With `None`, the member does not monitor disk space.
     pub disk: Option<DiskBudget>,
     /// As a learner, serve reads and watches, and detect an unresponsive leader.
     pub learner_reads: bool,
@@ -129,6 +128,8 @@ pub struct Config {
     pub bugs: SeededBugs,
     /// False only in the replay of an older recording, which must repeat its evictions, checkpoints and compaction slices.
     pub decides_as_layout_8: bool,
+    /// False only in the replay of a recording before layout 9, whose snapshots for peers were checkpoints.
+    pub has_live_backend: bool,
 }
 
 impl Config {
@@ -157,6 +158,7 @@ impl Config {
             snapshot_catchup_entries: 5_000,
             log_memory_bytes: 2 << 20,
             decides_as_layout_8: true,
+            has_live_backend: true,
             segment_bytes: 64_000_000,
             max_write_bytes: 1 << 20,
             max_message_bytes: 512 * 1024,
@@ -188,6 +190,18 @@ impl Config {
     /// Whether a keyspace or checkpoint of this size keeps its small values on disk.
     pub fn keeps_small_values_on_disk(&self, bytes: u64) -> bool {
         self.cold_from_bytes.is_some_and(|from| bytes >= from)
+    }
+
+    /// The backend is at most about this old.
+    pub fn commit_interval(&self) -> Span {
+        self.election_timeout.min(Span::secs(1))
+    }
+
+    /// New records of this size are committed to the backend without waiting for the interval.
+    pub fn commit_bytes(&self) -> u64 {
+        (self.limits.checkpoint_read_bytes as u64 * 16)
+            .min(self.memory.map_or(u64::MAX, |budget| budget.hot / 2))
+            .max(1)
     }
 
     /// The time after which a pending request times out, computed as in etcd.

@@ -2,7 +2,7 @@
 //! results as inputs.
 use crate::{
     ClientError, Member, MemberId, Note, Ticket, View, auth::TokenChange, checkpoint::LogPosition,
-    deferred::DeferredReply, raft::WalRead, store::Keyspace, view::StateUpdate, wal::SegmentName,
+    deferred::DeferredReply, raft::WalRead, view::StateUpdate, wal::SegmentName,
 };
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -18,14 +18,13 @@ pub enum Effect {
     /// Write a checkpoint of this state in the background. The next `WriteCheckpoint` is emitted only after
     /// `Input::CheckpointFailed`, or after `Input::CheckpointDone` once the WAL has recorded the checkpoint.
     WriteCheckpoint { view: Box<View>, log_position: Box<LogPosition> },
-    /// Write this keyspace's heap-resident records to a temporary file, in the background. At most one spill is in
-    /// flight; it completes with `Input::Spilled`.
-    Spill { keyspace: Box<Keyspace> },
+    /// Only in the replay of a recording up to layout 8. It completes with `Input::Spilled`.
+    Spill { revision: i64 },
     /// Delete the checkpoints below index `checkpoints_below`, and the WAL up to `log_upto`, except what recovery from
     /// that index needs. A failure only wastes disk space.
     Forget { checkpoints_below: u64, log_upto: u64 },
     /// Send a snapshot message and its checkpoint to a peer, in the background. Completes with `Input::CheckpointSent`.
-    /// With a `view`, no file has the checkpoint, and its image is generated on the way.
+    /// Without a `view`, it is the view of an earlier attempt at the same index.
     SendCheckpoint { to: MemberId, message: Box<raftpb::Message>, view: Option<Box<View>> },
     /// Load the received snapshot file `draft` and make it a durable checkpoint, in the background. At most one is in
     /// flight; it completes with `Input::CheckpointStaged`.

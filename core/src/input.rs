@@ -1,5 +1,5 @@
 //! The core's inputs: client requests, peer messages, and the results of effects.
-use crate::{MemberId, Ticket, store::ColdRecords, view::RestoredState};
+use crate::{MemberId, Ticket, view::RestoredState};
 use alloc::{boxed::Box, string::String, vec::Vec};
 use detcd_proto::{etcdserverpb::InternalRaftRequest, raftpb};
 
@@ -62,23 +62,22 @@ pub enum Input {
     },
     /// The disk has no space for the WAL write in flight. The write waits, and no part of it is on disk.
     DiskFull,
-    /// `Effect::WriteCheckpoint` succeeded: the checkpoint is durable under its final name. `bytes` is its size. `cold`
-    /// has the records whose values point into the file, or is `None` if mmap failed.
+    /// `Effect::WriteCheckpoint` succeeded: the commit and the `.snap` file are durable. `bytes` is the size of the
+    /// state. Only recordings up to layout 8 have `cold`, the number of records that moved to their checkpoint.
     CheckpointDone {
         index: u64,
         bytes: u64,
-        cold: Option<ColdRecords>,
+        cold: Option<usize>,
     },
     /// `Effect::WriteCheckpoint` failed, and left no files behind.
     CheckpointFailed {
         index: u64,
     },
-    /// The result of `Effect::Spill`: the records whose values point into the file, or `None` if the write or mmap
-    /// failed.
+    /// The result of `Effect::Spill`: the number of its records, or `None` if it has failed.
     Spilled {
-        cold: Option<ColdRecords>,
+        cold: Option<usize>,
     },
-    /// The process has come close to its memory limit, or has recovered from that.
+    /// Up to layout 8: the process has come close to its memory limit, or has recovered from that.
     MemoryTight {
         is_tight: bool,
     },
@@ -118,7 +117,7 @@ pub enum Input {
 pub struct Pressure {
     /// Memory or disk space is short, so this member must not clear a NOSPACE alarm.
     pub lacks_room: bool,
-    /// No checkpoint may start, because it would fill the disk and block WAL writes.
+    /// Up to layout 8: no checkpoint may start.
     pub lacks_checkpoint_room: bool,
     /// Bytes of applied entries to keep in memory for members that lag.
     pub log_bytes: Option<u64>,
@@ -130,7 +129,7 @@ pub struct Pressure {
     pub drops_older: bool,
     /// With `drops_older`: keep the segments that a peer needs after its snapshot.
     pub spares_wal_for_peers: bool,
-    /// Send the present state to the peers that wait for a checkpoint.
+    /// In layout 8: send the present state to the peers that wait for a checkpoint.
     pub streams_snapshot: bool,
     /// Close the current WAL segment after the next write.
     pub cuts_segment: bool,
@@ -141,13 +140,13 @@ pub struct Pressure {
 pub struct Pace {
     /// The number of records that compaction may scan in this turn.
     pub compaction_visits: usize,
-    /// The number of records to scan in this turn while moving values to a file.
+    /// Up to layout 8: the number of records to scan while moving values to a file.
     pub relocation_visits: usize,
     /// Publish a new view after the background work, because the previous view pins the old trees in memory.
     pub publishes_relocation: bool,
     /// Start a checkpoint if possible.
     pub checkpoint: bool,
-    /// Start writing a spill file if possible.
+    /// Up to layout 8: start writing a spill file if possible.
     pub spill: bool,
 }
 
@@ -156,7 +155,7 @@ pub enum SnapshotSendResult {
     /// The peer has the checkpoint, or did not need it.
     Complete,
     Failed,
-    /// This member cannot read the checkpoint.
+    /// This member no longer has the snapshot.
     Unreadable,
 }
 

@@ -94,12 +94,12 @@ limits! {
     /// Long-running work yields to other tasks after this many steps, however quick the steps were.
     steps: 100, at least 1;
 
-    /// A checkpoint is written in chunks of about this many bytes, and of at least one page.
+    /// The backend is written in chunks of at most this many bytes.
     checkpoint_piece_bytes: 128 << 10, at least 4096;
     /// The number of checkpoint chunks between two fsyncs. A WAL fsync waits for unflushed data: 2 MiB of it raise the
     /// p99 latency tenfold, while 256 KiB have hardly any effect.
     checkpoint_pieces_synced: 2, at least 1;
-    /// The maximum size of one read of consecutive checkpoint pages, in bytes.
+    /// The bytes of rows that are read or encoded at a time. Sixteen times as many make a commit to the backend due.
     checkpoint_read_bytes: 1 << 20, at least 4096;
 
     /// The maximum number of snapshots sent concurrently; further transfers wait.
@@ -147,15 +147,9 @@ limits! {
     /// The maximum number of single lease renewals in flight to a leader that does not support batches.
     lease_renewal_calls: 256, at least 4;
 
-    /// This many spill files trigger a checkpoint, which replaces them: each file costs an mmap.
-    spill_files: 64, at least 2;
-    /// In a write burst, the WAL may grow to the checkpoint's size, up to this many segments. etcd always keeps five.
-    burst_wal_segments: 4, at least 1;
-    /// Election timeouts between two samples of the write rate.
-    burst_sample_timeouts: 5, at least 1;
     /// How often the backoff after failed checkpoints doubles.
     checkpoint_backoff_doublings: 6, at least 1;
-    /// Election timeouts before a failed spill is retried.
+    /// The longest backoff after failed commits to the backend, in commit intervals.
     spill_backoff_timeouts: 5, at least 1;
     /// A ReadIndex request without a response is retried after this time, as in etcd.
     read_index_retry_ms: 500, at least 200;

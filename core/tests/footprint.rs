@@ -8,7 +8,7 @@ use detcd_core::{
     checkpoint::{Image, Loader, LogPosition},
     lease::Deadlines,
     state::State,
-    store::{BlockPacker, Change, RelocationOptions, RelocationTarget},
+    store::{BlockPacker, Change},
 };
 use detcd_proto::{
     Message as _,
@@ -74,14 +74,16 @@ fn write_checkpoint(state: &mut State) -> Bytes {
     let mut packer = BlockPacker::new(true).sharing_keys_with(state.store.keyspace().clone());
     let mut image = Image::new(state.view(), &LogPosition::default());
     let mut file = file(image.len() as usize);
-    while image.write_next_with_offsets(1 << 20, &mut file, Some(&mut packer)) {}
+    let mut rows = self::file(image.len() as usize);
+    while image.write_next(1 << 20, &mut file) {}
+    for record in state.store.keyspace().stored_changes_from((0, 0)) {
+        let start = rows.len();
+        record.write_backend_value(&mut rows);
+        packer.add(record, &rows[start..], start as u64);
+    }
+    // Freeing the rows would count, although their allocation did not.
+    state.store.relocate(&mut packer.finish(Bytes::from_static(rows.leak()).into()), usize::MAX, false);
     let file = Bytes::from(file);
-    state.store.relocate(
-        RelocationTarget::Checkpoint,
-        packer.finish(file.clone().into()),
-        RelocationOptions { visits: 0, keeps_live_on_heap: false },
-    );
-    state.store.relocate_step(RelocationTarget::Checkpoint, usize::MAX, 0);
     file
 }
 

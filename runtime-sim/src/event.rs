@@ -250,7 +250,13 @@ pub enum WorldEvent<'a> {
         name: &'a str,
         bytes: &'a [u8],
     },
-    /// A file was truncated to repair a torn log, and not synced yet.
+    /// Pages of a backend were written from `offset` on, and are not synced yet.
+    PagesWritten {
+        member: usize,
+        name: &'a str,
+        offset: u64,
+    },
+    /// A WAL segment was truncated to repair a torn write, and not synced yet.
     Truncated {
         member: usize,
     },
@@ -347,6 +353,6 @@ macro_rules! kinds {
 kinds! {
     Booting Looked Wiped Died Halted
     Sending Delivering
-    Appending Truncated Renamed Removed SyncIssued Synced SyncFailed FolderSynced
+    Appending PagesWritten Truncated Renamed Removed SyncIssued Synced SyncFailed FolderSynced
     Answering Compacted Noted Renewed Stepped Reached Worked
 }

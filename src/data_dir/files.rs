@@ -39,7 +39,7 @@ fn length(file: &File) -> Result<u64, String> {
 pub fn check_content(path: &Path) -> Result<(), String> {
     if path.metadata().is_ok_and(|facts| facts.is_file() && facts.len() == 0) {
         return Err(format!(
-            "{} is empty. detcd's member/snap/db is empty while the member runs and after a crash, and so is a copy of it. Save \
+            "{} is empty. Earlier releases of detcd left member/snap/db empty while they ran and after a crash. Save \
              the data of a running member with `etcdctl snapshot save FILE`, and that of a stopped one with `etcdutl salvage \
              --data-dir DIR FILE`",
             path.display()

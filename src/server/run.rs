@@ -14,7 +14,7 @@ use crate::{
 use detcd_core::{Config, Retention, quota, version};
 use detcd_driver::{
     Node, shut_down,
-    startup::{self, OpenFile, PreparedDataDir, ResolvedIdentity},
+    startup::{self, PreparedDataDir, ResolvedIdentity},
 };
 use detcd_runtime_tokio::{
     BoxedFuture, Tokio,
@@ -62,8 +62,6 @@ pub struct Member {
     reactors: Arc<Reactors>,
     observers: Option<Arc<Observers>>,
     recorder: Option<Recorder>,
-    /// Keeps etcd from starting on the same directory.
-    _backend: Option<Box<dyn OpenFile>>,
     peers: Vec<JoinHandle<()>>,
     reloader: Reloader,
     data_dir: PathBuf,
@@ -167,15 +165,14 @@ pub async fn start(
     let archiving = host::archive_target(settings, archive_store)?;
     let runtime = Tokio::for_server(disk, net.clone(), reactors.clone(), recorder.clone(), archiving);
     notices::log_memory_limit(settings);
+    drop(backend);
     let node = detcd_runtime_tokio::start(runtime, config, authentication)
         .await
         .map_err(|fault| flags.format_fault(&fault))?;
     drop(working);
     notices::log_limits(settings);
     notices::log_skipped_defragmentation(&node, settings);
-    // The member's start may have replaced the file.
-    drop(backend);
-    let backend = startup::lock_backend(FILES, folder, true)?;
+
     detcd_platform::disable_huge_pages();
     let marking = Arc::new((forcing, machine, OnceCell::new()));
 
@@ -289,7 +286,6 @@ pub async fn start(
         peers,
         reloader,
         data_dir,
-        _backend: backend,
     })
 }
 

@@ -1,19 +1,17 @@
-//! The disk budget. A member keeps enough free space to write the next checkpoint, which lets it delete older files.
+//! The disk budget. A member keeps enough free space to commit its state and the deletion of every key.
 use super::FillLevel;
 use crate::{checkpoint::PADDING_DIVISOR, quota};
 
 /// A WAL segment is cut once it exceeds 1/`SEGMENT_SHARE_DIVISOR` of the disk, because only closed segments can be
 /// deleted. This matters on small disks.
 const SEGMENT_SHARE_DIVISOR: u64 = 64;
-/// On a full disk, the WAL gets 1/`WAL_SHARE_DIVISOR` of the capacity between two checkpoints.
-const WAL_SHARE_DIVISOR: u64 = 10;
 
 /// Limits on a member's disk usage, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskBudget {
-    /// Disk space that the member's files may always use in addition to three times the data size.
+    /// Disk space that the WAL may use in addition to a quarter of the data size.
     pub floor: u64,
-    /// Disk space kept free for the WAL records of deletes, compactions, votes and checkpoints.
+    /// Disk space kept free for the WAL records of deletes and votes, and for the pages that a commit copies.
     pub reserve: u64,
 }
 
@@ -32,12 +30,8 @@ pub struct DiskUsage {
     pub capacity: u64,
     /// Free space on the WAL's file system; `None` if the WAL is on the same file system as the checkpoints.
     pub wal_free: Option<u64>,
-    /// The size of the newest checkpoint.
-    pub newest_checkpoint: u64,
-    pub older_checkpoints: u64,
-    /// The bytes written so far of the checkpoint in progress.
-    pub partial_checkpoint: u64,
-    /// The size of spill files, and of deleted files that are still open or mmapped.
+    pub backend: u64,
+    /// The size of deleted files that are still open or mmapped.
     pub unlinked_bytes: u64,
     /// The WAL's total size. Its parts are `wal_older` (segments that only older checkpoints need), `wal_closed`
     /// (further segments that the next checkpoint makes obsolete) and `wal_open` (the open segment).
@@ -50,18 +44,30 @@ pub struct DiskUsage {
 /// The state's demand for disk space, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DiskDemand {
-    /// The size of a checkpoint's rows. Deleting every key would add `deletion_bytes` to it.
+    /// The size of the rows. Deleting every key would add `deletion_bytes` to it.
     pub data: u64,
     pub deletion_bytes: u64,
-    /// The size of the values written to spill files since the newest checkpoint. The memory limit will add
-    /// `pending_spill_bytes` to it.
-    pub spilled_bytes: u64,
-    pub pending_spill_bytes: u64,
-    /// The part of `pending_spill_bytes` that a checkpoint would move off the heap instead.
-    pub avoidable_spill_bytes: u64,
+
     pub is_checkpointing: bool,
     /// Whether a checkpoint could start now.
     pub may_checkpoint: bool,
+}
+
+/// The work that the backend's writer has before it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BackendLoad {
+    /// The size of the records that are not committed yet.
+    pub uncommitted_bytes: u64,
+    /// The size of the replaced pages that readers keep from being reused.
+    pub pinned_bytes: u64,
+    /// Whether a commit is running, or its values are being relocated.
+    pub is_busy: bool,
+    /// Whether further commits can make the file smaller.
+    pub can_shrink: bool,
+    /// Whether the last commit has failed.
+    pub has_failed: bool,
+    /// Whether values stay on the heap, for that reason or for lack of mmap.
+    pub holds_values: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -69,12 +75,11 @@ pub struct DiskPlan {
     pub fill: FillLevel,
     /// The minimum disk capacity for the state, in bytes.
     pub required_capacity: u64,
-    /// Bytes by which the files may grow before they use the space reserved for the next checkpoint.
+    /// Bytes by which the files may grow before they use the reserved space.
     pub growth_allowance: u64,
-    pub checkpoint_fits: bool,
     /// Whether a checkpoint would free enough disk space to be worth its cost.
     pub wants_checkpoint: bool,
-    /// Whether the files grow faster than a throttled checkpoint frees space.
+    /// Whether the backend should return its free space at any cost.
     pub is_urgent: bool,
     /// Delete all checkpoints but the newest, and the WAL segments that only they need.
     pub drops_older_checkpoints: bool,
@@ -85,73 +90,51 @@ pub struct DiskPlan {
     pub expects_free_space: bool,
 }
 
-/// An upper bound on a checkpoint's size: rows, padding, branch pages and sidecar files.
-fn image_bytes(data: u64) -> u64 {
-    quota::image_bytes(data + data / PADDING_DIVISOR as u64 + data / 64).unsigned_abs()
+/// An upper bound on the pages for `rows` bytes of rows: padding, branches, and the free pages of a compact file.
+fn page_bytes(rows: u64) -> u64 {
+    rows + 2 * rows / PADDING_DIVISOR as u64 + rows / 64
 }
 
 impl DiskBudget {
-    /// The disk capacity needed for `rows` bytes of rows, tombstones included: two checkpoints, the reserve, and the
-    /// WAL's share.
-    fn required_capacity(rows: u64, reserve: u64) -> u64 {
-        (2 * image_bytes(rows) + reserve) / (WAL_SHARE_DIVISOR - 1) * WAL_SHARE_DIVISOR
-    }
-
-    /// The disk capacity at which writes never wait for space, for a state of `data` bytes.
+    /// The disk capacity at which writes never wait for space, for a state of `data` bytes. It has room for a leader's
+    /// snapshot beside the backend.
     pub fn recommended_capacity(&self, data: u64) -> u64 {
         data.saturating_mul(3).saturating_add(self.floor)
     }
 
-    /// Decides how to stay within the disk budget. `is_freeing` is true while old files are being released.
-    pub fn plan(&self, usage: &DiskUsage, demand: &DiskDemand, is_freeing: bool) -> DiskPlan {
-        let (data, image) = (demand.data, image_bytes(demand.data));
+    /// Decides how to stay within the disk budget. `is_freeing` is true while files or pages are being released.
+    pub fn plan(
+        &self,
+        usage: &DiskUsage,
+        demand: &DiskDemand,
+        backend: &BackendLoad,
+        is_freeing: bool,
+    ) -> DiskPlan {
         let reserve = self.reserve.min(usage.capacity / 8);
-        let partial_checkpoint = if demand.is_checkpointing { usage.partial_checkpoint } else { 0 };
-        let reserved_bytes = image_bytes(data + demand.deletion_bytes).saturating_sub(partial_checkpoint)
-            + demand.pending_spill_bytes
-            + reserve;
+        let (uncommitted, deletion) =
+            (page_bytes(backend.uncommitted_bytes), page_bytes(demand.deletion_bytes));
+        let backend_allowance = usage.free.saturating_sub(uncommitted + deletion + reserve);
         let wal_capacity = usage.wal_free.map_or(usage.capacity, |free| free + usage.wal);
-        let wal_allowance =
-            usage.wal_free.map(|free| free.saturating_sub(self.reserve.min(wal_capacity / 8)));
-        let growth_allowance =
-            usage.free.saturating_sub(reserved_bytes).min(wal_allowance.unwrap_or(u64::MAX));
+        let wal_allowance = usage
+            .wal_free
+            .map_or(backend_allowance, |free| free.saturating_sub(self.reserve.min(wal_capacity / 8)));
+        let growth_allowance = backend_allowance.min(wal_allowance);
 
-        // The bytes that the next checkpoint frees, net of its own size.
-        let stale_values = (usage.newest_checkpoint + demand.spilled_bytes).saturating_sub(image);
-        // A spill cannot wait for disk space, so the checkpoint must come before the spill takes its room.
-        let replaced_bytes = usage.newest_checkpoint + demand.spilled_bytes + demand.avoidable_spill_bytes;
-        let is_worth_freeing =
-            |garbage: u64, capacity: u64| garbage > growth_allowance.max(capacity / SEGMENT_SHARE_DIVISOR);
-        let is_low_on_space = match usage.wal_free {
-            Some(_) => {
-                is_worth_freeing(replaced_bytes.saturating_sub(image), usage.capacity)
-                    || is_worth_freeing(usage.wal_closed, wal_capacity)
-            }
-            None => {
-                is_worth_freeing((replaced_bytes + usage.wal_closed).saturating_sub(image), usage.capacity)
-            }
-        };
-        let older = usage.older_checkpoints + usage.wal_older;
-        let current = usage.newest_checkpoint + usage.wal - usage.wal_older;
-        // Leave headroom for the writes that arrive during a checkpoint.
-        let bound = self.recommended_capacity(data) - data / 4 - self.floor / 8;
-        let is_near_bound = current + demand.spilled_bytes + image > bound;
-        let checkpoint_fits = image + reserve / 2 <= usage.free;
-        let is_due = is_low_on_space
-            || is_near_bound && usage.wal_closed > 0
-            || stale_values > data / 3 + self.floor / 4;
-        let wants_checkpoint = is_due && checkpoint_fits && demand.may_checkpoint;
-        let next_checkpoint_bytes = if wants_checkpoint || demand.is_checkpointing { image } else { 0 };
-        let required_capacity = DiskBudget::required_capacity(data + demand.deletion_bytes, reserve);
+        let wal_max = self.floor + demand.data / 4;
+        let is_worth_freeing = |wal_bytes: u64| wal_bytes > 0 && wal_allowance < wal_bytes.max(reserve);
+        let is_due = is_worth_freeing(usage.wal_closed)
+            || usage.wal_closed > 0 && usage.wal - usage.wal_older > wal_max;
+        let wants_checkpoint = is_due && demand.may_checkpoint;
         let expects_free_space = is_freeing
-            || next_checkpoint_bytes > 0
-            || older > 0
-            || usage.unlinked_bytes > demand.spilled_bytes + reserve / 2;
-        // Another program has filled the disk. Only a checkpoint of a smaller state can free the WAL now.
-        let is_stuck = !checkpoint_fits && !expects_free_space && usage.partial_checkpoint == 0;
-        let returning_bytes =
-            usage.older_checkpoints + usage.unlinked_bytes.saturating_sub(demand.spilled_bytes);
-        let wal_room = wal_allowance.unwrap_or((usage.free + returning_bytes).saturating_sub(reserved_bytes));
+            || usage.wal_older > 0
+            || !backend.has_failed
+                && (wants_checkpoint || demand.is_checkpointing || backend.can_shrink || uncommitted > 0);
+
+        // The second reserve is the room in which the WAL works.
+        let compact_backend = quota::image_bytes(page_bytes(demand.data)).unsigned_abs();
+        let required_capacity = compact_backend.min(usage.backend + uncommitted) + deletion + 2 * reserve;
+        // Fragmentation or a reader keeps the backend larger than its data.
+        let is_stuck = backend_allowance == 0 && !expects_free_space;
         DiskPlan {
             fill: if is_stuck {
                 FillLevel::Full
@@ -160,15 +143,14 @@ impl DiskBudget {
             },
             required_capacity,
             growth_allowance,
-            checkpoint_fits,
             wants_checkpoint,
-            is_urgent: is_low_on_space || current + usage.unlinked_bytes + image > bound,
-            drops_older_checkpoints: older > 0
-                && (growth_allowance < older.max(reserve)
-                    || older + current + usage.unlinked_bytes + next_checkpoint_bytes > bound),
-            spares_wal_for_peers: wal_room >= usage.wal_older.max(reserve)
-                && usage.wal_older <= self.recommended_capacity(data),
-            cuts_segment: usage.wal_open > wal_capacity / SEGMENT_SHARE_DIVISOR,
+            is_urgent: backend_allowance < 2 * reserve + demand.data / 16,
+            drops_older_checkpoints: is_worth_freeing(usage.wal_older)
+                || usage.wal_older > 0 && usage.wal > wal_max,
+            spares_wal_for_peers: wal_allowance >= usage.wal_older.max(reserve)
+                && usage.wal_older <= self.recommended_capacity(demand.data),
+            cuts_segment: usage.wal_open
+                > (wal_capacity / SEGMENT_SHARE_DIVISOR).min(wal_allowance.max(reserve / 4)),
             expects_free_space,
         }
     }

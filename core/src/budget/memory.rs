@@ -12,7 +12,7 @@ pub struct MemoryBudget {
     pub limit: u64,
     /// The budget for [`MemoryBudget::peak_state_bytes`]. Beyond it, the member raises NOSPACE.
     pub state: u64,
-    /// The budget for values on the heap. Beyond it, they move to a spill file.
+    /// The budget for values on the heap. Half of it makes a commit to the backend due.
     pub hot: u64,
     /// The budget for log entries retained for lagging members. Responsive members may also use part of the state's
     /// unused budget.

@@ -27,72 +27,35 @@ fn the_suggested_memory_limit_fits_the_state() {
     }
 }
 
-fn plan(capacity: u64, data: u64, usage: DiskUsage) -> DiskPlan {
-    let free =
-        capacity - usage.newest_checkpoint - usage.older_checkpoints - usage.wal - usage.unlinked_bytes;
-    let demand = DiskDemand {
-        data,
-        spilled_bytes: usage.unlinked_bytes,
-        may_checkpoint: true,
-        ..DiskDemand::default()
-    };
-    DiskBudget::default().plan(&DiskUsage { free, capacity, ..usage }, &demand, false)
-}
-
-#[test]
-fn an_already_full_disk_drops_the_older_checkpoint() {
-    let full = DiskUsage {
-        newest_checkpoint: 110 * MB,
-        older_checkpoints: 110 * MB,
-        wal: 115 * MB,
-        ..DiskUsage::default()
-    };
-    let first = plan(335 * MB, 3 * MB, full);
-    assert!(first.drops_older_checkpoints && !first.wants_checkpoint && first.growth_allowance == 0);
-    let second = plan(335 * MB, 3 * MB, DiskUsage { older_checkpoints: 0, ..full });
-    assert!(second.wants_checkpoint && second.fill == FillLevel::HasRoom);
-}
-
-#[test]
-fn stale_spill_files_make_a_checkpoint_due() {
-    let plan_with_spills = |unlinked_bytes| {
-        plan(
-            100_000 * MB,
-            5 * MB,
-            DiskUsage { newest_checkpoint: 5 * MB, unlinked_bytes, ..DiskUsage::default() },
-        )
-    };
-    assert!(!plan_with_spills(20 * MB).wants_checkpoint);
-    assert!(plan_with_spills(40 * MB).wants_checkpoint);
-}
-
-#[test]
-fn a_quiet_member_keeps_both_checkpoints() {
+fn plan(free: u64, data: u64, wal_older: u64) -> DiskPlan {
     let usage = DiskUsage {
-        newest_checkpoint: 1_000 * MB,
-        older_checkpoints: 1_000 * MB,
-        wal: 400 * MB,
+        free,
+        capacity: free + data + wal_older,
+        backend: data,
+        wal: wal_older,
+        wal_older,
         ..DiskUsage::default()
     };
-    let quiet = plan(8_000 * MB, 1_000 * MB, usage);
-    assert!(!quiet.drops_older_checkpoints && !quiet.wants_checkpoint && !quiet.is_urgent);
+    DiskBudget::default().plan(
+        &usage,
+        &DiskDemand { data, ..DiskDemand::default() },
+        &BackendLoad::default(),
+        false,
+    )
 }
 
 #[test]
-fn the_wal_for_a_peer_may_use_the_room_of_the_older_checkpoint() {
-    const GB: u64 = 1_000_000_000;
-    let spares = |capacity, wal_older| {
-        let usage = DiskUsage {
-            newest_checkpoint: 2 * GB,
-            older_checkpoints: 2 * GB,
-            wal: wal_older,
-            wal_older,
-            ..DiskUsage::default()
-        };
-        let usage = DiskUsage { capacity, free: capacity - 4 * GB - wal_older, ..usage };
-        let demand = DiskDemand { data: 2 * GB, ..DiskDemand::default() };
-        DiskBudget::default().plan(&usage, &demand, false).spares_wal_for_peers
+fn a_nearly_full_disk_takes_writes_whatever_the_size_of_the_data() {
+    for data in [100 * MB, 30_000 * MB] {
+        let plan = plan(30 * MB, data, 0);
+        assert!(plan.fill < FillLevel::Full && plan.growth_allowance > 20 * MB, "{plan:?}");
+    }
+}
+
+#[test]
+fn the_wal_for_a_peer_may_take_half_of_the_room_and_three_times_the_data() {
+    let spares = |free_gb: u64, wal_gb: u64| {
+        plan(free_gb * 1000 * MB, 2000 * MB, wal_gb * 1000 * MB).spares_wal_for_peers
     };
-    assert!(spares(7 * GB, GB) && !spares(7 * GB, 2 * GB));
-    assert!(spares(100 * GB, 6 * GB) && !spares(100 * GB, 7 * GB));
+    assert!(spares(2, 1) && !spares(2, 2) && spares(100, 6) && !spares(100, 7));
 }

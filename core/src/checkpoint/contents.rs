@@ -152,9 +152,18 @@ impl BackendContents {
     }
 
     pub fn set_storage_version(&mut self, version: Option<&str>) {
+        self.set_meta_row(STORAGE_VERSION, version.map(str::as_bytes));
+    }
+
+    /// For a file that still has compacted rows. `revision` is negative if no compaction has finished.
+    pub fn set_finished_compaction(&mut self, revision: i64) {
+        self.set_meta_row("finishedCompactRev", (revision >= 0).then(|| revision_key(revision)).as_deref());
+    }
+
+    fn set_meta_row(&mut self, name: &str, value: Option<&[u8]>) {
         let meta = self.pairs.get_mut(Bucket::Meta as usize).expect("every bucket has a list");
-        meta.retain(|(key, _)| key != STORAGE_VERSION.as_bytes());
-        meta.extend(version.map(|version| pair(STORAGE_VERSION, version.as_bytes())));
+        meta.retain(|(key, _)| key != name.as_bytes());
+        meta.extend(value.map(|value| pair(name, value)));
         meta.sort_unstable();
     }
 

@@ -11,7 +11,7 @@ use super::{
         PAGE_HEADER_BYTES,
     },
 };
-use crate::store::BlockPacker;
+
 use alloc::{boxed::Box, vec::Vec};
 
 /// The number of meta pages at the start of a bbolt file.
@@ -120,7 +120,7 @@ impl ImagePlanner {
             // bbolt itself would store this bucket inline.
             value.reserve(BUCKET_HEADER_BYTES + size);
             value.extend_from_slice(&[0; BUCKET_HEADER_BYTES]);
-            image.write_leaf(Some(bucket), (0, 0), 0, count, &mut value, None);
+            image.write_leaf(Some(bucket), (0, 0), 0, count, &mut value);
         } else {
             let leaves = core::mem::replace(&mut self.leaves, Level::new(0));
             let tree = image.build_tree(Some(bucket), leaves);
@@ -164,24 +164,12 @@ impl Image {
     /// Appends the next pages in file order: about `bytes_max` bytes, but at least one page. Returns false if no page
     /// was left.
     pub fn write_next(&mut self, bytes_max: usize, into: &mut Vec<u8>) -> bool {
-        self.write_next_with_offsets(bytes_max, into, None)
-    }
-
-    /// Like [`Image::write_next`], and also reports each record's file offset to `packer`.
-    pub fn write_next_with_offsets(
-        &mut self,
-        bytes_max: usize,
-        into: &mut Vec<u8>,
-        mut packer: Option<&mut BlockPacker>,
-    ) -> bool {
         let start = into.len();
         loop {
             match self.cursor {
                 Cursor::End => break,
                 Cursor::MetaPages => self.write_meta_pages(into),
-                Cursor::Node { tree, level, node } => {
-                    self.write_node(tree, level, node, into, packer.as_deref_mut())
-                }
+                Cursor::Node { tree, level, node } => self.write_node(tree, level, node, into),
             }
             self.cursor = self.cursor_after(self.cursor);
             if into.len() - start + PAGE_BYTES > bytes_max {
@@ -252,19 +240,12 @@ impl Image {
         }
     }
 
-    fn write_node(
-        &self,
-        tree: usize,
-        level: usize,
-        node: usize,
-        into: &mut Vec<u8>,
-        packer: Option<&mut BlockPacker>,
-    ) {
+    fn write_node(&self, tree: usize, level: usize, node: usize, into: &mut Vec<u8>) {
         let tree = &self.trees[tree];
         let Node { page, overflow, first_entry, count, .. } = tree.levels[level][node];
         let start = into.len();
         if level == 0 {
-            self.write_leaf(tree.bucket, (page, overflow), first_entry, count, into, packer);
+            self.write_leaf(tree.bucket, (page, overflow), first_entry, count, into);
         } else {
             Header { id: page, flags: page::BRANCH_FLAG, count, overflow }.write(into);
             let children = &tree.levels[level - 1][first_entry..first_entry + usize::from(count)];
@@ -294,9 +275,7 @@ impl Image {
         first: usize,
         count: u16,
         into: &mut Vec<u8>,
-        mut packer: Option<&mut BlockPacker>,
     ) {
-        let start = into.len();
         Header { id, flags: page::LEAF_FLAG, count, overflow }.write(into);
         let flags = if bucket.is_none() { BUCKET_FLAG } else { 0 };
         // Reserve space for the element headers. They precede the rows, but need the rows' encoded sizes.
@@ -312,9 +291,6 @@ impl Image {
                 place.copy_from_slice(&number.to_le_bytes());
             }
             element += ELEMENT_BYTES;
-            if let (Row::Change(record), Some(packer)) = (row, &mut packer) {
-                packer.add(record, &into[value..], id * PAGE_BYTES as u64 + (value - start) as u64);
-            }
         }
     }
 }

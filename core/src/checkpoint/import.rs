@@ -44,28 +44,7 @@ pub fn import_etcd_member(
     if consistent_index == 0 && loaded.view.keyspace.revision() > 1 {
         return Err("the backend holds keys and does not say which log entries made them".to_string());
     }
-    let is_applied = |entry: &&Entry| entry.index <= consistent_index;
-    let mut log_position = backend_log_position(&loaded, wal, snapshot)?;
-
-    let document = snapshot.and_then(|snapshot| snap::decode_v2_store(snapshot.data.as_deref()?));
-    let mut state = State::from_view(&permissive_config(&metadata), loaded.view);
-    for Member { id, name, client_urls, .. } in document.into_iter().flat_map(|document| document.members) {
-        if state.members.get(id).is_some_and(|member| member.client_urls.is_empty()) {
-            state.members.set_attributes(id, Attributes { name, client_urls });
-        }
-    }
-    for entry in wal.entries.iter().filter(is_applied) {
-        let request = entry.data.clone().and_then(|data| Request::decode(data).ok());
-        if let Some(publish_request) = request.as_ref().and_then(v2_published)
-            && entry.r#type == EntryType::EntryNormal as i32
-        {
-            state.members.set_attributes(
-                MemberId(publish_request.member_id),
-                publish_request.member_attributes.unwrap_or_default(),
-            );
-        }
-    }
-
+    let (mut state, mut log_position) = complete_etcd_state(loaded, wal, snapshot)?;
     let rest = wal.entries.iter().filter(|entry| entry.index > consistent_index && entry.index <= commit);
     apply_entries(&mut state, &mut log_position, rest)?;
     // A member that has not applied any entry has yet to learn its membership from its peers.
@@ -92,6 +71,38 @@ pub fn import_etcd_member(
     let segment = writer.take_write().ok_or("nothing was written")?;
     let snap = (snap::file_name(term, index), snap::encode(&snap::message(&view, &log_position)));
     Ok(MemberFiles { view, log_position, segment, snap })
+}
+
+/// Adds to the state in etcd's backend the parts that older versions keep only in the WAL or the `.snap` file.
+pub fn complete_etcd_state(
+    loaded: LoadedState,
+    wal: &wal::ReplayedWal,
+    snapshot: Option<&raftpb::Snapshot>,
+) -> Result<(State, LogPosition), String> {
+    let consistent_index = loaded.log_position.index;
+    let is_applied = |entry: &&Entry| entry.index <= consistent_index;
+    let log_position = backend_log_position(&loaded, wal, snapshot)?;
+
+    let document = snapshot.and_then(|snapshot| snap::decode_v2_store(snapshot.data.as_deref()?));
+    let mut state = State::from_view(&permissive_config(&wal.metadata), loaded.view);
+    for Member { id, name, client_urls, .. } in document.into_iter().flat_map(|document| document.members) {
+        if state.members.get(id).is_some_and(|member| member.client_urls.is_empty()) {
+            state.members.set_attributes(id, Attributes { name, client_urls });
+        }
+    }
+    for entry in wal.entries.iter().filter(is_applied) {
+        let request = entry.data.clone().and_then(|data| Request::decode(data).ok());
+        if let Some(publish_request) = request.as_ref().and_then(v2_published)
+            && entry.r#type == EntryType::EntryNormal as i32
+        {
+            state.members.set_attributes(
+                MemberId(publish_request.member_id),
+                publish_request.member_attributes.unwrap_or_default(),
+            );
+        }
+    }
+
+    Ok((state, log_position))
 }
 
 impl LoadedState {

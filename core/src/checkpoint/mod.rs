@@ -11,7 +11,7 @@
 //! An image depends only on the applied entries: members with the same applied index write the same rows, regardless of
 //! their progress in physical compaction.
 mod checksums;
-pub mod choose;
+
 mod contents;
 mod hash;
 mod image;
@@ -38,9 +38,10 @@ mod round_trip_tests;
 mod testing;
 
 pub use checksums::{Checksummer, Checksums, ImagePrefix};
+pub use contents::{BackendContents, Bucket, Row};
 pub use hash::BackendHasher;
 pub use image::{Image, ImagePlanner, PADDING_DIVISOR};
-pub use import::{import_etcd_member, is_v2_write};
+pub use import::{complete_etcd_state, import_etcd_member, is_v2_write};
 pub use inspect::{InspectSink, Inspection, Inspector};
 pub use loader::{Damage, Loader, PageWalker, RowSink};
 pub use locate::{BackendPosition, PositionReader, PositionSink};
@@ -54,6 +55,12 @@ pub use crate::view::LogPosition;
 use detcd_proto::raftpb::SnapshotMetadata;
 
 use crate::View;
+
+impl From<SnapshotMetadata> for LogPosition {
+    fn from(SnapshotMetadata { conf_state, index, term }: SnapshotMetadata) -> LogPosition {
+        LogPosition { index, term, conf_state }
+    }
+}
 
 impl LogPosition {
     pub fn metadata(&self) -> SnapshotMetadata {

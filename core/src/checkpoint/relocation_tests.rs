@@ -3,7 +3,7 @@ use super::{Image, Loader, LogPosition, View, import::permissive_config, testing
 use crate::{
     KeyRange, SeededBugs,
     state::State,
-    store::{BlockPacker, ColdRecords, Keyspace, Record, RelocationOptions, RelocationTarget, Store},
+    store::{BlockPacker, ColdRecords, Keyspace, Record, Store},
 };
 use alloc::{sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
@@ -39,15 +39,13 @@ enum Op {
     FinishCheckpoint {
         all: bool,
     },
-    /// Captures the keyspace for a spill file.
-    BeginSpill,
-    FinishSpill,
+
     KeepLiveOnHeap(bool),
-    RelocateStep(RelocationTarget, usize),
+    RelocateStep(usize),
     Restart {
         all: bool,
     },
-    /// Puts enough consecutive records to fill blocks whose metadata is shared between checkpoints.
+    /// Puts enough consecutive records to fill blocks.
     PutMany(u8),
     /// Overwrites a key often enough for its versions to be stored as runs.
     Overwrite(u8, usize),
@@ -63,11 +61,8 @@ fn op() -> impl Strategy<Value = Op> {
         1 => (1..9usize).prop_map(Op::CompactStep),
         1 => Just(Op::BeginCheckpoint),
         1 => any::<bool>().prop_map(|all| Op::FinishCheckpoint { all }),
-        1 => Just(Op::BeginSpill),
-        1 => Just(Op::FinishSpill),
         1 => any::<bool>().prop_map(Op::KeepLiveOnHeap),
-        3 => (1..90usize).prop_map(|visits| Op::RelocateStep(RelocationTarget::Checkpoint, visits)),
-        2 => (1..90usize).prop_map(|visits| Op::RelocateStep(RelocationTarget::Spill, visits)),
+        3 => (1..90usize).prop_map(Op::RelocateStep),
         1 => any::<bool>().prop_map(|all| Op::Restart { all }),
         1 => (1..80u8).prop_map(Op::PutMany),
         2 => (8..14u8, 1..90usize).prop_map(|(key, times)| Op::Overwrite(key, times)),
@@ -96,12 +91,22 @@ fn historical_reads(store: &Store) -> Vec<(usize, Vec<&Record>)> {
     revisions.map(read_at).into()
 }
 
+fn write_rows(keyspace: &Keyspace, all: bool) -> (Vec<u8>, BlockPacker) {
+    let (mut file, mut packer) = (Vec::new(), BlockPacker::new(all).sharing_keys_with(keyspace.clone()));
+    for record in keyspace.stored_changes_from((0, 0)) {
+        let start = file.len();
+        record.write_backend_value(&mut file);
+        packer.add(record, &file[start..], start as u64);
+    }
+    (file, packer)
+}
+
 struct World {
     store: Store,
     /// A reference store that gets the same operations but never relocates values.
     reference: Store,
     checkpoint_keyspace: Option<Keyspace>,
-    spill_keyspace: Option<Keyspace>,
+    cold: ColdRecords,
     files: Vec<Arc<()>>,
     next_value: u32,
     keeps_live: bool,
@@ -113,7 +118,7 @@ impl World {
             store: Store::new(bugs),
             reference: Store::default(),
             checkpoint_keyspace: None,
-            spill_keyspace: None,
+            cold: ColdRecords::default(),
             files: Vec::new(),
             next_value: 0,
             keeps_live: false,
@@ -144,27 +149,12 @@ impl World {
             Op::BeginCheckpoint => self.checkpoint_keyspace = Some(self.store.keyspace().clone()),
             Op::FinishCheckpoint { all } => {
                 if let Some(keyspace) = self.checkpoint_keyspace.take() {
-                    let (file, packer) = self.write_image(keyspace, all);
-                    self.relocate(RelocationTarget::Checkpoint, packer.finish(file.into()));
+                    let (file, packer) = write_rows(&keyspace, all);
+                    self.cold = packer.finish(self.fake_mmap(file).into());
                 }
             }
-            Op::BeginSpill => self.spill_keyspace = Some(self.store.keyspace().clone()),
             Op::KeepLiveOnHeap(keeps) => self.keeps_live = keeps,
-            Op::FinishSpill => {
-                let Some(keyspace) = self.spill_keyspace.take() else { return };
-                let (mut file, mut packer) =
-                    (Vec::new(), BlockPacker::new(true).sharing_keys_with(keyspace.clone()));
-                for record in keyspace.hot_records() {
-                    let start = file.len();
-                    record.write_backend_value(&mut file);
-                    packer.add(record, &file[start..], start as u64);
-                }
-                let file = self.fake_mmap(file);
-                self.relocate(RelocationTarget::Spill, packer.finish(file.into()));
-            }
-            Op::RelocateStep(holder, visits) => {
-                self.store.relocate_step(holder, visits, 0);
-            }
+            Op::RelocateStep(count) => self.store.relocate(&mut self.cold, count, self.keeps_live),
             Op::PutMany(keys) => (0..keys).for_each(|key| self.run(Op::Put { key, len: key.into() })),
             Op::Overwrite(key, times) => (0..times).for_each(|len| self.run(Op::Put { key, len })),
             Op::DeleteAll => assert_eq!(
@@ -172,7 +162,7 @@ impl World {
                 self.reference.begin().delete_range(&KeyRange::all())
             ),
             Op::Restart { all } => {
-                let (file, _) = self.write_image(self.store.keyspace().clone(), all);
+                let file = self.write_image(self.store.keyspace().clone());
                 let loader =
                     Loader::new(file.len() as u64, SeededBugs::NONE).with_image(file.clone().into(), all);
                 let loaded = walk(loader, &file).and_then(Loader::finish).expect("our own file");
@@ -181,29 +171,17 @@ impl World {
                 while !self.reference.compact_step(usize::MAX) {}
                 self.reference =
                     Store::from_keyspace(self.reference.keyspace().without_hashes(), SeededBugs::NONE);
-                (self.checkpoint_keyspace, self.spill_keyspace) = (None, None);
+                (self.checkpoint_keyspace, self.cold) = Default::default();
             }
         }
     }
 
-    fn relocate(&mut self, holder: RelocationTarget, cold: ColdRecords) {
-        self.store.relocate(
-            holder,
-            cold,
-            RelocationOptions {
-                visits: 2 * self.store.keyspace().record_count(),
-                keeps_live_on_heap: self.keeps_live,
-            },
-        );
-    }
-
-    fn write_image(&mut self, keyspace: Keyspace, all: bool) -> (Bytes, BlockPacker) {
-        let packer = BlockPacker::new(all).sharing_keys_with(keyspace.clone());
+    fn write_image(&mut self, keyspace: Keyspace) -> Bytes {
         let view = View { keyspace, ..State::new(&permissive_config(&Metadata::default())).view() };
         let mut image = Image::new(view, &LogPosition::default());
-        let (mut file, mut packer) = (Vec::new(), packer);
-        while image.write_next_with_offsets(10_000, &mut file, Some(&mut packer)) {}
-        (self.fake_mmap(file), packer)
+        let mut file = Vec::new();
+        while image.write_next(10_000, &mut file) {}
+        self.fake_mmap(file)
     }
 
     fn fake_mmap(&mut self, file: Vec<u8>) -> Bytes {
@@ -242,16 +220,15 @@ proptest! {
         // With no readers or compactions left, only the newest file is in use, and it holds every value that should be
         // on disk.
         while !world.store.compact_step(usize::MAX) {}
-        world.run(Op::RelocateStep(RelocationTarget::Spill, usize::MAX));
         world.run(Op::BeginCheckpoint);
-        (world.spill_keyspace, world.keeps_live) = (None, false);
+        world.keeps_live = false;
         world.run(Op::FinishCheckpoint { all });
-        while !world.store.relocate_step(RelocationTarget::Checkpoint, 7, 0) {}
+        world.run(Op::RelocateStep(usize::MAX));
         let newest = world.files.pop().expect("written just now");
         prop_assert!(world.files.iter().all(|file| Arc::strong_count(file) == 1));
         let keyspace = world.store.keyspace();
         let mut records = keyspace.surviving_records(0).map(|(_, record)| record).chain(keyspace.range(&KeyRange::all(), 0));
-        prop_assert!(records.all(|record| record.is_cold() || (!all || keyspace.bytes_total() <= 1_024) && !record.has_large_value()));
+        prop_assert!(records.all(|record| record.is_cold() || !all && !record.has_large_value()));
         prop_assert_eq!(Arc::strong_count(&newest) > 1, keyspace.hot_records().count() < keyspace.record_count());
     }
 }
@@ -267,7 +244,7 @@ fn compaction_corrupts_values(bugs: SeededBugs) -> bool {
         world.run(op);
     }
     world.run(Op::FinishCheckpoint { all: false });
-    world.run(Op::RelocateStep(RelocationTarget::Checkpoint, 100));
+    world.run(Op::RelocateStep(100));
     world.differs_from_reference()
 }
 
@@ -299,22 +276,24 @@ fn values_share_the_buffer_of_their_entry_if_they_are_most_of_it() {
     assert_eq!((is_within(b"most"), is_within(b"part")), (true, false));
 }
 
-/// A test world with a small value, and two copies of its checkpoint: intact, and with a bit flipped in that value.
-fn world_with_corrupt_file() -> (World, BlockPacker, Bytes, Bytes) {
+fn world_with_sound_value() -> World {
     let mut world = World::new(SeededBugs::NONE);
     world.store.begin().put(b"k\x01", b"sound", 0);
     // Adds enough data that the key bucket is not stored inline.
     world.store.begin().put(b"other", &[7; 1_500], 0);
-    let (file, packer) = world.write_image(world.store.keyspace().clone(), true);
+    world
+}
+
+fn corrupt(file: &[u8]) -> Bytes {
     let mut corrupted = file.to_vec();
     corrupted[file.windows(5).position(|bytes| bytes == b"sound").expect("written above")] ^= 1;
-    (world, packer, file, corrupted.into())
+    corrupted.into()
 }
 
 fn store_with_corrupt_value() -> Store {
-    let (mut world, packer, _, corrupted) = world_with_corrupt_file();
-    world.relocate(RelocationTarget::Checkpoint, packer.finish(corrupted.into()));
-    assert!(world.store.relocate_step(RelocationTarget::Checkpoint, 4, 0));
+    let mut world = world_with_sound_value();
+    let (file, packer) = write_rows(world.store.keyspace(), true);
+    world.store.relocate(&mut packer.finish(corrupt(&file).into()), 4, false);
     world.store
 }
 
@@ -327,13 +306,15 @@ fn a_corrupt_value_is_not_served() {
 #[test]
 #[should_panic(expected = "the disk has changed a value")]
 fn a_corrupt_value_is_not_checkpointed() {
-    World::new(SeededBugs::NONE).write_image(store_with_corrupt_value().keyspace().clone(), true);
+    World::new(SeededBugs::NONE).write_image(store_with_corrupt_value().keyspace().clone());
 }
 
 #[test]
 #[should_panic(expected = "the disk has changed a value")]
 fn a_value_corrupted_after_startup_is_not_served() {
-    let (_, _, file, corrupted) = world_with_corrupt_file();
+    let mut world = world_with_sound_value();
+    let file = world.write_image(world.store.keyspace().clone());
+    let corrupted = corrupt(&file);
     let loader = Loader::new(file.len() as u64, SeededBugs::NONE).with_image(corrupted.into(), true);
     let loaded = walk(loader, &file).and_then(Loader::finish).expect("our own file");
     loaded.view.keyspace.get(b"k\x01", 0).expect("put above").value();
@@ -349,7 +330,7 @@ fn a_corrupt_value_can_be_overwritten() {
 /// Hashing must not read values from disk, which would block the core during compaction and stall corruption checks.
 #[test]
 fn hashes_read_no_cold_value() {
-    let (mut cold, mut hot) = (store_with_corrupt_value(), world_with_corrupt_file().0.store);
+    let (mut cold, mut hot) = (store_with_corrupt_value(), world_with_sound_value().store);
     assert_eq!(cold.keyspace().hash_kv(0), hot.keyspace().hash_kv(0));
     for store in [&mut cold, &mut hot] {
         store.begin().put(b"k\x01", b"new", 0);
@@ -360,26 +341,6 @@ fn hashes_read_no_cold_value() {
 }
 
 #[test]
-fn consecutive_checkpoints_share_record_metadata() {
-    let mut world = World::new(SeededBugs::NONE);
-    let mut key_after_checkpoint = |ops: &[Op]| {
-        let end = [
-            Op::BeginCheckpoint,
-            Op::FinishCheckpoint { all: true },
-            Op::RelocateStep(RelocationTarget::Checkpoint, 1_000),
-        ];
-        ops.iter().chain(&end).for_each(|op| world.run(op.clone()));
-        world.store.keyspace().get(b"k\x63", 0).expect("filled").clone()
-    };
-    let first = key_after_checkpoint(&[Op::PutMany(100)]);
-    let compact = [Op::Compact { revisions_back: 0 }, Op::CompactStep(1_000)];
-    let few_gone = key_after_checkpoint(&[&[Op::PutMany(10)][..], &compact].concat());
-    let most_gone = key_after_checkpoint(&[&[Op::PutMany(60)][..], &compact].concat());
-    assert_eq!(first.key().as_ptr(), few_gone.key().as_ptr());
-    assert_ne!(first.key().as_ptr(), most_gone.key().as_ptr(), "the heads of removed records would stay");
-}
-
-#[test]
 fn current_small_values_can_stay_on_the_heap() {
     let mut world = World::new(SeededBugs::NONE);
     let puts = [(1, 10), (1, 10), (2, 3_000)].map(|(key, len)| Op::Put { key, len });
@@ -387,32 +348,9 @@ fn current_small_values_can_stay_on_the_heap() {
         Op::KeepLiveOnHeap(true),
         Op::BeginCheckpoint,
         Op::FinishCheckpoint { all: true },
-        Op::RelocateStep(RelocationTarget::Checkpoint, 6),
+        Op::RelocateStep(6),
     ];
     puts.into_iter().chain(moves).for_each(|op| world.run(op));
     let is_cold = |key, at| world.store.keyspace().get(&[b'k', key], at).expect("put above").is_cold();
     assert_eq!([is_cold(1, 2), is_cold(1, 0), is_cold(2, 0)], [true, false, true]);
-}
-
-#[test]
-fn a_few_remaining_values_do_not_pin_an_old_file() {
-    let mut world = World::new(SeededBugs::NONE);
-    let checkpoint = [
-        Op::BeginCheckpoint,
-        Op::FinishCheckpoint { all: true },
-        Op::RelocateStep(RelocationTarget::Checkpoint, 1_000),
-    ];
-    let shrink = (2..100).map(Op::Delete).chain([
-        Op::PutMany(1),
-        Op::Compact { revisions_back: 0 },
-        Op::CompactStep(1_000),
-    ]);
-    [Op::PutMany(100)]
-        .into_iter()
-        .chain(checkpoint.clone())
-        .chain(shrink)
-        .chain(checkpoint)
-        .for_each(|op| world.run(op));
-    assert!(!world.differs_from_reference());
-    assert!(world.files.iter().all(|file| Arc::strong_count(file) == 1));
 }

@@ -3,7 +3,7 @@ use super::{LoadedState, LogPosition, View, import::permissive_config};
 use crate::{
     raft::membership::{Membership, to_conf_change_v2},
     state::{ApplyEvent, State},
-    store::{Change, ColdRecords, Keyspace, RelocationOptions, RelocationTarget},
+    store::{Change, ColdRecords, Keyspace},
     wal::LearnerLimit,
 };
 use alloc::{
@@ -45,13 +45,8 @@ impl Replay {
     }
 
     /// Replaces records on the heap with their file-backed copies in `cold`.
-    pub fn relocate(&mut self, cold: ColdRecords) {
-        self.state.store.relocate(
-            RelocationTarget::Spill,
-            cold,
-            RelocationOptions { visits: 0, keeps_live_on_heap: false },
-        );
-        self.state.store.relocate_step(RelocationTarget::Spill, usize::MAX, 0);
+    pub fn relocate(&mut self, mut cold: ColdRecords) {
+        self.state.store.relocate(&mut cold, usize::MAX, false);
     }
 
     pub fn view(&self) -> View {

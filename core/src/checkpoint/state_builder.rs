@@ -35,7 +35,7 @@ pub struct StateBuilder {
     bucket: Option<Bucket>,
     /// The buckets found in the file, including empty buckets.
     buckets: BTreeSet<Bucket>,
-    pub(super) keyspace: KeyspaceLoader,
+    pub keyspace: KeyspaceLoader,
     scheduled_compaction: Option<i64>,
     finished_compaction: Option<i64>,
     leases: lease::Table,

@@ -2,7 +2,7 @@
 use crate::{
     ClusterId, Config, Member, MemberId,
     state::State,
-    store::{BlockPacker, Keyspace, RelocationOptions, RelocationTarget, Store},
+    store::{BlockPacker, Keyspace, Store},
 };
 use alloc::vec::Vec;
 
@@ -27,11 +27,6 @@ pub fn with_cold_values(keyspace: &Keyspace) -> Keyspace {
         packer.add(record, &file[at..], at as u64);
     }
     let mut store = Store::from_keyspace(keyspace.clone(), crate::SeededBugs::NONE);
-    store.relocate(
-        RelocationTarget::Checkpoint,
-        packer.finish(bytes::Bytes::from(file).into()),
-        RelocationOptions { visits: 1, keeps_live_on_heap: false },
-    );
-    while !store.relocate_step(RelocationTarget::Checkpoint, 1000, 0) {}
+    store.relocate(&mut packer.finish(bytes::Bytes::from(file).into()), usize::MAX, false);
     store.keyspace().clone()
 }

@@ -5,8 +5,9 @@
 use super::{CheckpointBacklog, Replica};
 use crate::{
     Moment,
-    store::{Keyspace, RelocationTarget, WriteStats},
+    store::{ColdRecords, Keyspace, Record, WriteStats},
 };
+use alloc::vec::Vec;
 
 /// The outstanding background work, from which the pacer schedules the next turn's share.
 #[derive(Clone, Copy, Debug)]
@@ -15,13 +16,9 @@ pub struct Backlog<'a> {
     /// The amount of data written to the keyspace in the last turn.
     pub last_turn_writes: WriteStats,
     pub is_compacting: bool,
-    /// The kind of file, checkpoint or spill, to which values are being relocated.
-    pub relocation_target: Option<RelocationTarget>,
+
     /// The log growth since the newest checkpoint, or `None` while no checkpoint can start.
     pub checkpoint: Option<CheckpointBacklog>,
-    /// The size in bytes of the records that exist only on the heap, or `None` while no spill can start.
-    pub hot_bytes: Option<u64>,
-    pub is_over_hot_budget: bool,
 }
 
 impl Replica {
@@ -31,11 +28,19 @@ impl Replica {
             keyspace: store.keyspace(),
             last_turn_writes: self.last_turn_writes,
             is_compacting: store.is_compacting() && !self.is_bootstrapping,
-            relocation_target: self.relocation_target(),
+
             checkpoint: self.checkpoint_backlog(),
-            hot_bytes: self.spillable_bytes(),
-            is_over_hot_budget: self.is_over_hot_budget(),
         }
+    }
+
+    /// See [`Store::relocate`](crate::store::Store::relocate). It changes the outcome of no turn.
+    pub fn relocate(&mut self, cold: &mut ColdRecords, count: usize, keeps_live_on_heap: bool) {
+        self.state.store.relocate(cold, count, keeps_live_on_heap);
+    }
+
+    /// See [`Store::take_removed`](crate::store::Store::take_removed).
+    pub fn take_removed(&mut self, view: &Keyspace) -> Vec<Record> {
+        self.state.store.take_removed(view)
     }
 
     pub(super) fn run_background_work(&mut self, now: Moment, written: WriteStats) {
@@ -44,7 +49,7 @@ impl Replica {
         } else {
             let visits = self.pace.compaction_visits;
             self.compact(visits, visits);
-            self.is_dirty |= visits > 0 && self.pace.publishes_relocation;
+            self.is_dirty |= (visits > 0 || self.config.has_live_backend) && self.pace.publishes_relocation;
             self.continue_relocation(self.pace.relocation_visits, written, self.pace.publishes_relocation);
         }
         self.reply_to_compactions();

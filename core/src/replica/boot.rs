@@ -6,7 +6,7 @@ use super::{
     force_new_cluster,
     ids::IdGenerator,
     members::Reconfig,
-    memory::MemoryState,
+    old_spills::MemoryState,
     proposals::Proposals,
     publish::PublishPhase,
     quota_monitor::QuotaMonitor,
@@ -21,7 +21,7 @@ use crate::{
     raft::{Raft, RaftSetup},
     seeded,
     state::{State, bootstrap_entries},
-    store::{ColdRecords, Keyspace, RelocationTarget, WriteStats},
+    store::WriteStats,
     view::RestoredState,
     wal,
 };
@@ -35,7 +35,7 @@ const FIRST_REVISION: i64 = 1;
 /// A member's data as read back from its disk.
 #[derive(Debug)]
 pub struct RecoveredData {
-    /// The checkpoint to start from. If `None`, the WAL must start at index 1 and record no restored snapshot.
+    /// The state in the backend. If `None`, the WAL must start at index 1 and record no restored snapshot.
     pub checkpoint: Option<RestoredState>,
     /// The WAL's contents. Must have passed [`wal::ReplayedWal::check_continues_from`] for a start from `checkpoint`.
     pub wal: wal::ReplayedWal,
@@ -84,7 +84,15 @@ impl BootState {
         assert_eq!(metadata.node_id, config.me.id.0, "the log is this member's");
         assert_eq!(metadata.cluster_id, config.cluster_id.0, "the log is this cluster's");
         let mut writer = wal::Writer::resume(&wal, config.segment_bytes);
-        let newest = checkpoint.as_ref().map(|restored| (restored.log_position.index, restored.bytes));
+        // The backend is usually ahead of the newest checkpoint.
+        let newest = checkpoint.as_ref().and_then(|restored| {
+            let marks = wal.committed_checkpoints().map(|mark| mark.index);
+            Some((
+                marks.filter(|index| (1..=restored.log_position.index).contains(index)).max()?,
+                restored.bytes,
+            ))
+        });
+        let marked_index = newest.map_or(0, |(index, _)| index);
         // The WAL is unusable without the mark of the checkpoint that it continues, so repeat a mark that is at risk.
         let at_risk = newest.map(|(index, _)| index).filter(|index| wal.purgeable_marks.contains(index));
         let repeated_mark = wal.snapshots.iter().rfind(|mark| Some(mark.index) == at_risk);
@@ -95,7 +103,10 @@ impl BootState {
         let (mut state, log_position, storage) = match checkpoint {
             Some(RestoredState { view, log_position, .. }) => {
                 let state = State::from_view(config, view);
-                let storage = StorageVersion::from_checkpoint(&state);
+                let mut storage = StorageVersion::from_checkpoint(&state);
+                if state.downgrade.is_some() && marked_index < log_position.index {
+                    storage.assume_recent_downgrade();
+                }
                 (state, log_position, storage)
             }
             None => (State::new(config), LogPosition::default(), StorageVersion::default()),
@@ -103,23 +114,25 @@ impl BootState {
         state.members.restore_learner_limits(wal.learner_limits);
         let (base, entries) = entries_from_checkpoint(
             (log_position.index, log_position.term),
-            restored_snapshot_index,
-            config,
+            marked_index.saturating_sub(config.snapshot_catchup_entries).max(restored_snapshot_index),
             wal.entries,
         );
-        let entries_from_checkpoint = entries.iter().filter(|entry| entry.index > log_position.index);
+        let entries_from_checkpoint = entries.iter().filter(|entry| entry.index > marked_index);
         let recovered_wal_bytes = entries_from_checkpoint
             .map(|entry| entry.data.as_ref().map_or(0, |data| data.len() as u64))
             .sum();
+        // A change of the commit index alone is not written at once. A later mark relies on it, so write it now.
+        let hard_state =
+            raftpb::HardState { commit: wal.hard_state.commit.max(log_position.index), ..wal.hard_state };
         let mut boot_state = BootState {
             state,
             log_position,
             checkpoints: Checkpoints::new(newest, recovered_wal_bytes),
             wal: writer,
-            hard_state: wal.hard_state,
+            hard_state,
             base,
             entries,
-            is_bootstrapping: repeated_mark.is_some(),
+            is_bootstrapping: repeated_mark.is_some() || hard_state != wal.hard_state,
             unwritten_count: 0,
             lost_tail_index: wal.lost_upto_index,
         };
@@ -151,13 +164,11 @@ impl Replica {
         effects: &mut Effects,
     ) -> Replica {
         let mut replica = Replica::begin_boot(config, recovered, seed, now, effects);
-        while replica.replay(now, effects).is_some() {
-            replica.finish_replay_spill(now, None);
-        }
+        while replica.replay(now, effects) {}
         replica
     }
 
-    /// Like [`Replica::boot`], for a caller that can write spill files. Call [`Replica::replay`] next.
+    /// Like [`Replica::boot`], for a caller that commits to a backend meanwhile. Call [`Replica::replay`] next.
     pub fn begin_boot(
         config: Config,
         recovered: Option<RecoveredData>,
@@ -189,7 +200,7 @@ impl Replica {
             last_index: entries.last().map_or(base.0, |entry| entry.index),
             commit: hard_state.commit,
         });
-        let newest = (log_position.index > 0).then(|| log_position.metadata());
+
         let setup = RaftSetup {
             id: config.me.id,
             conf_state: log_position.conf_state,
@@ -245,7 +256,7 @@ impl Replica {
             notes: Vec::new(),
             entry_feed: None,
             last_update: None,
-            previous_update: None,
+
             is_dirty: true,
             is_state_replaced: false,
             has_apply_backlog: true,
@@ -256,8 +267,7 @@ impl Replica {
         replica.raft.enable_wal_reads();
         replica.raft.forget_wal_upto(ambiguous_upto);
         replica.raft.record_lost_tail(boot_state.lost_tail_index);
-        if let Some(newest) = newest {
-            replica.raft.register_snapshot(newest);
+        if log_position.index > 0 {
             effects.push(replica.peers_effect());
             if replica.state.members.is_removed(replica.config.me.id) {
                 replica.on_self_removed(None);
@@ -266,13 +276,11 @@ impl Replica {
         replica
     }
 
-    /// Applies the committed entries from the WAL, suppressing the notifications already sent before the restart.
-    ///
-    /// Pauses and returns the keyspace when values must move from the heap to a spill file. The caller then calls
-    /// [`Replica::finish_replay_spill`], and `replay` again.
-    pub fn replay(&mut self, now: Moment, effects: &mut Effects) -> Option<Keyspace> {
+    /// Applies the next committed entries from the WAL, suppressing the notifications already sent before the restart.
+    /// Call it until it returns false.
+    pub fn replay(&mut self, now: Moment, effects: &mut Effects) -> bool {
         self.state.members.ignores_promotions = true;
-        while self.has_apply_backlog {
+        if self.has_apply_backlog {
             self.apply_committed(now, effects);
             self.account_writes();
             // Discard the watch events: there are no watchers during WAL replay.
@@ -282,20 +290,12 @@ impl Replica {
                 // Finish compactions now: the records that the previous process had removed may not fit in memory.
                 while !self.state.store.compact_step(self.config.compaction_batch) {}
                 self.raft.evict_ignoring_inactive_peers(budget.log);
-                if self.is_over_hot_budget() && self.is_spill_idle() {
-                    return Some(self.begin_spill());
-                }
             }
+            return true;
         }
         self.raft.edit_entries(copy_payload);
         self.end_replay(now);
-        None
-    }
-
-    /// Accepts the spill file that [`Replica::replay`] requested. `cold` is `None` if writing it failed.
-    pub fn finish_replay_spill(&mut self, now: Moment, cold: Option<ColdRecords>) {
-        self.on_spill_finished(now, cold);
-        self.state.store.relocate_step(RelocationTarget::Spill, usize::MAX, 0);
+        false
     }
 
     fn end_replay(&mut self, now: Moment) {
@@ -347,12 +347,11 @@ fn restored_snapshot_index(
     seeded!(index, config.bugs, RestoredLogIsWhole = 0)
 }
 
-/// Selects the entries to keep in memory: all after the checkpoint at `start`, plus catch-up entries before it, but
-/// none up to `restored_snapshot_index`. Also returns the index and term of the entry preceding them.
+/// Selects the entries to keep in memory: all after the state at `start`, and for lagging peers those after
+/// `base_index`. Also returns the index and term of the entry preceding them.
 fn entries_from_checkpoint(
     start: (u64, u64),
-    restored_snapshot_index: u64,
-    config: &Config,
+    base_index: u64,
     mut entries: Vec<raftpb::Entry>,
 ) -> ((u64, u64), Vec<raftpb::Entry>) {
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return (start, entries) };
@@ -364,8 +363,7 @@ fn entries_from_checkpoint(
     if first > start.0 {
         return (start, entries);
     }
-    let base_index =
-        start.0.saturating_sub(config.snapshot_catchup_entries).max(restored_snapshot_index.min(start.0));
+    let base_index = base_index.min(start.0);
     if base_index < first {
         if first == 1 {
             return ((0, 0), entries);

@@ -1,12 +1,11 @@
 //! Takes checkpoints of the state and decides when older WAL files can be purged. The pacer decides when a checkpoint
 //! is worth its cost.
 //!
-//! One checkpoint is in progress at a time: the driver writes and fsyncs an immutable view, and a snapshot record in
-//! the WAL (the "mark") then makes it valid. The newest two checkpoints are kept, with the WAL since the older, so that
-//! recovery can fall back if the newest is unreadable. The governor drops the older checkpoint when disk space is
-//! short.
+//! One checkpoint is in progress at a time: the driver commits a view to the backend and writes a `.snap` file, and a
+//! snapshot record in the WAL (the "mark") then makes it valid. The WAL since the last checkpoint but one is kept, so
+//! that recovery can fall back to the backend's older meta page. The governor drops it when disk space is short.
 use super::{Replica, storage::StorageVersion};
-use crate::{Effect, Effects, Moment, Note, checkpoint::LogPosition, seeded, store::RelocationTarget};
+use crate::{Effect, Effects, Moment, Note, checkpoint::LogPosition, seeded};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::{raftpb::SnapshotMetadata, walpb};
 
@@ -69,9 +68,6 @@ pub struct CheckpointBacklog {
     pub bytes: u64,
     pub entries: u64,
     pub log_bytes: u64,
-    pub spill_file_count: u32,
-    /// Whether values are still being relocated to the newest checkpoint's mmap.
-    pub is_relocating: bool,
 }
 
 /// The checkpoints and WAL entries that recovery no longer needs.
@@ -208,39 +204,21 @@ impl Replica {
         let is_too_new = self.checkpoints.storage_version.version_if_above_cluster().is_some();
         if !can_start
             || self.checkpoints.lacks_disk_space
-            || !(is_due || is_lost || is_too_new || self.raft.peer_needs_snapshot())
+            || !(is_due
+                || is_lost
+                || is_too_new
+                || !self.config.has_live_backend && self.raft.peer_needs_snapshot())
         {
             return;
         }
-        let mut view = self.view();
-        let mut log_position = self.log_position();
+        let view = self.view();
+        let log_position = self.log_position();
         effects.note(Note::CheckpointTaken {
             member: self.config.me.id,
             applied: self.applied,
             newest,
             count: self.config.snapshot_count,
         });
-        // Two seeded bugs take the view or the position from an earlier update, so that they do not match.
-        let updates = self.last_update.iter().chain(&self.previous_update).map(|update| &**update);
-        let mut earlier =
-            updates.filter(|update| (newest + 1..self.applied).contains(&update.raft_status.applied));
-        if let Some(before) = earlier.next() {
-            seeded!(
-                (),
-                self.config.bugs,
-                ConsistentIndexOutsideTxn = {
-                    view = before.view.clone();
-                }
-            );
-            seeded!(
-                (),
-                self.config.bugs,
-                ReadonlyEntryKeepsIndex = if before.view.keyspace.revision() == self.state.revision() {
-                    log_position.index = before.raft_status.applied;
-                    log_position.term = self.raft.entry_term(log_position.index).unwrap_or(log_position.term);
-                }
-            );
-        }
         effects.push(Effect::WriteCheckpoint {
             view: Box::new(view),
             log_position: Box::new(log_position.clone()),
@@ -250,23 +228,15 @@ impl Replica {
         self.checkpoints.phase = Phase::Writing { log_position, wal_offset: wal_bytes_written };
     }
 
-    /// Whether a seeded bug checkpoints stale state, and so needs the previous state update to be retained.
-    pub(super) fn has_stale_checkpoint_bug(&self) -> bool {
-        seeded!(false, self.config.bugs, ConsistentIndexOutsideTxn = true, ReadonlyEntryKeepsIndex = true)
-    }
-
     /// The log growth since the newest checkpoint, or `None` while no checkpoint can start.
     pub(super) fn checkpoint_backlog(&self) -> Option<CheckpointBacklog> {
-        let can_start =
-            self.checkpoints.is_idle() && !self.snapshot_install.is_restoring() && !self.is_bootstrapping;
+        let can_start = self.checkpoints.is_idle() && self.can_commit();
         (can_start && !self.checkpoints.lacks_disk_space).then(|| self.growth_since_checkpoint())
     }
 
-    /// The applied state and its log position at shutdown. `None` if there is no consistent state.
-    pub fn final_state(&self) -> Option<(crate::View, LogPosition)> {
-        let is_consistent =
-            self.applied > 0 && !self.snapshot_install.is_restoring() && !self.is_bootstrapping;
-        is_consistent.then(|| (self.view(), self.log_position()))
+    /// Whether [`Replica::view`] belongs to [`Replica::log_position`], and the WAL has the entries that led to it.
+    pub fn can_commit(&self) -> bool {
+        !self.snapshot_install.is_restoring() && !self.is_bootstrapping
     }
 
     pub(super) fn growth_since_checkpoint(&self) -> CheckpointBacklog {
@@ -275,8 +245,6 @@ impl Replica {
             bytes: newest_bytes,
             entries: self.applied - self.checkpoints.newest_index(),
             log_bytes: self.wal_writes.bytes_written() - wal_offset + recovered_wal_bytes,
-            spill_file_count: self.memory.spill_file_count,
-            is_relocating: self.state.store.is_relocating(RelocationTarget::Checkpoint),
         }
     }
 
@@ -332,9 +300,11 @@ impl Replica {
         let walpb::Snapshot { index, term, conf_state } = mark;
         let conf_state = conf_state.unwrap_or_default();
         self.checkpoints.storage_version.on_checkpoint_recorded();
-        self.raft.register_snapshot(SnapshotMetadata { conf_state, index, term });
-        if self.config.decides_as_layout_8 {
-            self.raft.retry_snapshots();
+        if !self.config.has_live_backend {
+            self.raft.register_snapshot(SnapshotMetadata { conf_state, index, term });
+            if self.config.decides_as_layout_8 {
+                self.raft.retry_snapshots();
+            }
         }
         let kept = &mut self.checkpoints.retained_indexes;
         if kept.last() != Some(&index) {
@@ -352,16 +322,15 @@ impl Replica {
         if let [older, _] = kept[..] {
             let log_upto = older.min(catch_up_from);
             self.checkpoints.pending_purge = Some(PurgeBounds { checkpoints_below: older, log_upto });
-        } else {
-            seeded!(
-                (),
-                self.config.bugs,
-                ForgetsTooMuch = {
-                    self.checkpoints.pending_purge =
-                        Some(PurgeBounds { checkpoints_below: index, log_upto: index });
-                }
-            )
         }
+        seeded!(
+            (),
+            self.config.bugs,
+            ForgetsTooMuch = {
+                self.checkpoints.pending_purge =
+                    Some(PurgeBounds { checkpoints_below: index, log_upto: self.raft.last_index() });
+            }
+        );
     }
 
     pub(super) fn purge_old_files(&mut self, effects: &mut Effects) {

@@ -94,10 +94,16 @@ impl Replica {
         }
     }
 
-    /// Without room for the checkpoint that a peer needs, sends it the present state. Raft's outbox must be empty.
+    /// Sends the present state to the peers that need a snapshot. Raft's outbox must be empty.
     fn stream_snapshots(&mut self, effects: &mut Effects) {
-        if core::mem::take(&mut self.checkpoints.streams_snapshot) {
-            self.raft.offer_snapshot(&self.log_position().metadata());
+        let is_needed = self.config.has_live_backend && self.raft.peer_needs_snapshot();
+        if core::mem::take(&mut self.checkpoints.streams_snapshot) || is_needed {
+            let metadata = self.log_position().metadata();
+            self.raft.offer_snapshot(&metadata);
+            if is_needed {
+                // The driver keeps the view for a while, so that a broken transfer can resume.
+                self.raft.register_snapshot(metadata);
+            }
             for message in self.raft.take_messages() {
                 let view = Some(Box::new(self.state.view()));
                 effects.push(Effect::SendCheckpoint { to: MemberId(message.to), message, view });
@@ -186,10 +192,7 @@ impl Replica {
             log_position: self.log_position(),
             tally: self.state.tally.clone(),
         });
-        let previous = self.last_update.replace(update.clone());
-        if self.has_stale_checkpoint_bug() {
-            self.previous_update = previous;
-        }
+        self.last_update = Some(update.clone());
         effects.push(Effect::Publish(update));
     }
 

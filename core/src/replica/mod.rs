@@ -13,8 +13,7 @@
 //! | quota warnings and clearing NOSPACE | `quota_monitor`; enforcing the quota: `crate::state`, `crate::quota` |
 //! | automatic compaction | `compactor` |
 //! | removing compacted records | `background`; scheduling: `crate::pacer` |
-//! | replaying recordings of earlier layouts | `old_pacer`, `old_alarms` |
-//! | moving values to mmapped files | `memory` |
+//! | replaying recordings of earlier layouts | `old_pacer`, `old_alarms`, `old_spills` |
 //! | memory and disk pressure | `pressure`; the decisions: the driver's `governor` |
 //! | writing checkpoints and purging the WAL | `checkpoints`, `wal_writes` |
 //! | installing a leader's snapshot | `snapshot_install` |
@@ -32,9 +31,9 @@ mod ids;
 mod lease;
 mod member_changes;
 mod members;
-mod memory;
 mod old_alarms;
 mod old_pacer;
+mod old_spills;
 mod pressure;
 mod proposals;
 mod propose;
@@ -67,9 +66,9 @@ use checkpoints::Checkpoints;
 use compactor::Compactor;
 use detcd_proto::raftpb::{Entry, MessageType};
 use ids::IdGenerator;
-use memory::MemoryState;
 use old_pacer::LegacyPacer;
 pub(crate) use old_pacer::limits_of_layout;
+use old_spills::MemoryState;
 pub use pressure::ResourceDemand;
 use proposals::Proposals;
 use publish::PublishPhase;
@@ -138,8 +137,7 @@ pub struct Replica {
     /// The entries applied in this turn. `None` unless [`Replica::enable_entry_feed`] was called.
     entry_feed: Option<Vec<Entry>>,
     last_update: Option<Arc<StateUpdate>>,
-    /// The state update preceding `last_update`. Kept only for seeded bugs.
-    previous_update: Option<Arc<StateUpdate>>,
+
     /// Whether the state has changed since the last published update.
     is_dirty: bool,
     /// Whether a snapshot has replaced the state since the last published update.
@@ -394,7 +392,7 @@ impl Replica {
     }
 
     /// The position of the last entry applied.
-    fn log_position(&self) -> LogPosition {
+    pub fn log_position(&self) -> LogPosition {
         LogPosition { index: self.applied, term: self.applied_term, conf_state: self.raft.conf_state() }
     }
 

@@ -4,13 +4,13 @@
 //! the state for them. Only a replica loaded from such a recording has a [`LegacyPacer`].
 use super::{
     CheckpointBacklog, Replica,
-    memory::{MemoryState, SpillPhase},
+    old_spills::{MemoryState, SpillPhase},
 };
 use crate::{
     Config, Limits, Moment,
     saved::{Reader, SavedStateError, saved},
     seeded,
-    store::{ColdRecords, WriteStats},
+    store::WriteStats,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -157,12 +157,10 @@ impl Replica {
     }
 
     fn run_legacy_relocation(&mut self, has_slice: bool, written: WriteStats) {
-        let Some(holder) = self.relocation_target() else { return };
         let batch = if has_slice { self.config.relocation_batch } else { 0 };
         if is_before_layout_3(&self.config) {
             let visits = if written.bytes > 0 && self.config.limits.upkeep > 0 { usize::MAX } else { batch };
-            self.is_dirty |= self.state.store.relocate_step(holder, visits, written.records);
-            return;
+            return self.continue_relocation(visits, written, false);
         }
         let keyspace = self.state.store.keyspace();
         let period =
@@ -177,16 +175,17 @@ impl Replica {
     }
 
     /// The number of records that a relocation visits in recordings older than layout 3. Otherwise `None`.
-    pub(super) fn legacy_relocation_visits(&self, cold: &ColdRecords) -> Option<usize> {
-        (self.legacy_pacer.is_some() && is_before_layout_3(&self.config)).then(|| cold.len())
+    pub(super) fn legacy_relocation_visits(&self, cold: usize) -> Option<usize> {
+        (self.legacy_pacer.is_some() && is_before_layout_3(&self.config)).then_some(cold)
     }
 
     pub(super) fn is_legacy_checkpoint_due(&mut self, now: Moment) -> bool {
         if self.legacy_pacer.is_none() {
             return false;
         }
-        let CheckpointBacklog { bytes, entries, log_bytes, spill_file_count, is_relocating } =
-            self.growth_since_checkpoint();
+        let CheckpointBacklog { bytes, entries, log_bytes } = self.growth_since_checkpoint();
+        let (spill_file_count, is_relocating) =
+            (self.memory.spill_file_count, self.state.store.checkpoint_relocation.is_some());
         let (Some(pacer), config) = (&mut self.legacy_pacer, &self.config) else { return false };
         let can_start = entries > config.snapshot_count && (!is_relocating || is_before_layout_3(config));
         let is_urgent = bytes < config.limits.checkpoint_small_bytes as u64
@@ -210,7 +209,7 @@ impl Replica {
     /// Updates the legacy pacer at the end of a turn, and returns when it next needs to run.
     pub(super) fn legacy_pacer_deadline(&mut self, now: Moment) -> Option<Moment> {
         self.legacy_pacer.as_ref()?;
-        let is_relocating = self.relocation_target().is_some();
+        let is_relocating = self.is_relocating();
         let pacer = self.legacy_pacer.as_mut()?;
         pacer.hot_bytes = self.memory.hot_bytes;
         if self.checkpoints.is_writing() {

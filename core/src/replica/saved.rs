@@ -1,5 +1,5 @@
 //! Serializes a replica between two turns, for recordings; see [`crate::saved`].
-use super::{LegacyPacer, Replica, memory::MemoryState};
+use super::{LegacyPacer, Replica, old_spills::MemoryState};
 use crate::{
     ClientError, Pace, RaftStatus, Reply, StateUpdate, Ticket,
     raft::Status,
@@ -51,7 +51,7 @@ impl Saved for Replica {
             last_turn_writes: _,
             // A replica is never saved while an entry is partly applied; see `is_entry_partly_applied`.
             paused_entry: _,
-            previous_update: _,
+
             last_update,
             is_dirty,
             is_state_replaced,
@@ -148,7 +148,7 @@ impl Saved for Replica {
             last_turn_writes: WriteStats::default(),
             legacy_pacer: None,
             paused_entry: None,
-            previous_update: None,
+
             changes: Vec::new(),
             replies: Vec::new(),
             notes: Vec::new(),

@@ -121,7 +121,9 @@ impl Replica {
         index: u64,
         shipment: SnapshotSendResult,
     ) {
-        if shipment == SnapshotSendResult::Unreadable {
+        if self.config.has_live_backend && shipment != SnapshotSendResult::Failed {
+            self.raft.unregister_snapshot(index);
+        } else if shipment == SnapshotSendResult::Unreadable {
             self.raft.unregister_snapshot(index);
             self.checkpoints.on_unreadable(index, now + self.config.election_timeout);
         }
@@ -142,9 +144,10 @@ impl Replica {
         let RestoredState { view, log_position, bytes } = *restored;
         assert_eq!(log_position.index, index, "the state and the log begin at the same place");
         assert!(index > self.applied, "a snapshot leads forward");
-        let tally = self.state.tally.clone();
+        let (tally, removed) =
+            (self.state.tally.clone(), self.state.store.removed.as_ref().map(|_| Vec::new()));
         self.state = State::from_view(&self.config, view);
-        self.state.tally = tally;
+        (self.state.tally, self.state.store.removed) = (tally, removed);
         self.paused_entry = None;
         let revision = self.state.store.keyspace().revision();
         seeded!(self.applied = index, self.config.bugs, SnapshotIndexOverwritten = ());

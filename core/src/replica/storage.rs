@@ -18,6 +18,11 @@ impl StorageVersion {
         StorageVersion { current: version, highest_stored: version, highest_since_checkpoint: version }
     }
 
+    /// For a state in a downgrade whose earlier cluster versions are unknown.
+    pub fn assume_recent_downgrade(&mut self) {
+        self.highest_stored = Some(Version { patch: 0, ..crate::version::SERVER_VERSION });
+    }
+
     /// Records that an applied entry has set the cluster version.
     pub fn set_cluster_version(&mut self, cluster_version: &str) {
         self.current = Version::parse(cluster_version);

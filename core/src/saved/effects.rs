@@ -71,8 +71,8 @@ pub fn effect_checksum(effect: &Effect, to: &mut Writer<'_>) -> Option<(u8, u32)
             12
         }
         Effect::Released => 13,
-        Effect::Spill { keyspace } => {
-            keyspace.revision().save(to);
+        Effect::Spill { revision } => {
+            revision.save(to);
             14
         }
         Effect::ReadWal(read) => {

@@ -2,7 +2,6 @@
 use super::{Reader, Saved, SavedStateError, Writer, saved};
 use crate::{
     AdminRequest, Input, MemberChange, Pace, Pressure, SnapshotSendResult,
-    store::ColdRecords,
     view::{RestoredState, View},
 };
 
@@ -28,15 +27,14 @@ saved!(struct Pressure {
 saved!(struct View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade });
 saved!(struct RestoredState { view, log_position, bytes });
 
-/// Saves only the number of cold records: a replayed member keeps its values on the heap.
-fn save_cold_records(cold: Option<&ColdRecords>, to: &mut Writer<'_>) {
+fn save_cold_records(cold: Option<usize>, to: &mut Writer<'_>) {
     cold.is_some().save(to);
-    cold.map_or(0, ColdRecords::len).save(to);
+    cold.unwrap_or(0).save(to);
 }
 
-fn load_cold_records(from: &mut Reader<'_>) -> Result<Option<ColdRecords>, SavedStateError> {
+fn load_cold_records(from: &mut Reader<'_>) -> Result<Option<usize>, SavedStateError> {
     let (is_mapped, len) = (bool::load(from)?, usize::load(from)?);
-    Ok(is_mapped.then(|| ColdRecords::placeholder(len)))
+    Ok(is_mapped.then_some(len))
 }
 
 /// The contents of a staged checkpoint are recorded separately, see [`Reader::staged_checkpoint`].
@@ -99,7 +97,7 @@ impl Saved for Input {
                 kind(12);
                 index.save(to);
                 bytes.save(to);
-                save_cold_records(cold.as_ref(), to);
+                save_cold_records(*cold, to);
             }
             Input::CheckpointFailed { index } => {
                 kind(13);
@@ -124,7 +122,7 @@ impl Saved for Input {
             }
             Input::Spilled { cold } => {
                 kind(17);
-                save_cold_records(cold.as_ref(), to);
+                save_cold_records(*cold, to);
             }
             Input::MemoryTight { is_tight } => {
                 kind(18);

@@ -44,6 +44,15 @@ impl Store {
         self.keyspace.physical_compact_revision()
     }
 
+    /// The records that compactions have removed since the last call, each after the older records of its key. Those that
+    /// `view` still has are left for later. The first call starts the collection.
+    pub fn take_removed(&mut self, view: &Keyspace) -> Vec<Record> {
+        let removed = self.removed.get_or_insert_default();
+        let later =
+            removed.split_off(removed.partition_point(|record| view.change_at(record.revision()).is_none()));
+        core::mem::replace(removed, later)
+    }
+
     /// For `SeededBug::CompactionForgottenAtRestart`: drops unfinished compactions, so their records are not removed.
     pub(crate) fn forget_compactions(&mut self) {
         Arc::make_mut(&mut self.keyspace.compactions).pending.clear();
@@ -138,6 +147,7 @@ impl Store {
                 self.stable_runs.end_run();
             } else {
                 keyspace.remove(record);
+                self.removed.iter_mut().for_each(|removed| removed.push(record.clone()));
             }
         }
     }
@@ -180,7 +190,7 @@ impl Keyspace {
         let shape = record.shape();
         self.bytes -= shape.stored_len();
         self.footprint.count_record(SUBTRACT, &shape);
-        self.footprint.removed_header_bytes += if shape.is_cold { shape.header_bytes() } else { 0 };
+
         let at = KeyRevision { key: record.key(), revision: record.revision() };
         let from_log = self.change_log.remove_floor(|change: &ByRevision| change.0.revision() <= at.revision);
         assert!(

@@ -15,10 +15,10 @@ const LOG_ENTRY_BYTES: u64 = 21;
 /// Heap bytes per history entry, including its share of the tree's nodes, which are at least half full.
 pub(super) const HISTORY_ENTRY_BYTES: u64 = 36;
 /// Heap bytes per cold record header, with its row offset and its share of the block, but without its key.
-const COLD_HEADER_BYTES: u64 = 26;
-const TOMBSTONE_HEADER_BYTES: u64 = 14;
+const COLD_HEADER_BYTES: u64 = 28;
+const TOMBSTONE_HEADER_BYTES: u64 = 16;
 /// The extra heap bytes of a hot record over a cold record, excluding the value.
-const HOT_OVERHEAD_BYTES: u64 = 40;
+const HOT_OVERHEAD_BYTES: u64 = 38;
 /// The allocation overhead of a shared key. Each reference to the key adds `POINTER_BYTES`.
 const SHARED_KEY_BYTES: u64 = 24;
 const POINTER_BYTES: u64 = 8;
@@ -45,8 +45,7 @@ pub(super) struct Footprint {
     live_key_bytes: u64,
     shared_key_bytes: u64,
     lease_attachment_bytes: u64,
-    /// The cumulative header size of removed cold records. Their blocks stay allocated until the next checkpoint.
-    pub removed_header_bytes: u64,
+
     /// The index size estimate that decides NOSPACE when replaying recordings of layouts 3 to 5.
     pub legacy_index_bytes: u64,
 }
@@ -235,12 +234,6 @@ impl Keyspace {
         self.footprint.heap_usage(self.change_log.len(), self.history.len(), self.len())
     }
 
-    /// The cumulative size of the record headers that compactions have removed. Only a checkpoint is certain to free
-    /// them.
-    pub fn removed_header_bytes(&self) -> u64 {
-        self.footprint.removed_header_bytes
-    }
-
     /// The bytes that deleting every key adds to [`Keyspace::bytes_total`].
     pub fn deletion_bytes(&self) -> u64 {
         self.footprint.live_key_bytes + self.len() as u64 * TOMBSTONE_ROW_BYTES
@@ -253,8 +246,7 @@ impl Keyspace {
     /// Whether the incremental memory counters match a full recount.
     #[cfg(any(test, feature = "meter"))]
     pub fn has_exact_footprint(&self) -> bool {
-        let mut recount =
-            Footprint { removed_header_bytes: self.footprint.removed_header_bytes, ..Footprint::default() };
+        let mut recount = Footprint::default();
         self.change_log.iter().for_each(|(change, ())| recount.count_record(ADD, &change.0.shape()));
         for (entry, version) in self.history.iter() {
             recount.run_bytes += entry.as_run().map_or(0, VersionRun::heap_bytes);

@@ -148,9 +148,6 @@ pub(super) struct PackedHeaders {
     index: ThinArc<Box<[SharedKey]>, u16>,
     /// One bit per header, set if its key is shared.
     shared_key_bitmap: [u64; HEADERS_PER_BLOCK / 64],
-    /// Whether the headers have consecutive main revisions, so a lookup can index directly. Usually true until a
-    /// compaction.
-    pub has_consecutive_revisions: bool,
 }
 
 impl PackedHeaders {
@@ -182,10 +179,6 @@ impl PackedHeaders {
     pub fn shared_key(&self, start: u16) -> Option<&SharedKey> {
         self.index.header.header.get(usize::from(self.bytes[usize::from(start)].checked_sub(SHARED_KEY_TAG)?))
     }
-
-    pub fn is_clone_of(&self, other: &PackedHeaders) -> bool {
-        triomphe::Arc::ptr_eq(&self.bytes, &other.bytes)
-    }
 }
 
 /// Builds [`PackedHeaders`], one record at a time.
@@ -196,7 +189,6 @@ pub(super) struct PackedHeadersBuilder {
     keys: Vec<SharedKey>,
     shared_key_bitmap: [u64; HEADERS_PER_BLOCK / 64],
     base_revision: i64,
-    has_consecutive_revisions: bool,
 }
 
 impl PackedHeadersBuilder {
@@ -209,9 +201,8 @@ impl PackedHeadersBuilder {
     pub fn push(&mut self, meta: RecordMeta, key: &[u8], shared: Option<SharedKey>, row: RowInfo) {
         let (nth, into) = (self.header_offsets.len(), &mut self.bytes);
         if nth == 0 {
-            (self.base_revision, self.has_consecutive_revisions) = (meta.main, true);
+            self.base_revision = meta.main;
         }
-        self.has_consecutive_revisions &= (meta.main - self.base_revision, meta.sub) == (nth as i64, 0);
         self.header_offsets.push(u16::try_from(into.len()).expect("the builder is not full"));
         if let Some(shared) = shared {
             into.push(SHARED_KEY_TAG + self.keys.len() as u8);
@@ -244,7 +235,6 @@ impl PackedHeadersBuilder {
             base_revision: self.base_revision,
             index: ThinArc::from_header_and_slice(self.keys.drain(..).collect(), &self.header_offsets),
             shared_key_bitmap: core::mem::take(&mut self.shared_key_bitmap),
-            has_consecutive_revisions: self.has_consecutive_revisions,
         };
         self.bytes.clear();
         self.header_offsets.clear();

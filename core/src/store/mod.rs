@@ -20,6 +20,7 @@ mod order;
 mod record;
 mod relocate;
 mod restore;
+mod row_map;
 mod saved;
 mod shared_keys;
 mod stable_runs;
@@ -34,9 +35,9 @@ pub use encode::{EncodedKv, field_len};
 pub use footprint::HeapUsage;
 pub use hash::KeyspaceHasher;
 pub use keyspace::{Keyspace, RangeCounter, RangeIter};
-pub use record::{CORRUPT_VALUE_MESSAGE, Record};
-pub use relocate::{RelocationOptions, RelocationTarget};
+pub use record::{CORRUPT_VALUE_MESSAGE, LARGE_VALUE_BYTES, Record};
 pub use restore::{KeyspaceLoader, REVISION_MAX, parse_revision, revision_key};
+pub use row_map::{RowMap, RowMove};
 pub use write::{Store, WriteStats, WriteTxn};
 
 /// One change of one key, as reported in a watch event.

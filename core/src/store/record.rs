@@ -77,6 +77,15 @@ impl AsRef<[u8]> for HeaderOwner {
     }
 }
 
+/// Lets a [`Bytes`] borrow a cold value. The record keeps the value's pages from being reused.
+struct ValueOwner(Record);
+
+impl AsRef<[u8]> for ValueOwner {
+    fn as_ref(&self) -> &[u8] {
+        self.0.unverified_value()
+    }
+}
+
 impl Record {
     /// Shares a large value and copies a small one. `scratch` is reused between calls.
     pub(super) fn new(meta: RecordMeta, key: &[u8], value: &Bytes, scratch: &mut Vec<u8>) -> Record {
@@ -108,16 +117,6 @@ impl Record {
         Record(RecordStorage::Inline(ThinArc::from_header_and_slice((), scratch)))
     }
 
-    /// Like a clone, but a small hot record gets a new allocation.
-    pub(super) fn reallocate(&self) -> Record {
-        match &self.0 {
-            RecordStorage::Inline(inline) => {
-                Record(RecordStorage::Inline(ThinArc::from_header_and_slice((), &inline.slice)))
-            }
-            RecordStorage::LargeRecord(_) | RecordStorage::Cold { .. } => self.clone(),
-        }
-    }
-
     pub(super) fn new_cold(block: Arc<ColdBlock>, header_offset: u16, index: u8) -> Record {
         Record(RecordStorage::Cold { block, header_offset, index })
     }
@@ -126,6 +125,14 @@ impl Record {
     pub(super) fn block_position(&self) -> Option<(&Arc<ColdBlock>, u16, u8)> {
         let RecordStorage::Cold { block, header_offset, index } = &self.0 else { return None };
         Some((block, *header_offset, *index))
+    }
+
+    /// Whether `file` has the row of this record where a read would look for it. True if no read would.
+    pub fn is_readable_in(&self, file: &[u8]) -> bool {
+        self.block_position().zip(self.row_info()).is_none_or(|((block, _, index), row)| {
+            let start = block.row_offset(index) as usize;
+            file.get(start..start + row.len).is_some_and(|bytes| crc32c::checksum(bytes) == row.checksum)
+        })
     }
 
     /// Whether the value is in an mmapped file instead of on the heap.
@@ -337,7 +344,7 @@ impl Record {
         match &self.0 {
             RecordStorage::Inline(_) => self.shared_header().slice_ref(value),
             RecordStorage::LargeRecord(large) => large.value.clone(),
-            RecordStorage::Cold { block, .. } => block.share_value(value),
+            RecordStorage::Cold { .. } => Bytes::from_owner(ValueOwner(self.clone())),
         }
     }
 

@@ -226,7 +226,7 @@ impl KeyspaceLoader {
         }
         let mut cold = self.cold_storage.map(|(image, packer)| packer.finish(image)).unwrap_or_default();
         seeded!((), self.bugs, LoadedValuesUnverified = cold.disable_checksums(|_| true));
-        let (mut hot, mut cold) = (self.hot_records.into_iter().peekable(), cold.iter().peekable());
+        let (mut hot, mut cold) = (self.hot_records.into_iter().peekable(), cold.peekable());
         keyspace.change_log = Tree::from_sorted(core::iter::from_fn(move || {
             let is_next =
                 |record: &Record| cold.peek().is_none_or(|cold| record.revision() < cold.revision());

@@ -10,7 +10,7 @@ use crate::saved::{Reader, Saved, SavedStateError, Writer, saved};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-saved!(struct Store { keyspace, checkpoint_relocation, entry_bytes, bugs; scratch, write_stats } since 3 { spill_relocation } since 8 { stable_runs });
+saved!(struct Store { keyspace, checkpoint_relocation, entry_bytes, bugs; scratch, write_stats, removed } since 3 { spill_relocation } since 8 { stable_runs });
 saved!(struct Compactions { pending, hashes, hashes_max });
 saved!(struct CompactionJob { bound, previous_bound, next_revision, checksum, has_valid_hash });
 

@@ -1,7 +1,7 @@
 //! The only writer of the keyspace.
 use super::{
     BlockPacker, Change, Keyspace, MappedFile, Record, header::RecordMeta, record::LARGE_VALUE_BYTES,
-    relocate::Relocation, stable_runs::StableRuns,
+    stable_runs::StableRuns,
 };
 use crate::{Config, KeyRange, SeededBugs};
 use alloc::{sync::Arc, vec::Vec};
@@ -16,9 +16,11 @@ const PACKED_TOMBSTONES_MIN: usize = 8;
 pub struct Store {
     pub(super) keyspace: Keyspace,
     pub(super) scratch: Vec<u8>,
-    /// The relocations in progress, which move values to the newest checkpoint and to the newest spill file.
-    pub(super) checkpoint_relocation: Option<Relocation>,
-    pub(super) spill_relocation: Option<Relocation>,
+    /// Only for `old_spills`: the visits that are left of the scans for a checkpoint and for a spill file.
+    pub(crate) checkpoint_relocation: Option<usize>,
+    pub(crate) spill_relocation: Option<usize>,
+    /// The records that compactions have removed since [`Store::take_removed`], if someone collects them.
+    pub(crate) removed: Option<Vec<Record>>,
     /// The size of the log entry being applied, whose buffer the written values share. 0 if each value has a separate
     /// buffer.
     pub(crate) entry_bytes: usize,
@@ -160,7 +162,7 @@ impl WriteTxn<'_> {
                 0,
             );
         }
-        for (tombstone, pair) in packer.finish(MappedFile::default()).iter().zip(pairs) {
+        for (tombstone, pair) in packer.finish(MappedFile::default()).zip(pairs) {
             self.add(tombstone, 0, Some(pair.clone()));
         }
     }

@@ -89,8 +89,19 @@ impl ReplayedWal {
         }
     }
 
-    /// Verifies that the WAL continues the checkpoint at `start`: it must have the checkpoint's mark and every later
-    /// entry.
+    /// Whether a state at `start` has committed entries that this WAL has lost with its tail.
+    pub fn ends_before(&self, start: CheckpointPosition) -> bool {
+        self.committed_checkpoints().all(|mark| mark.index < start.index)
+            && (start.index > self.last_index()
+                || start.index > self.hard_state.commit
+                    && self.entry(start.index).is_some_and(|entry| entry.term != start.term))
+    }
+
+    fn entry(&self, index: u64) -> Option<&raftpb::Entry> {
+        self.entries.get(usize::try_from(index.checked_sub(self.entries.first()?.index)?).ok()?)
+    }
+
+    /// Verifies that the WAL continues the state at `start`: it must have every later entry, and agree about the term.
     pub fn check_continues_from(&self, start: CheckpointPosition) -> Result<(), Damage> {
         let damage =
             |reason| Err(Damage { segment: self.tail.segment, offset: self.tail.valid_bytes, reason });
@@ -98,15 +109,12 @@ impl ReplayedWal {
             return damage(DamageReason::StateOnlyInSnapshot { index });
         }
         let mut marks = self.snapshots.iter().filter(|mark| mark.index == start.index).peekable();
-        // A member that lost its state and received the whole log again has no checkpoint mark at index 0.
-        let has_entire_log = start == CheckpointPosition::default()
-            && self.entries.first().is_some_and(|first| first.index == 1);
-        if marks.peek().is_none() && !has_entire_log {
+        let checkpoint_entry = self.entry(start.index);
+        if marks.peek().is_none() && checkpoint_entry.or(self.entry(start.index.saturating_add(1))).is_none()
+        {
             return damage(DamageReason::SnapshotMissing);
         }
-        let checkpoint_entry = self.entries.first().and_then(|first| start.index.checked_sub(first.index));
-        let checkpoint_entry =
-            checkpoint_entry.and_then(|place| self.entries.get(usize::try_from(place).ok()?));
+
         if marks.any(|mark| mark.term != start.term)
             || checkpoint_entry.is_some_and(|checkpoint_entry| checkpoint_entry.term != start.term)
         {

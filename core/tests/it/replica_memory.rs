@@ -1,6 +1,6 @@
-//! Tests of spilling values to disk, and of the NOSPACE alarm under memory pressure.
+//! Tests of the log in memory, and of the NOSPACE alarm under memory pressure.
 use crate::{one_member::ReplicaHarness, replica_space::compact};
-use detcd_core::{ClientError, Input, MemoryBudget, Pressure, SeededBugs, Span, store::BlockPacker};
+use detcd_core::{ClientError, Input, MemoryBudget, Pressure, SeededBugs, Span};
 use detcd_proto::etcdserverpb::{DeleteRangeRequest, InternalRaftRequest, PutRequest};
 
 const UNLIMITED_BUDGET: MemoryBudget = MemoryBudget {
@@ -34,79 +34,6 @@ impl ReplicaHarness {
     fn put_all(&mut self, numbers: std::ops::Range<u32>) {
         numbers.for_each(|number| self.propose(put(number)).unwrap());
     }
-
-    /// Writes the requested spill file, and runs the replica while it moves the values off the heap.
-    fn complete_spill(&mut self) {
-        let [keyspace] = &std::mem::take(&mut self.pending_spills)[..] else { panic!("one spill at a time") };
-        let (mut file, mut packer) = (Vec::new(), BlockPacker::new(true));
-        for record in keyspace.hot_records() {
-            let start = file.len();
-            record.write_backend_value(&mut file);
-            packer.add(record, &file[start..], start as u64);
-        }
-        self.turn(vec![Input::Spilled { cold: Some(packer.finish(bytes::Bytes::from(file).into())) }]);
-        self.run_for(Span::millis(200));
-    }
-}
-
-#[test]
-fn values_beyond_their_budget_move_to_a_spill_file() {
-    let mut node = boot_with_memory_budget(1, Some(MemoryBudget { hot: 10_000, ..UNLIMITED_BUDGET }));
-    node.put_all(0..9);
-    assert!(node.pending_spills.is_empty());
-    node.put_all(9..13);
-    node.complete_spill();
-    assert_eq!(node.keyspace().hot_records().count(), 3, "those that came while the file was written");
-    assert_eq!(node.keyspace().get(b"k0", 0).unwrap().value(), [7; 1_000]);
-}
-
-#[test]
-fn a_failed_spill_is_retried_after_a_backoff() {
-    let mut node = boot_with_memory_budget(1, Some(MemoryBudget { hot: 10_000, ..UNLIMITED_BUDGET }));
-    node.put_all(0..10);
-    node.pending_spills.pop().unwrap();
-    node.turn(vec![Input::Spilled { cold: None }]);
-    node.run_for(Span::secs(4));
-    assert!(node.pending_spills.is_empty());
-    node.run_for(Span::secs(2));
-    node.complete_spill();
-    assert_eq!(node.keyspace().hot_records().count(), 0);
-}
-
-#[test]
-fn without_a_memory_limit_values_spill_when_writes_slow_down() {
-    let mut node = boot_with_memory_budget(1, None);
-    for second in 0..20 {
-        node.put_all(2 * second..2 * second + 2);
-        node.run_for(Span::secs(1));
-    }
-    assert!(node.pending_spills.is_empty());
-    node.run_for(Span::secs(10));
-    node.complete_spill();
-    assert_eq!(node.keyspace().hot_records().count(), 0);
-    node.run_for(Span::secs(30));
-    assert!(node.pending_spills.is_empty());
-}
-
-#[test]
-fn a_checkpoint_under_steady_writes_is_not_followed_by_a_spill() {
-    let mut node = ReplicaHarness::boot_with_config(1, SeededBugs::NONE, |config| {
-        (config.snapshot_count, config.cold_from_bytes) = (100, Some(8_000));
-    });
-    let mut checkpoints = 0;
-    for second in 0..30 {
-        node.put_all(10 * second..10 * second + 10);
-        node.run_for(Span::secs(1));
-        if let Some(index) = node.pending_checkpoints.pop() {
-            node.turn(vec![Input::CheckpointDone { index, bytes: 100_000, cold: Some(Default::default()) }]);
-            checkpoints += 1;
-        }
-    }
-    assert!(
-        checkpoints >= 2 && node.pending_spills.is_empty(),
-        "{checkpoints} checkpoints, {} spills",
-        node.pending_spills.len()
-    );
 }
 
 #[test]

@@ -87,11 +87,14 @@ impl FreeList {
         self.replaced.back().is_some_and(|(id, _)| *id == newest_id)
     }
 
-    /// Frees the pages that only commits before `oldest_id` refer to.
-    pub fn release(&mut self, oldest_id: u64) {
-        let count = self.replaced.partition_point(|(id, _)| *id <= oldest_id);
-        let extents = Vec::from_iter(self.replaced.drain(..count).flat_map(|(_, extents)| extents));
-        extents.into_iter().for_each(|extent| self.free(extent));
+    /// Frees the pages that only commits before `oldest_id` refer to, unless they are pinned.
+    pub fn release(&mut self, oldest_id: u64, mut is_pinned: impl FnMut(Extent) -> bool) {
+        let mut unused = Vec::new();
+        for (_, extents) in self.replaced.iter_mut().filter(|(id, _)| *id <= oldest_id) {
+            unused.extend(extents.extract_if(.., |extent| !is_pinned(*extent)));
+        }
+        self.replaced.retain(|(_, extents)| !extents.is_empty());
+        unused.into_iter().for_each(|extent| self.free(extent));
     }
 
     fn insert_hole(&mut self, first: u32, len: u32) {

@@ -21,6 +21,31 @@ pub struct MetaPage {
     pub root: Option<Link>,
 }
 
+/// The last program that has changed a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// This writer, so the pages have checksums.
+    Own,
+    /// None since the file was written in one piece, as a snapshot is.
+    Image,
+    /// bbolt.
+    Foreign,
+}
+
+impl MetaPage {
+    pub fn origin(self) -> Origin {
+        match self.root {
+            Some(_) => Origin::Own,
+            None if self.fields.transaction_id < META_PAGES.into() => Origin::Image,
+            None => Origin::Foreign,
+        }
+    }
+}
+
+pub async fn read_origin(file: &mut dyn PageFile) -> io::Result<Origin> {
+    read_newest(file).await.map(MetaPage::origin)
+}
+
 fn crc(page: &[u8]) -> [u8; 4] {
     crc32c::checksum(&page[PAGE_HEADER_BYTES..CRC_AT]).to_le_bytes()
 }
@@ -57,6 +82,31 @@ pub async fn read_newest(file: &mut dyn PageFile) -> io::Result<MetaPage> {
 }
 
 impl Backend {
+    /// Whether another program has written to the file, as `cp` does without replacing it.
+    pub async fn is_overwritten(&mut self) -> io::Result<bool> {
+        let MetaPage { fields, root } = match read_newest(&mut *self.file).await {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(true),
+            newest => newest?,
+        };
+        // The ID is lower if the newest meta page is damaged, and higher after a write that seemed to fail.
+        Ok(match fields.transaction_id.abs_diff(self.transaction_id) {
+            0 => root != self.root,
+            distance => distance > 1,
+        })
+    }
+
+    /// Makes sure that no meta page refers to a free page.
+    pub(crate) async fn settle_meta_pages(&mut self) -> io::Result<()> {
+        if self.doubtful_meta_pages == META_PAGES {
+            // A killed process can leave its commit in the page cache.
+            self.file.sync().await?;
+        }
+        while self.doubtful_meta_pages > 0 {
+            self.write_meta(self.root_page, self.root).await?;
+        }
+        Ok(())
+    }
+
     /// Replaces the older meta page, and fsyncs. The pages that `root_page` leads to must be durable.
     pub(crate) async fn write_meta(&mut self, root_page: u64, stamp: Option<Link>) -> io::Result<()> {
         let (transaction_id, high_water) = (self.transaction_id + 1, self.free_list.end());
@@ -74,11 +124,12 @@ impl Backend {
             page.extend(crc(&page));
         }
         page.resize(self.page_bytes, 0);
-        self.is_in_doubt = true;
+        self.doubtful_meta_pages = self.doubtful_meta_pages.max(1);
         self.file.write_at(self.offset(id), page.into()).await?;
         self.file.sync().await?;
-        (self.is_in_doubt, self.transaction_id, self.high_waters[id as usize]) =
-            (false, transaction_id, high_water);
+        self.doubtful_meta_pages -= 1;
+        (self.root_page, self.root) = (root_page, stamp);
+        (self.transaction_id, self.high_waters[id as usize]) = (transaction_id, high_water);
         Ok(())
     }
 }

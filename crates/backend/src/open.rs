@@ -1,7 +1,7 @@
 //! Opens a file. One that another program has changed is adopted: its leaves stay, and get new branches with checksums.
 use crate::{
-    Backend, PageFile,
-    branches::Node,
+    Backend, KEY_BUCKET, Origin, PageFile, PlacedRow, RowId, Transaction,
+    branches::{Child, Node},
     damage,
     free_list::FreeList,
     meta::{self, META_PAGES, MetaPage},
@@ -9,6 +9,7 @@ use crate::{
     transaction::BUCKETS_MAX,
 };
 use bytes::Bytes;
+use detcd_core::SeededBugs;
 use detcd_core::checkpoint::{
     RowSink,
     page::{BUCKET_HEADER_BYTES, Element, Header, LEAF_FLAG, PAGE_BYTES},
@@ -50,10 +51,16 @@ impl Walk<'_> {
     }
 }
 
+#[derive(Default)]
+pub struct ForeignTrees {
+    buckets: Vec<ForeignBucket>,
+    replaced: Vec<Extent>,
+}
+
 struct ForeignBucket {
     name: Bytes,
     sequence: u64,
-    leaves: Vec<Node>,
+    leaves: Vec<Child>,
     /// The rows of a bucket that is stored in its parent.
     inline_rows: Vec<Row>,
 }
@@ -66,16 +73,21 @@ impl Backend {
         }
         let mut backend = Backend::new(file, 0, PAGE_BYTES, 0);
         for _ in 0..META_PAGES {
-            backend.begin(None).commit().await?;
+            backend.begin(|_| false).await?.commit().await?;
         }
         Ok(backend)
     }
 
-    /// Opens the newest commit with a valid meta page, verifies it, and hands its rows to `sink`. A file in which this or
-    /// the sink finds damage stays unchanged.
-    pub async fn open(mut file: Box<dyn PageFile>, sink: &mut (dyn RowSink + Send)) -> io::Result<Backend> {
-        let (MetaPage { fields, root }, file_bytes) =
-            (meta::read_newest(&mut *file).await?, file.size().await?);
+    /// Opens the newest commit with a valid meta page, verifies it, and hands its rows to `sink`. The file stays unchanged
+    /// until the first transaction. `mapped` is an mmap of it, which saves the reads.
+    pub async fn open(
+        mut file: Box<dyn PageFile>,
+        mapped: Option<Bytes>,
+        sink: &mut (dyn RowSink + Send),
+        bugs: SeededBugs,
+    ) -> io::Result<Backend> {
+        let (newest, file_bytes) = (meta::read_newest(&mut *file).await?, file.size().await?);
+        let MetaPage { fields, root } = newest;
         let mut backend = Backend::new(file, file_bytes, fields.page_size as usize, fields.transaction_id);
         let pages = node::page_id(fields.high_water).map_err(damage(0))?;
         if backend.offset(pages) > file_bytes {
@@ -84,21 +96,33 @@ impl Backend {
         let mut walk =
             Walk { sink, wants_rows: false, is_used: vec![false; pages as usize], replaced: Vec::new() };
         walk.reach(Extent { first: 0, len: META_PAGES })?;
-        let foreign = match root {
-            Some(root) => backend.walk_own(root, &mut walk).await.map(|()| None)?,
-            None => Some(backend.walk_foreign(fields.root, &mut walk).await?),
-        };
-        backend.free_list = FreeList::new(&walk.is_used);
-        // A killed process can leave its commit in the page cache. And the older meta page, or a stored free list,
-        // refers to pages that count as free from now on.
-        backend.file.sync().await?;
-        for _ in 0..META_PAGES {
-            backend.write_meta(fields.root, root).await?;
+        (backend.mapped, backend.bugs, backend.root_page) = (mapped, bugs, fields.root);
+        match root {
+            Some(root) => backend.walk_own(root, &mut walk).await?,
+            None => backend.foreign.buckets = backend.walk_foreign(fields.root, &mut walk).await?,
         }
-        if let Some(buckets) = foreign {
-            backend.adopt(buckets, walk.replaced).await?;
-        }
+        (backend.mapped, backend.foreign.replaced) = (None, walk.replaced);
+        (backend.free_list, backend.high_waters) = (FreeList::new(&walk.is_used), [pages; 2]);
+        // The older meta page, or a stored free list, refers to pages that count as free from now on. An image has none.
+        backend.doubtful_meta_pages =
+            if newest.origin() == Origin::Image && !walk.is_used.contains(&false) { 0 } else { META_PAGES };
         Ok(backend)
+    }
+
+    /// Reads the places of all rows of [`KEY_BUCKET`] in the last commit of this writer.
+    pub async fn placed_rows(&mut self) -> io::Result<Vec<PlacedRow>> {
+        let (mut stack, mut placed) =
+            (Vec::from_iter(self.buckets.get(KEY_BUCKET).map(|bucket| bucket.root)), Vec::new());
+        while let Some((id, leaf)) = self.next_own_leaf(&mut stack, |_| Ok(())).await? {
+            for (key, value, at) in node::rows(&leaf).map_err(damage(id))? {
+                let start = self.offset(id) + at as u64;
+                placed.extend(
+                    RowId::from_key(key)
+                        .map(|row| PlacedRow { row, value: start..start + value.len() as u64 }),
+                );
+            }
+        }
+        Ok(placed)
     }
 
     fn new(file: Box<dyn PageFile>, file_bytes: u64, page_bytes: usize, transaction_id: u64) -> Backend {
@@ -111,7 +135,11 @@ impl Backend {
             root: None,
             buckets: BTreeMap::new(),
             free_list: FreeList::new(&[true; META_PAGES as usize]),
-            is_in_doubt: false,
+            root_page: 0,
+            foreign: ForeignTrees::default(),
+            doubtful_meta_pages: 0,
+            mapped: None,
+            bugs: SeededBugs::NONE,
         }
     }
 
@@ -122,19 +150,29 @@ impl Backend {
         for (name, bucket) in self.buckets.clone() {
             walk.wants_rows = walk.sink.enter_bucket(&name);
             let mut stack = vec![bucket.root];
-            while let Some(link) = stack.pop() {
-                walk.reach(link.extent)?;
-                let (id, page) = (link.extent.first, self.read(link).await?);
-                if link.is_branch() {
-                    stack.extend(
-                        node::decode_branch(&page).map_err(damage(id))?.iter().rev().map(|(_, child)| *child),
-                    );
-                } else {
-                    walk.visit_leaf(&page, Some(self.offset(id))).map_err(damage(id))?;
-                }
+            while let Some((id, leaf)) = self.next_own_leaf(&mut stack, |extent| walk.reach(extent)).await? {
+                walk.visit_leaf(&leaf, Some(self.offset(id))).map_err(damage(id))?;
             }
         }
         Ok(())
+    }
+
+    async fn next_own_leaf(
+        &mut self,
+        stack: &mut Vec<Link>,
+        mut reach: impl FnMut(Extent) -> io::Result<()>,
+    ) -> io::Result<Option<(u32, Bytes)>> {
+        while let Some(link) = stack.pop() {
+            reach(link.extent)?;
+            let (id, page) = (link.extent.first, self.read(link).await?);
+            if !link.is_branch() {
+                return Ok(Some((id, page)));
+            }
+            stack.extend(
+                node::decode_branch(&page).map_err(damage(id))?.iter().rev().map(|(_, child)| *child),
+            );
+        }
+        Ok(None)
     }
 
     async fn walk_foreign(&mut self, root: u64, walk: &mut Walk<'_>) -> io::Result<Vec<ForeignBucket>> {
@@ -172,14 +210,14 @@ impl Backend {
         Ok(buckets)
     }
 
-    async fn foreign_leaves(&mut self, root: u64, walk: &mut Walk<'_>) -> io::Result<Vec<Node>> {
+    async fn foreign_leaves(&mut self, root: u64, walk: &mut Walk<'_>) -> io::Result<Vec<Child>> {
         let (mut stack, mut leaves, mut last_key) = (vec![root], Vec::new(), Vec::new());
         while let Some((extent, page)) = self.next_foreign_leaf(&mut stack, walk).await? {
             let rows = ordered_rows(&page, &mut last_key).map_err(damage(extent.first))?;
             walk.visit_leaf(&page, Some(self.offset(extent.first))).map_err(damage(extent.first))?;
             let link = Link::to_leaf(extent, &page, &rows);
             match rows.first() {
-                Some((key, _)) => leaves.push(Node::Stored((Bytes::copy_from_slice(key), link))),
+                Some((key, _)) => leaves.push((Bytes::copy_from_slice(key), link)),
                 None if u64::from(extent.first) == root => walk.replaced.push(extent),
                 None => return Err(damage(extent.first)("a leaf without rows")),
             }
@@ -219,18 +257,21 @@ impl Backend {
         }
         Ok(None)
     }
+}
 
-    async fn adopt(&mut self, buckets: Vec<ForeignBucket>, replaced: Vec<Extent>) -> io::Result<()> {
-        let mut transaction = self.begin(None);
-        transaction.replaced = replaced;
-        for ForeignBucket { name, sequence, leaves, inline_rows } in buckets {
-            let root = match leaves.is_empty() {
-                true => transaction.write(Content::Leaf(&inline_rows)).await?,
-                false => transaction.write_tree(leaves).await?,
+impl Transaction<'_> {
+    pub(crate) async fn adopt(&mut self) -> io::Result<()> {
+        self.replaced.clone_from(&self.backend.foreign.replaced);
+        for at in 0..self.backend.foreign.buckets.len() {
+            let ForeignBucket { name, sequence, leaves, inline_rows } = &self.backend.foreign.buckets[at];
+            let (name, sequence, rows) = (name.clone(), *sequence, inline_rows.clone());
+            let root = match Vec::from_iter(leaves.iter().cloned().map(Node::Stored)) {
+                leaves if leaves.is_empty() => self.write(Content::Leaf(&rows)).await?,
+                leaves => self.write_tree(leaves).await?,
             };
-            transaction.buckets.insert(name, Bucket { root, sequence });
+            self.buckets.insert(name, Bucket { root, sequence });
         }
-        transaction.commit().await.map(drop)
+        Ok(())
     }
 }
 

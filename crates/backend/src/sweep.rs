@@ -63,12 +63,29 @@ pub struct SweepStep {
     written_bytes: u64,
 }
 
+impl SweepStep {
+    /// The rows that the step has removed.
+    pub fn rows(&self) -> &[RowId] {
+        &self.rows
+    }
+}
+
 impl Sweep {
+    /// For a file whose `finishedCompactRev` is `finished`.
+    pub fn new(finished: i64) -> Sweep {
+        Sweep { compacted: finished, horizon: finished, finished, forced: finished, ..Sweep::default() }
+    }
+
+    pub fn dead_rows(&self) -> usize {
+        self.dead.len()
+    }
+
     /// Reports a compacted row of `bytes` bytes, after the older rows of its key. Even a row that is compacted before
     /// its commit must be written, before the next step: leaving it out would be a gap.
     pub fn add_dead(&mut self, row: RowId, bytes: u32) {
-        self.dead.insert(row);
-        self.credit += REWRITE_RATIO * i64::from(bytes);
+        if self.dead.insert(row) {
+            self.credit += REWRITE_RATIO * i64::from(bytes);
+        }
     }
 
     /// Reports that all rows which a compaction at `revision` removes have been reported.

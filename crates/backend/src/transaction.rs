@@ -22,8 +22,8 @@ pub struct PlacedRow {
     pub value: Range<u64>,
 }
 
-/// Dropping a transaction discards it. After a call that has failed or was cancelled, it cannot commit. The next
-/// commit, even an empty one, returns the disk space that it took.
+/// Dropping a transaction discards it. After a call that has failed or was cancelled, it cannot commit.
+/// [`Backend::trim`] returns the disk space that it took.
 pub struct Transaction<'a> {
     pub(crate) backend: &'a mut Backend,
     pub(crate) buckets: BTreeMap<Bytes, Bucket>,
@@ -38,12 +38,17 @@ pub struct Transaction<'a> {
 }
 
 impl Backend {
-    /// Begins a transaction. It leaves alone the pages of the commit `oldest_read`, and of all later commits.
-    ///
-    /// If the write of a meta page has failed, transactions fail until the file is opened again.
-    pub fn begin(&mut self, oldest_read: Option<u64>) -> Transaction<'_> {
-        self.free_list.release(self.transaction_id.saturating_sub(1).min(oldest_read.unwrap_or(u64::MAX)));
-        Transaction {
+    /// Begins a transaction. It reuses no range of the file that a reader has pinned.
+    pub async fn begin(
+        &mut self,
+        mut is_pinned: impl FnMut(Range<u64>) -> bool,
+    ) -> io::Result<Transaction<'_>> {
+        self.settle_meta_pages().await?;
+        let offset = |page| u64::from(page) * self.page_bytes as u64;
+        self.free_list.release(self.transaction_id.saturating_sub(1), |extent| {
+            is_pinned(offset(extent.first)..offset(extent.end()))
+        });
+        let mut transaction = Transaction {
             buckets: self.buckets.clone(),
             allocated: Vec::new(),
             replaced: Vec::new(),
@@ -51,13 +56,19 @@ impl Backend {
             written_bytes: 0,
             placed: Vec::new(),
             moves_root: false,
-            is_broken: self.is_in_doubt,
+            is_broken: false,
             backend: self,
-        }
+        };
+        transaction.adopt().await?;
+        Ok(transaction)
     }
 }
 
 impl Transaction<'_> {
+    pub fn written_bytes(&self) -> u64 {
+        self.written_bytes
+    }
+
     /// Applies `edits`, whose keys must ascend. Creates the bucket if necessary.
     pub async fn edit(&mut self, bucket: &[u8], edits: &[Edit]) -> io::Result<()> {
         self.rewrite(bucket, &mut Pass::new(edits, u64::MAX)).await
@@ -124,14 +135,10 @@ impl Transaction<'_> {
         if unchanged_root.is_none() || frees_pages {
             backend.write_meta(root.extent.first.into(), Some(root)).await?;
             backend.free_list.free_later(backend.transaction_id, mem::take(&mut self.replaced));
-            (backend.root, backend.buckets) = (Some(root), mem::take(&mut self.buckets));
+            (backend.foreign, backend.buckets) = (Default::default(), mem::take(&mut self.buckets));
             self.allocated.clear();
         }
-        let needed_bytes = backend.offset(backend.high_waters[0].max(backend.high_waters[1]));
-        // The commit holds even if this fails, and the next one tries again.
-        if needed_bytes < backend.file_bytes && backend.file.truncate(needed_bytes).await.is_ok() {
-            backend.file_bytes = needed_bytes;
-        }
+        backend.trim().await;
         Ok(mem::take(&mut self.placed))
     }
 

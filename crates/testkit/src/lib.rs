@@ -18,9 +18,8 @@ pub mod source;
 pub mod wal;
 
 use detcd_core::{
-    Input, meter,
-    saved::{Reader, Saved, Writer},
-    store::ColdRecords,
+    meter,
+    saved::{Saved, Writer},
 };
 use std::{
     pin::pin,
@@ -52,13 +51,4 @@ pub fn saved(value: &impl Saved) -> Vec<u8> {
     let mut writer = Writer::default();
     value.save(&mut writer);
     writer.finish()
-}
-
-/// The records of a checkpoint or spill file as a replay has them: only their number.
-pub fn cold_records(is_mapped: bool, len: usize) -> Option<ColdRecords> {
-    let kind = saved(&Input::Spilled { cold: None })[0];
-    let Ok(Input::Spilled { cold }) = Input::load(&mut Reader::new(&saved(&(kind, is_mapped, len)))) else {
-        panic!("the result of a spill loads")
-    };
-    cold
 }

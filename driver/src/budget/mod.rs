@@ -31,10 +31,15 @@ pub struct Budgets {
     pub disk_sample: Mutex<Option<DiskSample>>,
     /// Set by the governor while the replicated state exceeds the memory or disk budget.
     pub is_full: AtomicBool,
-    pub is_checkpoint_urgent: AtomicBool,
-    /// While writes wait for disk space, the index of the newest checkpoint; otherwise 0. Readers of older checkpoints
-    /// must close their files to free the space.
-    pub release_checkpoints_below: AtomicU64,
+    pub is_memory_tight: AtomicBool,
+    /// The free space of the backend's disk, and whether the backend should return what it can.
+    pub disk_free: AtomicU64,
+    pub is_disk_low: AtomicBool,
+    /// A client has asked for the same, once.
+    pub defragments: AtomicBool,
+    /// Whether writes wait for disk space, and whether readers of old views must give up for it.
+    pub is_disk_starved: AtomicBool,
+    pub needs_pinned_space: AtomicBool,
     pub is_disk_tight: AtomicBool,
 }
 
@@ -58,8 +63,12 @@ impl Budgets {
             tmpfs_bytes: AtomicU64::default(),
             disk_sample: Mutex::default(),
             is_full: AtomicBool::default(),
-            is_checkpoint_urgent: AtomicBool::default(),
-            release_checkpoints_below: AtomicU64::default(),
+            disk_free: AtomicU64::new(u64::MAX),
+            is_memory_tight: AtomicBool::default(),
+            is_disk_low: AtomicBool::default(),
+            defragments: AtomicBool::default(),
+            is_disk_starved: AtomicBool::default(),
+            needs_pinned_space: AtomicBool::default(),
             is_disk_tight: AtomicBool::default(),
         }
     }

@@ -76,10 +76,11 @@ impl<R: Runtime> Node<R> {
         AlarmResponse { header: self.header(&update), ..response }
     }
 
-    /// Does nothing: the keyspace occupies only the space of its contents, which compaction frees.
+    /// Has the backend return all its free space in the background. It returns most of it unasked.
     pub async fn defragment(&self) -> Result<DefragmentResponse, ClientError> {
         self.require_non_learner()?;
         self.require_admin().await?;
+        self.inner.budgets.defragments.store(true, std::sync::atomic::Ordering::Relaxed);
         // etcd leaves the header out.
         Ok(DefragmentResponse { header: None })
     }

@@ -10,7 +10,7 @@ use crate::{
         incarnations::Incarnations,
         snapshot_transfer::{SenderCommand, SnapshotDecision},
     },
-    storage::{checkpoint_writer::CheckpointCommand, wal_reader, wal_writer::WalWrite},
+    storage::{backend_writer::BackendCommand, wal_reader, wal_writer::WalWrite},
     sync::{
         latch::Latch,
         latest_state::LatestState,
@@ -21,10 +21,8 @@ use crate::{
     watch::hubs::WatchHubs,
 };
 use detcd_core::{
-    ClientError, Effect, Input, MemberId, Moment, Note, Span, View,
-    checkpoint::LogPosition,
+    ClientError, Effect, Input, MemberId, Moment, Note, Span,
     raft::{ACK_BEYOND_LOG_REASON, WalRead},
-    store::Keyspace,
 };
 use std::{sync::Arc, task::Waker};
 
@@ -35,13 +33,11 @@ pub struct EffectExecutor<R: Runtime> {
     /// `None` until the first read: most members never need the reader's thread.
     pub wal_reads: Option<Mailbox<WalRead>>,
     pub inbox: Mailbox<Input>,
-    pub checkpoints: Mailbox<CheckpointCommand>,
-    pub spills: Mailbox<Box<Keyspace>>,
+    pub backend: Mailbox<BackendCommand>,
     /// Snapshots to send to peers.
     pub outgoing_snapshots: Mailbox<SenderCommand>,
     pub snapshot_decisions: Mailbox<SnapshotDecision>,
-    /// Receives the final state after the member's last turn, for `member/snap/db`.
-    pub final_state: Mailbox<(View, LogPosition)>,
+
     pub incarnations: Arc<Incarnations<R>>,
     pub latest_state: LatestState,
     pub watch_hubs: WatchHubs,
@@ -79,12 +75,11 @@ impl<R: Runtime> EffectExecutor<R> {
                 .wal_reads
                 .get_or_insert_with(|| wal_reader::spawn(&self.rt, self.inbox.clone()))
                 .push_completion(read),
-            Effect::WriteCheckpoint { view, log_position } => {
-                self.queue_checkpoint_work(CheckpointCommand::Write { view, log_position })
+            Effect::WriteCheckpoint { .. } | Effect::Spill { .. } => {
+                unreachable!("checkpoints go to the committer, and only replays spill")
             }
-            Effect::Spill { keyspace } => self.spills.push_completion(keyspace),
             Effect::Forget { checkpoints_below, log_upto: wal_upto } => {
-                self.queue_checkpoint_work(CheckpointCommand::Purge { checkpoints_below, wal_upto });
+                self.backend.push_completion(BackendCommand::Purge { checkpoints_below, wal_upto });
             }
             // These queues are bounded by the core: at most one snapshot is in flight to each peer, and one is
             // incoming.
@@ -150,11 +145,6 @@ impl<R: Runtime> EffectExecutor<R> {
         }
     }
 
-    fn queue_checkpoint_work(&self, order: CheckpointCommand) {
-        // The queue stays bounded: the core keeps at most one checkpoint write in flight.
-        self.checkpoints.push_completion(order);
-    }
-
     /// Counts and logs late heartbeats: the turn that was due at `wake` begins at `now`.
     pub fn report_late_heartbeat(&self, wake: Option<Moment>, now: Moment, last_turn: &TurnStats) {
         if let Some(late) =
@@ -168,15 +158,12 @@ impl<R: Runtime> EffectExecutor<R> {
     }
 
     /// Fails the pending requests and closes the writers' queues. The writers finish their queued work.
-    pub fn stop(self, final_state: Option<(View, LogPosition)>) {
-        final_state.into_iter().for_each(|state| self.final_state.push_completion(state));
-        self.final_state.close();
+    pub fn stop(self) {
         self.pending_requests.stop(&ClientError::Timeout);
         self.watch_hubs.stop();
         self.wal_writes.close();
         self.wal_reads.iter().for_each(Mailbox::close);
-        self.checkpoints.close();
-        self.spills.close();
+
         self.outgoing_snapshots.close();
         self.snapshot_decisions.close();
         self.version_check_wakeup.close();

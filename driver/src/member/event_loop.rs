@@ -1,7 +1,7 @@
 //! The main loop of a member: each turn gives the waiting inputs to the core and starts the effects that it returns.
 use crate::{
     Runtime,
-    member::{effect_executor::EffectExecutor, governor::Governor},
+    member::{committer::Committer, effect_executor::EffectExecutor, governor::Governor},
     observe::{
         logging::{self, TurnStats},
         size_probe::SizeProbe,
@@ -23,6 +23,7 @@ use std::{
 pub struct EventLoop<R: Runtime> {
     replica: Replica,
     pacer: Pacer,
+    committer: Box<Committer>,
     governor: Option<Box<Governor<R>>>,
     effects: Effects,
     batch: Vec<Input>,
@@ -48,7 +49,7 @@ impl<R: Runtime> EventLoop<R> {
     pub fn new(
         replica: Replica,
         effects: Effects,
-        inbox: Mailbox<Input>,
+        committer: Committer,
         governor: Option<Governor<R>>,
         executor: EffectExecutor<R>,
         recorder: Option<Box<Recorder>>,
@@ -64,7 +65,8 @@ impl<R: Runtime> EventLoop<R> {
             governor: governor.map(Box::new),
             effects,
             batch,
-            inbox,
+            inbox: executor.inbox.clone(),
+            committer: Box::new(committer),
             inputs_max,
             executor,
             apply_counters,
@@ -84,11 +86,12 @@ impl<R: Runtime> EventLoop<R> {
             started_at,
             &self.last_turn,
         );
+        let publishes = self.committer.before_turn(started_at, &mut self.replica, &self.batch);
         if let Some(governor) = &mut self.governor {
             governor.before_turn(
                 started_at,
                 self.replica.resource_demand(),
-                &mut self.pacer,
+                self.committer.load(),
                 &mut self.batch,
                 &mut self.effects,
             );
@@ -96,7 +99,10 @@ impl<R: Runtime> EventLoop<R> {
         if self.replica.raft().leader().is_none() {
             self.return_member_changes(started_at);
         }
-        let pace = self.pacer.before_turn(started_at, &self.replica);
+        let mut pace = self.pacer.before_turn(started_at, &self.replica);
+        if publishes {
+            pace.get_or_insert_default().publishes_relocation = true;
+        }
         let (inputs, applied_before) = (self.batch.len(), self.replica.applied().0);
         self.batch.extend(pace.map(Input::Pace));
         self.executor.pending_requests.mark_dequeued(self.batch.iter().filter_map(traced_ticket), started_at);
@@ -117,8 +123,13 @@ impl<R: Runtime> EventLoop<R> {
             meter::unmetered(|| recorder.end_turn(&self.effects, before, wake, &self.replica));
         }
         let retry = self.governor.as_ref().and_then(|governor| governor.retry_deadline(started_at));
-        self.next_deadline =
-            wake.into_iter().chain(retry).chain(self.pacer.after_turn(started_at, &self.replica)).min();
+        let commit = self.committer.after_turn(started_at, &mut self.replica, &self.effects);
+        self.next_deadline = wake
+            .into_iter()
+            .chain(retry)
+            .chain(commit)
+            .chain(self.pacer.after_turn(started_at, &self.replica))
+            .min();
         if self.checks_empty_turns {
             meter::unmetered(|| self.assert_no_work_left(started_at, wake));
         }
@@ -141,7 +152,10 @@ impl<R: Runtime> EventLoop<R> {
             let may_answer_proposal = matches!(&effect, Effect::Reply { outcome, .. }
                 if !matches!(outcome, Ok(Reply::ReadPoint | Reply::KeepAlive(_))));
             remote_entries = remote_entries.saturating_sub(may_answer_proposal.into());
-            self.executor.execute(effect);
+            match effect {
+                Effect::WriteCheckpoint { .. } => self.committer.start(started_at, &mut self.replica, true),
+                effect => self.executor.execute(effect),
+            }
         }
         self.executor.meters.local_entries.add(applied_entries - remote_entries);
         self.executor.meters.remote_entries.add(remote_entries);
@@ -241,8 +255,9 @@ impl<R: Runtime> EventLoop<R> {
         Poll::Pending
     }
 
-    pub fn stop(self) {
-        self.executor.stop(self.replica.final_state());
+    pub fn stop(mut self) {
+        self.committer.stop(self.executor.rt.now(), &mut self.replica);
+        self.executor.stop();
     }
 }
 

@@ -11,20 +11,19 @@ use crate::{
     observe::meters::Meters,
 };
 use detcd_core::{
-    ClientError, Config, DiskBudget, Effects, Input, Line, MemoryBudget, Moment, Pacer, Pressure, Span,
-    budget::{DiskDemand, DiskPlan, FillLevel},
+    ClientError, Config, DiskBudget, Effects, Input, Line, MemoryBudget, Moment, Pressure, Span,
+    budget::{BackendLoad, DiskPlan, FillLevel},
     quota,
     replica::ResourceDemand,
     seeded,
 };
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-/// Worst-case space amplification of a log byte: it can be in the WAL, a spill file, the next checkpoint, and a
-/// tombstone.
+/// Worst-case space amplification of a log byte: it can be in the WAL, the backend and a tombstone, with their framing.
 const DISK_PER_LOG_BYTE: u64 = 4;
 /// The interval between turns while inputs are held back.
 const HELD_INPUT_RETRY_INTERVAL: Span = Span::millis(5);
-/// Election timeouts after which unlinked files that are still pinned count as lost capacity. Stalled streams, which
+/// Election timeouts after which pages and files that are still pinned count as lost. Stalled streams, which
 /// may pin them, are cancelled after one.
 const PINNED_FILE_ELECTION_TIMEOUTS: u64 = 4;
 
@@ -44,15 +43,13 @@ pub struct Governor<R> {
     last_lease_count: usize,
     /// The state has grown since the last sample of the disk.
     has_grown: bool,
-    /// [`ResourceDemand::compacted_metadata_bytes`] at the start of the running checkpoint, and at the start of the last completed
-    /// checkpoint.
-    compacted_metadata_at_checkpoint: (Option<u64>, u64),
-    /// When writes began to wait for the space of unlinked files that are still open or mmapped.
+
+    /// When writes began to wait for space that readers pin.
     files_pinned_since: Option<Moment>,
-    /// The disk has had no room for a checkpoint since the last attempt. Room that returns then ends a backoff.
-    lacked_checkpoint_room: bool,
+    /// A commit has failed since the last checkpoint began. Its end also ends the backoff.
+    has_commit_failed: bool,
     next_alarm_at: Moment,
-    next_stream_at: Moment,
+
     last_transfer_at: Option<Moment>,
     was_full: bool,
     was_leader: bool,
@@ -88,11 +85,11 @@ impl<R: Runtime> Governor<R> {
             last_put_count: 0,
             last_lease_count: usize::MAX,
             has_grown: false,
-            compacted_metadata_at_checkpoint: (None, 0),
+
             files_pinned_since: None,
-            lacked_checkpoint_room: false,
+            has_commit_failed: false,
             next_alarm_at: Moment(0),
-            next_stream_at: Moment(0),
+
             last_transfer_at: None,
             was_full: false,
             was_leader: false,
@@ -110,39 +107,26 @@ impl<R: Runtime> Governor<R> {
         &mut self,
         now: Moment,
         mut demand: ResourceDemand,
-        pacer: &mut Pacer,
+        backend: BackendLoad,
         batch: &mut Vec<Input>,
         effects: &mut Effects,
     ) {
         let mut pressure = Pressure::default();
-        self.lacked_checkpoint_room &= !demand.disk.is_checkpointing;
-        demand.disk.may_checkpoint |= demand.is_backing_off && self.lacked_checkpoint_room;
+        self.has_commit_failed =
+            backend.has_failed || self.has_commit_failed && !demand.disk.is_checkpointing;
+        demand.disk.may_checkpoint |= demand.is_backing_off && self.has_commit_failed && !backend.has_failed;
         let grows = demand.puts > self.last_put_count || demand.leases > self.last_lease_count;
         (self.last_put_count, self.last_lease_count, self.has_grown) =
             (demand.puts, demand.leases, self.has_grown || grows);
-        let memory_needed = self.memory_needed(&demand);
+        let memory_needed = self.memory_needed(&demand, &backend);
         let sample = lock(&self.budgets.disk_sample).take();
         if let (Some(budget), Some(sample)) = (self.config.disk, &sample) {
-            let plan = self.plan_disk(now, budget, sample, &demand, memory_needed);
+            let plan = self.plan_disk(now, budget, sample, &demand, &backend, memory_needed);
             (pressure.drops_older, pressure.cuts_segment) = (plan.drops_older_checkpoints, plan.cuts_segment);
             pressure.spares_wal_for_peers = pressure.drops_older && plan.spares_wal_for_peers;
             pressure.checkpoint = plan.wants_checkpoint;
-            self.lacked_checkpoint_room |= !plan.checkpoint_fits;
-            // Do not spill during a checkpoint: the spill file would duplicate its values on disk until the next
-            // checkpoint.
-            pacer.lacks_spill_room = demand.disk.is_checkpointing
-                || plan.is_urgent
-                || plan.growth_allowance < 2 * demand.heap.value_bytes;
         }
-        if let Some(DiskState { plan, .. }) = &mut self.disk {
-            // The disk sample does not include the running checkpoint, so it does not prove that another one fits.
-            plan.checkpoint_fits &=
-                !demand.disk.is_checkpointing || plan.growth_allowance > plan.required_capacity;
-            pressure.lacks_checkpoint_room = !plan.checkpoint_fits;
-        }
-        let (memory, for_memory) = self.plan_memory(&demand, memory_needed, &mut pressure);
-        pacer.spills_early = memory != FillLevel::HasRoom;
-        pressure.checkpoint &= demand.disk.may_checkpoint && !pressure.lacks_checkpoint_room;
+        let (memory, for_memory) = self.plan_memory(&demand, &backend, memory_needed, &mut pressure);
         self.raise_nospace_if_full(now, &demand, memory, &mut pressure);
         self.has_grown &= sample.is_none() && self.disk.is_some();
 
@@ -161,20 +145,9 @@ impl<R: Runtime> Governor<R> {
         }
         let waited = self.intake.oldest_arrival().map(|since| now - since);
         if sample.is_some() {
-            let is_starved = for_disk == 0 && waited.is_some();
-            self.budgets
-                .release_checkpoints_below
-                .store(if is_starved { demand.checkpoint_index } else { 0 }, Relaxed);
-        }
-        // A view must not pin files whose space is about to return. Each attempt walks all rows, hence the pause.
-        if demand.peer_needs_snapshot
-            && self
-                .disk
-                .is_some_and(|DiskState { plan, .. }| !plan.checkpoint_fits && !plan.expects_free_space)
-            && !(demand.disk.is_checkpointing || demand.is_relocating)
-            && now >= self.next_stream_at
-        {
-            (pressure.streams_snapshot, self.next_stream_at) = (true, now + self.config.election_timeout);
+            let is_starved = for_disk == 0 && waited.is_some() || is_wal_full;
+            self.budgets.is_disk_starved.store(is_starved, Relaxed);
+            self.budgets.needs_pinned_space.store(is_starved && self.files_pinned_since.is_some(), Relaxed);
         }
         if is_wal_full || waited.is_some_and(|waited| waited > self.config.election_timeout.times(2)) {
             self.try_transfer_leadership(now, &demand, &mut pressure);
@@ -182,7 +155,7 @@ impl<R: Runtime> Governor<R> {
         if pressure != self.last_pressure {
             self.last_pressure = Pressure {
                 lacks_room: pressure.lacks_room,
-                lacks_checkpoint_room: pressure.lacks_checkpoint_room,
+
                 log_bytes: pressure.log_bytes,
                 ..Pressure::default()
             };
@@ -192,46 +165,46 @@ impl<R: Runtime> Governor<R> {
     }
 
     /// The worst-case memory demand of the state, in bytes.
-    fn memory_needed(&self, ResourceDemand { heap, has_peers, cannot_spill, .. }: &ResourceDemand) -> u64 {
+    fn memory_needed(
+        &self,
+        ResourceDemand { heap, has_peers, .. }: &ResourceDemand,
+        backend: &BackendLoad,
+    ) -> u64 {
         seeded!((), self.config.bugs, DeletionNotAdmitted = return heap.index_bytes);
         let hot = self.config.memory.map_or(0, |budget| budget.hot);
-        let unspillable_bytes = if *cannot_spill { heap.value_bytes.saturating_sub(hot) } else { 0 };
-        MemoryBudget::peak_state_bytes(*heap, *has_peers) + unspillable_bytes * (1 + u64::from(*has_peers))
+        let held_bytes = if backend.holds_values { heap.value_bytes.saturating_sub(hot) } else { 0 };
+        MemoryBudget::peak_state_bytes(*heap, *has_peers) + held_bytes * (1 + u64::from(*has_peers))
     }
 
     /// Returns how full the state's memory budget is, and how many bytes of entries may be appended.
     fn plan_memory(
         &mut self,
         demand: &ResourceDemand,
+        backend: &BackendLoad,
         memory_needed: u64,
         pressure: &mut Pressure,
     ) -> (FillLevel, u64) {
         self.meters.memory_needed.set(memory_needed);
-        let Some(budget) = self.config.memory else { return (FillLevel::HasRoom, u64::MAX) };
+        // Writers must not outrun the commits, or the heap would grow without a bound.
+        let is_draining = backend.is_busy && !backend.holds_values;
+        let is_far_ahead =
+            is_draining && backend.uncommitted_bytes > 128 * self.config.limits.checkpoint_read_bytes as u64;
+        let Some(budget) = self.config.memory else {
+            return (FillLevel::HasRoom, if is_far_ahead { 0 } else { u64::MAX });
+        };
         let heap = demand.heap;
         self.meters
             .memory_accounted
             .set(heap.index_bytes + heap.value_bytes + demand.log_bytes + self.intake.message_bytes());
 
-        // The metadata of compacted records stays allocated until a checkpoint repacks the live records of their
-        // blocks.
-        let is_packing = demand.disk.is_checkpointing || demand.is_relocating;
-        let (at_checkpoint_start, freed) = &mut self.compacted_metadata_at_checkpoint;
-        if is_packing {
-            at_checkpoint_start.get_or_insert(demand.compacted_metadata_bytes);
-        } else {
-            *freed = at_checkpoint_start.take().unwrap_or(*freed).min(demand.compacted_metadata_bytes);
-        }
-        let reclaimable_bytes = demand.compacted_metadata_bytes.saturating_sub(*freed);
         let spare = budget.state.saturating_sub(memory_needed + self.budgets.tmpfs_bytes.load(Relaxed));
-        pressure.checkpoint |= reclaimable_bytes > budget.hot.max(spare / 4);
 
         // Round the log's memory limit down to a coarse step, so that few turns need a new `Input::Pressure`.
         let log_bytes = budget.log + spare / 4 - spare / 4 % budget.log.max(budget.hot / 4).max(1);
         pressure.log_bytes = seeded!(Some(log_bytes), self.config.bugs, LogWaitsForSlowFollower = None);
-        let must_wait = demand.is_spilling
-            && heap.value_bytes > budget.hot + (spare / 4).clamp(budget.hot / 2, 3 * budget.hot)
-            || is_packing && reclaimable_bytes > budget.hot + spare / 2;
+        let must_wait = is_far_ahead
+            || is_draining
+                && heap.value_bytes > budget.hot + (spare / 4).clamp(budget.hot / 2, 3 * budget.hot);
         let allowance = if must_wait { 0 } else { budget.writes.saturating_sub(demand.pending_bytes) };
         // Do not count tombstones that can be compacted only after another write: NOSPACE would block that write.
         let uncompactable_bytes = if demand.is_fully_compacted { heap.tombstone_bytes } else { 0 };
@@ -244,6 +217,7 @@ impl<R: Runtime> Governor<R> {
         budget: DiskBudget,
         sample: &DiskSample,
         demand: &ResourceDemand,
+        backend: &BackendLoad,
         memory_needed: u64,
     ) -> DiskPlan {
         let mut usage = sample.usage(demand.checkpoint_index, demand.applied);
@@ -254,22 +228,13 @@ impl<R: Runtime> Governor<R> {
         };
         let used_bytes = usage.capacity - usage.free;
         usage.capacity = self.peak_capacities.0.max(self.peak_capacities.1);
-        // Unlinked files that stay pinned even after stalled streams were cancelled count as lost capacity, like
-        // another program's files.
-        let pinned = usage.unlinked_bytes.saturating_sub(demand.disk.spilled_bytes);
-        let is_settled = !demand.disk.is_checkpointing && !demand.is_relocating && !demand.is_spilling;
-        let is_starved = self.budgets.release_checkpoints_below.load(Relaxed) > 0;
-        self.files_pinned_since = self
-            .files_pinned_since
-            .or((is_starved && is_settled).then_some(now))
-            .filter(|_| pinned > budget.reserve.min(used_bytes / 16) / 2);
-        let is_lagging = usage.capacity > used_bytes + usage.free + budget.reserve.min(used_bytes / 16);
-        if self.files_pinned_since.is_some_and(|since| {
-            now - since > self.config.election_timeout.times(PINNED_FILE_ELECTION_TIMEOUTS)
-        }) && is_settled
-        {
-            (usage.unlinked_bytes, usage.capacity) = (usage.unlinked_bytes - pinned, usage.capacity - pinned);
-        }
+        let noise = budget.reserve.min(used_bytes / 16);
+        let is_pinned = usage.unlinked_bytes + backend.pinned_bytes > noise;
+        let is_starved = self.budgets.is_disk_starved.load(Relaxed);
+        self.files_pinned_since = self.files_pinned_since.or(is_starved.then_some(now)).filter(|_| is_pinned);
+        let patience = self.config.election_timeout.times(PINNED_FILE_ELECTION_TIMEOUTS);
+        let is_freeing = is_pinned && self.files_pinned_since.is_none_or(|since| now - since <= patience)
+            || usage.capacity > used_bytes + usage.free + noise;
         let mut is_shared = usage.capacity < sample.snap.total / 4 * 3;
         // Files on a tmpfs use memory, so its capacity is the memory that the state does not need.
         if let Some(memory) = self.config.memory {
@@ -284,13 +249,7 @@ impl<R: Runtime> Governor<R> {
                 (usage.free, usage.capacity, is_shared) = (usage.free.min(free), for_files, false);
             }
         }
-        // The core counts spilled values by their heap size, so cap that by the measured file size.
-        let spilled_bytes = demand.disk.spilled_bytes.min(usage.unlinked_bytes);
-        let plan = budget.plan(
-            &usage,
-            &DiskDemand { spilled_bytes, ..demand.disk },
-            demand.is_relocating || is_lagging,
-        );
+        let plan = budget.plan(&usage, &demand.disk, backend, is_freeing);
         if self.disk.is_none() {
             self.warn_of_small_disk(budget, usage.capacity);
         }
@@ -300,7 +259,8 @@ impl<R: Runtime> Governor<R> {
             wal_bytes_written: sample.wal_bytes_written,
             is_shared,
         });
-        self.budgets.is_checkpoint_urgent.store(plan.is_urgent, Relaxed);
+        self.budgets.disk_free.store(usage.free, Relaxed);
+        self.budgets.is_disk_low.store(plan.is_urgent, Relaxed);
         let is_busy = self.has_grown || self.intake.oldest_arrival().is_some();
         self.budgets.is_disk_tight.store(is_busy && plan.growth_allowance < budget.floor, Relaxed);
         self.meters.disk_capacity.set(usage.capacity);
@@ -373,7 +333,7 @@ impl<R: Runtime> Governor<R> {
             Some(budget) => Line::new("keys and revisions fill their part of the memory limit; compact, delete keys, or raise the limit")
                 .with("index-bytes", self.meters.memory_needed.get())
                 .with("memory-limit-bytes", budget.limit),
-            None => Line::new("the disk has no room for more data and its next checkpoint; compact, delete keys, or enlarge the disk")
+            None => Line::new("the disk has no room for more data; compact, delete keys, or enlarge the disk")
                 .with("disk-needed-bytes", self.meters.disk_needed.get())
                 .with("disk-capacity-bytes", self.meters.disk_capacity.get())
                 .with("tmpfs-bytes", self.budgets.tmpfs_bytes.load(Relaxed)),

@@ -1,4 +1,5 @@
 //! A running member: its assembly, the event loop around the core, its background tasks, and shutdown.
+mod committer;
 pub mod corruption;
 pub mod effect_executor;
 pub mod event_loop;

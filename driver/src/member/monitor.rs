@@ -6,11 +6,11 @@ use crate::{
         checkpoint_files::{self as files, FileKind},
         wal_writer,
     },
-    sync::mailbox::Mailbox,
 };
 use detcd_core::{
-    Input, Line, Span,
+    Line, Span,
     budget::DiskUsage,
+    checkpoint::snap::BACKEND_FILE,
     wal::{SegmentName, obsolete_segments},
 };
 use std::sync::atomic::Ordering::Relaxed;
@@ -46,25 +46,11 @@ impl DiskSample {
         };
         usage.wal_closed =
             segment_bytes(obsolete_segments(&segments, applied)).saturating_sub(usage.wal_older);
-        for (name, bytes) in &snap.files {
-            *match FileKind::parse(name) {
-                Some(FileKind::Checkpoint(index)) if index < newest => &mut usage.older_checkpoints,
-                Some(FileKind::Checkpoint(index)) if index == newest => &mut usage.newest_checkpoint,
-                Some(FileKind::Temporary) if files::spill_path().ends_with(name) => &mut usage.unlinked_bytes,
-                Some(_) => &mut usage.partial_checkpoint,
-                None => continue,
-            } += bytes;
-        }
+        // A leader's snapshot is about to replace the backend.
+        let transient = total_file_bytes(snap, |name| FileKind::parse(name).is_some());
+        usage.backend = total_file_bytes(snap, |name| name == BACKEND_FILE);
         let wal = if usage.wal_free.is_none() { usage.wal } else { 0 };
-        DiskUsage {
-            capacity: usage.free
-                + usage.older_checkpoints
-                + usage.newest_checkpoint
-                + usage.partial_checkpoint
-                + usage.unlinked_bytes
-                + wal,
-            ..usage
-        }
+        DiskUsage { capacity: usage.free + usage.backend + transient + usage.unlinked_bytes + wal, ..usage }
     }
 
     /// The total size of the member's files that are on a tmpfs.
@@ -85,7 +71,7 @@ pub async fn monitor_disk<R: Runtime>(node: Node<R>) {
             budgets.tmpfs_bytes.store(sample.tmpfs_bytes(), Relaxed);
             *lock(&budgets.disk_sample) = Some(sample);
         }
-        if budgets.release_checkpoints_below.load(Relaxed) > 0 {
+        if budgets.needs_pinned_space.load(Relaxed) {
             cancel_stalled_streams(&node, true);
         }
         if !sleep_unless_stopping(
@@ -99,7 +85,7 @@ pub async fn monitor_disk<R: Runtime>(node: Node<R>) {
     }
 }
 
-pub async fn monitor_memory<R: Runtime>(node: Node<R>, inbox: Mailbox<Input>) {
+pub async fn monitor_memory<R: Runtime>(node: Node<R>) {
     let (Some(budget), mut is_tight) = (node.config().memory, false) else { return };
     loop {
         let used = node
@@ -119,7 +105,7 @@ pub async fn monitor_memory<R: Runtime>(node: Node<R>, inbox: Mailbox<Input>) {
                 level,
                 Line::new(text).with("memory-bytes", used).with("memory-limit-bytes", budget.limit),
             );
-            inbox.push_completion(Input::MemoryTight { is_tight });
+            node.inner.budgets.is_memory_tight.store(is_tight, Relaxed);
         }
         cancel_stalled_streams(&node, is_tight);
         if !sleep_unless_stopping(&node, SAMPLE_INTERVAL).await {

@@ -4,6 +4,7 @@ use crate::{
     budget::Budgets,
     front::renewal_dispatch,
     member::{
+        committer::Committer,
         corruption,
         effect_executor::EffectExecutor,
         event_loop::{self, EventLoop},
@@ -27,9 +28,8 @@ use crate::{
     },
     recorder::Recorder,
     storage::{
-        checkpoint_writer::{self, CheckpointWriter},
+        backend_writer::BackendWriter,
         recovery,
-        spill_writer::SpillWriter,
         wal_writer::{self, WalWriter},
     },
     sync::{
@@ -102,20 +102,9 @@ async fn assemble<R: Runtime>(
     limits.check().map_err(Fault)?;
     let (config, meters, stopping) = (Arc::new(config), Arc::new(Meters::default()), Latch::default());
     let budgets = Arc::new(Budgets::new(&config));
-    let found = recovery::recover(rt, &config).await?;
-    let (recovered, open_segment) = match found {
-        Some((recovered, open_segment)) => {
-            let metadata = &recovered.wal.metadata;
-            let id = (metadata.node_id, metadata.cluster_id);
-            if id != (config.me.id.0, config.cluster_id.0) {
-                return Err(Fault(format!(
-                    "the log belongs to member {:x} of cluster {:x}, not to {} of {}",
-                    id.0, id.1, config.me.id, config.cluster_id
-                )));
-            }
-            (Some(recovered), Some(open_segment))
-        }
-        None => (None, None),
+    let (recovered, open_segment, backend) = match recovery::recover(rt, &config).await? {
+        Some((recovered, open_segment, backend)) => (Some(recovered), Some(open_segment), backend),
+        None => (None, None, None),
     };
     let replayed_wal = recovered.as_ref().map(|recovered| &recovered.wal);
     let known_incarnations = (
@@ -123,17 +112,12 @@ async fn assemble<R: Runtime>(
         incarnations::is_blank(replayed_wal),
     );
     let mut effects = Effects::default();
-    let spills = SpillWriter {
-        rt: rt.clone(),
-        config: config.clone(),
-        meters: meters.clone(),
-        stopping: stopping.clone(),
-    };
+    let mut backend_writer = BackendWriter::new(rt, &config, &meters, backend);
+    let mut committer = Committer::new(&config, &budgets, &meters);
+    let commit_index = replayed_wal.map_or(0, |wal| wal.hard_state.commit.min(wal.last_index()));
     let now = rt.now();
     let mut replica = Replica::begin_boot(Config::clone(&config), recovered, rt.entropy(), now, &mut effects);
-    while let Some(keyspace) = replica.replay(now, &mut effects) {
-        replica.finish_replay_spill(now, spills.spill(keyspace).await);
-    }
+    committer.replay(now, &mut replica, &mut effects, &mut backend_writer, commit_index).await;
     if rt.traces_raft() {
         replica.trace_raft();
     }
@@ -185,7 +169,7 @@ async fn assemble<R: Runtime>(
         pending_requests: PendingRequests::new(inbox.clone(), R::wake_after_batch),
         latest_state,
         incarnations,
-        final_state: Mailbox::bounded(1),
+        backend_closed: Latch::default(),
         watch_hubs,
         meters: meters.clone(),
         credentials: Arc::new(Credentials::new(authentication)),
@@ -210,11 +194,10 @@ async fn assemble<R: Runtime>(
         wal_writes: Mailbox::bounded(1),
         wal_reads: None,
         inbox: inbox.clone(),
-        checkpoints: Mailbox::bounded(1),
-        spills: Mailbox::bounded(1),
+        backend: committer.commands.clone(),
         outgoing_snapshots: Mailbox::bounded(1),
         snapshot_decisions: Mailbox::bounded(1),
-        final_state: node.inner.final_state.clone(),
+
         incarnations: node.inner.incarnations.clone(),
         latest_state: node.inner.latest_state.clone(),
         watch_hubs: node.inner.watch_hubs.clone(),
@@ -234,20 +217,20 @@ async fn assemble<R: Runtime>(
     };
     let exited = node.inner.stopped.clone();
     let bugs = node.inner.config.bugs;
-    let checkpoints = CheckpointWriter {
-        rt: rt.clone(),
-        work: executor.checkpoints.clone(),
-        inbox: inbox.clone(),
-        stopping: node.inner.stopping.clone(),
-        meters: meters.clone(),
-        config: node.inner.config.clone(),
-        budgets: budgets.clone(),
-    };
-    start_snapshot_transfer(&node, &executor, &checkpoints);
-    rt.spawn_pinned("checkpoint-writer", checkpoint_writer::run(checkpoints));
-    rt.spawn_pinned("spill-writer", spills.run(executor.spills.clone(), inbox.clone()));
+    start_snapshot_transfer(&node, &executor);
+    let writing = backend_writer.run(
+        committer.commands.clone(),
+        committer.results.clone(),
+        inbox.clone(),
+        node.inner.stopping.clone(),
+    );
+    let closed = node.inner.backend_closed.clone();
+    rt.spawn_pinned("backend-writer", async move {
+        writing.await;
+        closed.open();
+    });
     if node.config().memory.is_some() {
-        rt.spawn_pinned("memory-watch", monitor::monitor_memory(node.clone(), inbox.clone()));
+        rt.spawn_pinned("memory-watch", monitor::monitor_memory(node.clone()));
     }
     if node.config().disk.is_some() {
         rt.spawn_pinned("disk-watch", monitor::monitor_disk(node.clone()));
@@ -268,16 +251,12 @@ async fn assemble<R: Runtime>(
     let recorder = rt.recording().map(|recording| Box::new(Recorder::new(recording, rt.wall_nanos())));
     node.inner.meters.recording.set(u64::from(recorder.is_some()));
     let size_probe = node.inner.size_probe.clone();
-    let turns = EventLoop::new(replica, effects, inbox, governor, executor, recorder, size_probe);
+    let turns = EventLoop::new(replica, effects, committer, governor, executor, recorder, size_probe);
     Ok((node, turns, hubs))
 }
 
-fn start_snapshot_transfer<R: Runtime>(
-    node: &Node<R>,
-    executor: &EffectExecutor<R>,
-    writer: &CheckpointWriter<R>,
-) {
-    let CheckpointWriter { rt, inbox, stopping, meters, .. } = writer;
+fn start_snapshot_transfer<R: Runtime>(node: &Node<R>, executor: &EffectExecutor<R>) {
+    let NodeInner { rt, inbox, stopping, meters, .. } = &*node.inner;
     let (rt, received_snapshots, config) =
         (rt.clone(), transfer::ReceivedSnapshots::default(), node.config());
     let sender = transfer::Sender {
@@ -306,7 +285,10 @@ fn start_snapshot_transfer<R: Runtime>(
         inbox: inbox.clone(),
         received_snapshots,
         latest_state: node.inner.latest_state.clone(),
-        writer: writer.with_work(Mailbox::bounded(1)),
+        backend: executor.backend.clone(),
+        meters: meters.clone(),
+        memory: config.memory,
+        stopping: stopping.clone(),
     };
     rt.spawn("snapshot-sender", sender.run());
     rt.spawn("snapshot-receiver", receiver.run());

@@ -12,7 +12,6 @@ use crate::{
     load::Load,
     observe::{meters::Meters, size_probe::SizeProbe},
     peer::{incarnations::Incarnations, snapshot_transfer as transfer},
-    storage::backend_file,
     sync::{latch::Latch, latest_state::LatestState, mailbox::Mailbox, pending_requests::PendingRequests},
     watch::hubs::WatchHubs,
 };
@@ -20,7 +19,7 @@ use archiver::Archiver;
 use credentials::{Caller, Credentials};
 use detcd_core::{
     AdminRequest, ClientError, Config, Input, Line, MemberId, Moment, Outcome, Reply, Span, StateUpdate,
-    View, auth::Principal, checkpoint::LogPosition, saved::CollectionSizes, seeded, state::counters,
+    auth::Principal, saved::CollectionSizes, seeded, state::counters,
 };
 use detcd_proto::etcdserverpb as pb;
 use pool::WorkerPool;
@@ -47,7 +46,8 @@ pub(crate) struct NodeInner<R: Runtime> {
     pub credentials: Arc<Credentials>,
     pub incarnations: Arc<Incarnations<R>>,
     pub inbox: Mailbox<Input>,
-    pub final_state: Mailbox<(View, LogPosition)>,
+    /// Opened after the last commit to the backend.
+    pub backend_closed: Latch,
     pub stopping: Latch,
     pub stopped: Latch,
     pub removed_from_cluster: Latch,
@@ -221,10 +221,11 @@ impl<R: Runtime> Node<R> {
         self.inner.stopping.open();
         self.inner.inbox.close();
         self.inner.stopped.wait().await;
-        let mut states = Vec::new();
-        self.inner.final_state.recv_batch(&mut states, 1).await;
-        if let Some((view, position)) = states.pop() {
-            backend_file::write_at_shutdown(rt, &self.inner.config, view, position).await;
+        if crate::runtime::with_timeout(rt, self.config().request_timeout(), self.inner.backend_closed.wait())
+            .await
+            .is_none()
+        {
+            self.warn_of_slow_stop("the last commit to member/snap/db");
         }
     }
 

@@ -66,6 +66,8 @@ pub struct Recorder {
     /// The number of the next turn of this recording.
     turn: u64,
     group_count: u64,
+    /// The index of the last state that has a checksum.
+    checked_index: u64,
     buffer: Vec<u8>,
     scratch: Vec<u8>,
 }
@@ -79,6 +81,7 @@ impl Recorder {
             started_ns,
             turn: 0,
             group_count: 0,
+            checked_index: 0,
             buffer: Vec::new(),
             scratch: Vec::new(),
         }
@@ -167,7 +170,14 @@ impl Recorder {
         }
         self.flush();
         for effect in effects.iter().skip(prior_effects) {
-            if let Effect::WriteCheckpoint { view, log_position } = effect {
+            // A checksum visits the whole state, so it waits for a number of entries in proportion.
+            if let Effect::WriteCheckpoint { view, log_position } = effect
+                && log_position.index - self.checked_index
+                    >= view.keyspace.record_count().saturating_sub(replica.config().limits.requests_waiting)
+                        as u64
+                        / 4
+            {
+                self.checked_index = log_position.index;
                 self.sink.append_deferred(DeferredRecords::checksum(
                     log_position.index,
                     view.clone(),

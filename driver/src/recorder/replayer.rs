@@ -5,7 +5,7 @@ use detcd_core::{
     Effect, Effects, Input, Moment, Replica,
     saved::{SavedStateError, ValueMode, Writer, effect_checksum, effect_name},
 };
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 
 /// Replays the consecutive files of one recording.
 pub struct Replayer {
@@ -19,8 +19,7 @@ pub struct Replayer {
     read_ahead: Option<(Moment, Vec<Input>)>,
     /// The number of the next turn.
     turn: u64,
-    /// State checksums of the checkpoints that the replay produced, by log index.
-    checkpoints: BTreeMap<u64, u32>,
+
     /// The number of state checksums compared so far.
     states_compared: u64,
 }
@@ -83,19 +82,9 @@ impl Replayer {
     pub fn new(group: TurnGroup) -> Replayer {
         let TurnGroup { header, replica, records } = group;
         let turn = header.turn;
-        let (read_ahead, checkpoints) = (None, BTreeMap::new());
+        let read_ahead = None;
         let (last_turn, next_turn) = (records.clone(), records.clone());
-        Replayer {
-            header,
-            replica,
-            records,
-            last_turn,
-            next_turn,
-            read_ahead,
-            turn,
-            checkpoints,
-            states_compared: 0,
-        }
+        Replayer { header, replica, records, last_turn, next_turn, read_ahead, turn, states_compared: 0 }
     }
 
     /// Starts a replay at the beginning of `file`.
@@ -147,8 +136,7 @@ impl Replayer {
         self.states_compared += 1;
         let is_equal = state_checksum(&*self.replica, self.value_encoding())
             == state_checksum(&*next.replica, self.value_encoding());
-        let (checkpoints, states_compared) = (std::mem::take(&mut self.checkpoints), self.states_compared);
-        *self = Replayer { checkpoints, states_compared, ..Replayer::new(next) };
+        *self = Replayer { states_compared: self.states_compared, ..Replayer::new(next) };
         (!is_equal).then_some(Difference::State)
     }
 
@@ -191,11 +179,6 @@ impl Replayer {
         let mut effects = Effects::default();
         let wake = self.replica.turn(turn.now, turn.inputs.into_iter(), &mut effects);
         self.turn += 1;
-        for effect in effects.iter() {
-            if let Effect::WriteCheckpoint { view, log_position } = effect {
-                self.checkpoints.insert(log_position.index, state_checksum(&**view, self.value_encoding()));
-            }
-        }
         let mut replayed = ReplayedTurn { effects, wake, differences: Vec::new(), is_complete: false };
         loop {
             let before = self.records.clone();
@@ -207,8 +190,8 @@ impl Replayer {
                 Some(Record::WalEnd(end)) => self.replica.load_wal_end(&mut self.records.reader(&end))?,
                 Some(Record::StateChecksum { index, checksum }) => {
                     self.states_compared += 1;
-                    // The checkpoint may be unknown: a file can start between a checkpoint and its checksum.
-                    if self.checkpoints.remove(&index).is_some_and(|ours| ours != checksum) {
+                    let differs = |effect: &Effect| matches!(effect, Effect::WriteCheckpoint { view, log_position } if log_position.index == index && state_checksum(&**view, self.value_encoding()) != checksum);
+                    if replayed.effects.iter().any(differs) {
                         replayed.differences.push(Difference::Checkpoint { index });
                     }
                 }

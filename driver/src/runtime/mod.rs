@@ -177,6 +177,13 @@ pub trait Disk: Send + Sync + 'static {
     fn open(&self, name: &str) -> impl Future<Output = io::Result<Self::File>> + Send;
     /// Opens an existing file, also a WAL segment that is being written. Fails with `NotFound` if it is missing.
     fn open_read_only(&self, name: &str) -> impl Future<Output = io::Result<Self::File>> + Send;
+    /// Opens a file for reading and [`File::write_at`], and creates it like `open`. While it is open, it is locked as etcd
+    /// locks its backend.
+    fn open_for_update(&self, name: &str) -> impl Future<Output = io::Result<Self::File>> + Send;
+
+    /// Whether `name` is a name of `file`.
+    fn is_at(&self, file: &Self::File, name: &str) -> io::Result<bool>;
+
     /// The sorted base names of the files in a directory. A missing directory counts as empty.
     fn list(&self, dir: &str) -> impl Future<Output = io::Result<Vec<String>>> + Send;
     /// Renames a file, replacing `to` if it exists. The target directory must exist. Durable only after `sync_dir`.
@@ -211,14 +218,19 @@ pub trait File: Send + 'static {
     /// Reads `len` bytes at `offset`. A short read happens only at the end of the file.
     fn read_at(&mut self, offset: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + Send;
     fn append(&mut self, bytes: Bytes) -> impl Future<Output = io::Result<()>> + Send;
+    /// Overwrites or extends a file of [`Disk::open_for_update`]. A gap reads as zeros.
+    fn write_at(&mut self, offset: u64, bytes: Bytes) -> impl Future<Output = io::Result<()>> + Send;
+
     /// Truncates the file to `len` bytes. Never extends it.
     fn truncate(&mut self, len: u64) -> impl Future<Output = io::Result<()>> + Send;
-    /// Fsyncs the file: on success, all earlier appends and truncations are durable. Fails with `NotFound` for a WAL
+    /// Fsyncs the file: on success, all earlier writes and truncations are durable. Fails with `NotFound` for a WAL
     /// segment that is no longer at its path.
     fn sync(&mut self) -> impl Future<Output = io::Result<()>> + Send;
     /// Mmaps the whole file. Bytes that are read through the mapping must not change afterwards: the kernel can evict
     /// pages and read them again. The mapping stays valid after the file is closed or unlinked. If a page later cannot
     /// be read, the process exits as with [`Runtime::halt`], before the page is used.
+    ///
+    /// For a read-only handle, mapping the file again after a change is cheap.
     ///
     /// Errors: `Unsupported` if mmap is unavailable or the file is better copied.
     fn mmap(&mut self) -> impl Future<Output = io::Result<Bytes>> + Send {

@@ -1,8 +1,8 @@
 //! The steps before a member runs: `--wal-dir`, `--archive-restore`, the import of etcd's data, joining a cluster, and
 //! the forced-cluster marker. `etcdutl` restores and imports with the same code.
 //!
-//! A server calls [`prepare`], opens its peer port, and calls [`resolve_identity`]. It then starts the member, calls
-//! [`lock_backend`], and serves clients after [`ForceNewCluster::persist_marker`]. The process may die or lose power
+//! A server calls [`prepare`], opens its peer port, and calls [`resolve_identity`]. It then starts the member,
+//! and serves clients after [`ForceNewCluster::persist_marker`]. The process may die or lose power
 //! between any two file operations: the next start with the same flags completes or repeats the step.
 mod fail_stop;
 mod files;
@@ -53,7 +53,7 @@ pub struct PreparedDataDir<D> {
     pub disk: D,
     /// The member and cluster IDs stored in the WAL; `None` if there is no WAL yet.
     pub owner: Option<(MemberId, ClusterId)>,
-    /// The locked backend file, if it exists; see [`lock_backend`].
+    /// The locked backend file, if it exists. Drop it just before the member starts, which locks it again.
     pub backend: Option<Box<dyn OpenFile>>,
 }
 
@@ -84,7 +84,7 @@ async fn prepare_files<D: Disk>(
         self_restore::restore_if_empty(fs, host, archive, data_dir, wal_dir).await?;
     }
     import::in_place(fs, host, data_dir, wal_dir, is_copy).await?;
-    let backend = lock_backend(fs, data_dir, false)?;
+    let backend = lock_backend(fs, data_dir)?;
     let owner = crate::owner(&disk).await.map_err(|fault| flags.format_fault(&fault))?;
     Ok(PreparedDataDir { disk, owner, backend })
 }
@@ -115,20 +115,12 @@ pub async fn resolve_identity(
     })
 }
 
-/// Opens etcd's backend file and locks it as etcd does, so that the two servers exclude each other. etcd refuses to start
-/// without the file. Returns `None` if it is missing and `may_create` is false.
-pub fn lock_backend(
-    fs: Files,
-    data_dir: &Path,
-    may_create: bool,
-) -> Result<Option<Box<dyn OpenFile>>, String> {
-    let snap_dir = data_dir.join(snap::SNAP_DIR);
-    if may_create && !fs.is_dir(&snap_dir) {
-        fs.create_dir_all(&snap_dir)?;
-    }
-    let path = snap_dir.join(snap::BACKEND_FILE);
-    let file = match fs.open(&path, if may_create { OpenMode::Create } else { OpenMode::Append }) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound && !may_create => return Ok(None),
+/// Opens etcd's backend file and locks it as etcd does, so that the two servers exclude each other. Returns `None` if it is
+/// missing.
+fn lock_backend(fs: Files, data_dir: &Path) -> Result<Option<Box<dyn OpenFile>>, String> {
+    let path = data_dir.join(snap::SNAP_DIR).join(snap::BACKEND_FILE);
+    let file = match fs.open(&path, OpenMode::Append) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => opened.map_err(|error| format_path_error("open", &path, &error))?,
     };
     match file.try_lock() {

@@ -1,14 +1,20 @@
 //! Reads the checkpoints and the WAL of a stopped member.
 use super::{Files, OpenFile, OpenMode, text::format_path_error};
+use bytes::Bytes;
+use detcd_backend::{Backend, Origin, PageFile, read_origin};
 use detcd_core::{
     SeededBugs, View,
     checkpoint::{
         BackendPosition, Checksums, Inspection, Inspector, LoadedState, Loader, PageWalker, PositionReader,
-        RowSink, StateBuilder, snap,
+        PositionSink, RowSink, StateBuilder, snap,
     },
     config::COLD_THRESHOLD_BYTES,
     store::HeapUsage,
     wal::{Reader, ReplayedWal, SegmentName, contiguous_segments},
+};
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, ready},
 };
 use std::{
     ffi::OsString,
@@ -26,6 +32,34 @@ impl Files<'_> {
     }
 
     pub fn load(self, path: &Path) -> Result<LoadedState, String> {
+        self.verify_pages(path)?;
+        self.load_unverified(path)
+    }
+
+    /// Verifies the pages of a backend that a member has written. Other files have no checksums in them.
+    pub fn verify_pages(self, path: &Path) -> Result<(), String> {
+        if self.origin(path)? != Some(Origin::Own) {
+            return Ok(());
+        }
+        let file = Box::new(ReadOnlyPages(self.open_with_len(path)?.0));
+        let opened = Backend::open(file, None, &mut PositionSink::default(), SeededBugs::NONE).now_or_never();
+        opened.expect("no read waits").map(drop).map_err(|error| {
+            format!("{error}: the file is damaged, or was copied while its member wrote to it")
+        })
+    }
+
+    /// The last program that has changed a backend file; `None` if it has no valid meta page.
+    pub(super) fn origin(self, path: &Path) -> Result<Option<Origin>, String> {
+        match read_origin(&mut ReadOnlyPages(self.open_with_len(path)?.0))
+            .now_or_never()
+            .expect("no read waits")
+        {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(None),
+            origin => origin.map(Some).map_err(|error| format_path_error("read", path, &error)),
+        }
+    }
+
+    pub fn load_unverified(self, path: &Path) -> Result<LoadedState, String> {
         let mut loader = self.walk_state(path, |len| Loader::new(len, SeededBugs::NONE))?;
         let (excess, loaded) =
             (loader.heap_if_over_limit(), loader.finish().map_err(|damage| damage.to_string())?);
@@ -35,6 +69,7 @@ impl Files<'_> {
     /// Loads and inspects a backend file. The outer error means that it is unreadable, the inner error that it exceeds
     /// the memory budget.
     pub fn inspect(self, path: &Path) -> Result<Result<Inspection, String>, String> {
+        self.verify_pages(path)?;
         let mut inspector = self.walk_state(path, Inspector::new)?;
         let (excess, found) =
             (inspector.heap_if_over_limit(), inspector.finish().map_err(|damage| damage.to_string())?);
@@ -69,12 +104,12 @@ impl Files<'_> {
         run_walk(PositionReader::new(len), &*file)?.finish().map_err(|damage| damage.to_string())
     }
 
-    /// Whether there is a non-empty backend file. A running or crashed detcd has an empty one.
+    /// Whether there is a non-empty backend file. Earlier releases left an empty one after a crash.
     pub fn has_backend(self, snap_dir: &Path) -> bool {
         self.metadata(snap_dir.join(snap::BACKEND_FILE)).is_ok_and(|metadata| metadata.len > 0)
     }
 
-    /// Whether a backend file is the redundant copy of the state that detcd wrote at a clean shutdown. The content is
+    /// Whether a backend file is the redundant copy of the state that an earlier release wrote at a clean shutdown. The content is
     /// not verified. If etcd has run since, it has committed a transaction, so leftover checksums do not count.
     pub fn is_shutdown_copy(self, backend: &Path) -> bool {
         self.check_blocks(backend, &Files::checksums_path(backend), 0).is_ok()
@@ -165,4 +200,29 @@ fn run_walk<S: RowSink>(mut walk: PageWalker<S>, file: &dyn OpenFile) -> Result<
         walk.feed(buffer.get(..filled).unwrap_or_default()).map_err(|damage| damage.to_string())?;
     }
     Ok(walk)
+}
+
+struct ReadOnlyPages(Box<dyn OpenFile>);
+
+impl PageFile for ReadOnlyPages {
+    fn size(&mut self) -> BoxFuture<'_, io::Result<u64>> {
+        ready(self.0.stat().map(|metadata| metadata.len)).boxed()
+    }
+
+    fn read_at(&mut self, offset: u64, len: usize) -> BoxFuture<'_, io::Result<Bytes>> {
+        let mut buffer = vec![0; len];
+        ready(self.0.read_at(&mut buffer, offset).map(|len| Bytes::from(buffer).slice(..len))).boxed()
+    }
+
+    fn write_at(&mut self, _: u64, _: Bytes) -> BoxFuture<'_, io::Result<()>> {
+        self.sync()
+    }
+
+    fn truncate(&mut self, _: u64) -> BoxFuture<'_, io::Result<()>> {
+        self.sync()
+    }
+
+    fn sync(&mut self) -> BoxFuture<'_, io::Result<()>> {
+        ready(Err(io::ErrorKind::ReadOnlyFilesystem.into())).boxed()
+    }
 }

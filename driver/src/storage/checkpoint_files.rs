@@ -1,10 +1,13 @@
-//! Paths of checkpoint files. They use etcd's directory and names, so that etcd can start on the data directory.
+//! The files of `member/snap`. They have etcd's names, so that etcd can start on the data directory.
 //!
-//! A checkpoint has three files: the image, its checksums, and etcd's `.snap` file with the log position and the
-//! members. Each is written under a temporary name, fsynced and renamed.
+//! A checkpoint is a `.snap` file with a log position that the backend has reached. A leader's snapshot is an image until
+//! the WAL has its mark, and then becomes the backend. Earlier releases had an image with checksums for each checkpoint.
 use crate::{Disk, File};
 use bytes::Bytes;
-use detcd_core::checkpoint::snap;
+use detcd_core::{
+    View,
+    checkpoint::{LogPosition, snap},
+};
 use std::io;
 
 pub use snap::SNAP_DIR;
@@ -57,12 +60,16 @@ pub fn temp_path(path: &str) -> String {
     format!("{SNAP_DIR}/{}.{name}", snap::TEMP_PREFIX)
 }
 
-pub fn spill_path() -> String {
-    temp_path("spill")
-}
-
 pub fn broken_path(path: &str) -> String {
     format!("{path}{}", snap::BROKEN_SUFFIX)
+}
+
+pub fn encode_snap(view: &View, position: &LogPosition) -> Bytes {
+    snap::encode(&snap::message(view, position)).into()
+}
+
+pub async fn read(disk: &impl Disk, path: &str) -> io::Result<Bytes> {
+    disk.open_read_only(path).await?.read_at(0, usize::MAX).await
 }
 
 /// Replaces a small file atomically. Its name is durable only after `sync_dir`.

@@ -1,11 +1,13 @@
-//! The files of a data directory: the WAL, checkpoints and spill files, and recovery from them.
-pub mod backend_file;
+//! The files of a data directory: the WAL, the backend and the `.snap` files, and recovery from them.
+
+pub mod backend;
+mod backend_recovery;
+mod backend_rows;
+pub mod backend_writer;
 pub mod checkpoint_files;
-pub mod checkpoint_writer;
-pub mod image;
+mod page_file;
 pub mod recovery;
 pub mod recovery_errors;
-pub mod spill_writer;
 mod wal_files;
 pub mod wal_reader;
 pub mod wal_writer;

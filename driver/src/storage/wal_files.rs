@@ -10,9 +10,10 @@ use crate::{
 use bytes::Bytes;
 use detcd_core::{
     Config, Line,
+    checkpoint::LogPosition,
     wal::{self, Reader, ReplayedWal, SegmentName},
 };
-use detcd_proto::raftpb::HardState;
+use detcd_proto::{raftpb::HardState, walpb};
 
 /// The files of a replayed WAL.
 pub struct WalFiles<'a, F> {
@@ -46,25 +47,41 @@ impl<F: File> WalFiles<'_, F> {
         Ok(())
     }
 
-    /// Appends a hard state with a commit index beyond the log, by which every start detects the lost tail.
-    pub async fn record_lost_tail<R: Runtime<Disk: Disk<File = F>>>(
+    /// Lets a WAL that has lost its tail continue from the backend's `position`, as from a leader's snapshot.
+    pub async fn skip_to<R: Runtime<Disk: Disk<File = F>>>(
         &mut self,
         rt: &R,
         wal: &mut ReplayedWal,
-        commit: u64,
+        LogPosition { index, term, conf_state }: LogPosition,
         config: &Config,
     ) -> Result<(), Fault> {
         self.truncate_tail(rt, wal.tail).await?;
         let mut writer = wal::Writer::resume(wal, config.segment_bytes);
-        writer.save(&[], Some(&HardState { commit, ..wal.hard_state }));
+        writer.mark_installed_snapshot(&walpb::Snapshot { index, term, conf_state: Some(conf_state) });
+        // The lost tail may have had a vote in the newer term, so give none.
+        let known = if term > wal.hard_state.term {
+            HardState { term, vote: config.me.id.0, ..wal.hard_state }
+        } else {
+            wal.hard_state
+        };
+        writer.save(&[], Some(&HardState { commit: known.commit.max(index), ..known }));
         let (segment, bytes) = writer.take_write().expect("a hard state was saved");
         let (name, file) = (segment_path(segment), &mut self.open.file);
         // Replay takes a hole before a later write for corruption, so the earlier writes must be durable first.
         file.sync().await.map_err(io_fault("syncing", &name))?;
         file.append(bytes).await.map_err(io_fault("recording lost entries in", &name))?;
         file.sync().await.map_err(io_fault("syncing", &name))?;
-        // The replay drops uncommitted entries, which the lost writes may have overwritten.
-        let reader = Reader::new(config.bugs).keep_entries_from(self.from);
+        self.replay_whole(rt, wal, config).await
+    }
+
+    pub async fn replay_whole<R: Runtime<Disk: Disk<File = F>>>(
+        &mut self,
+        rt: &R,
+        wal: &mut ReplayedWal,
+        config: &Config,
+    ) -> Result<(), Fault> {
+        let reader = Reader::new(config.bugs);
+        self.from = 0;
         (*wal, self.open, self.end) = read_wal(rt.disk(), self.segments, reader).await?;
         Ok(())
     }

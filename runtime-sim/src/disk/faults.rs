@@ -193,7 +193,8 @@ impl DiskContents {
         };
         let content = &mut self.files[inode];
         let place = offset..offset + bytes.len();
-        if content.durable.get(place.clone()).is_none_or(|old| old == bytes)
+        if content.dirty.iter().any(|write| matches!(write, Write::At(..)))
+            || content.durable.get(place.clone()).is_none_or(|old| old == bytes)
             || content.cached.get(place.clone()).is_none_or(|old| old == bytes)
         {
             return false;
@@ -256,12 +257,33 @@ impl Content {
         match rng.map(|rng| (rng.weighted(&[25, 10, 40, in_sectors]), rng)) {
             None | Some((0, _)) => loss.truncates += truncates(&dirty),
             Some((1, _)) => self.durable.clone_from(&whole),
+            Some((_, rng)) if dirty.iter().any(|write| matches!(write, Write::At(..))) => {
+                self.keep_any(&dirty, rng, loss)
+            }
             Some((2, rng)) => self.keep_prefix(&dirty, rng, loss),
             Some((_, rng)) => self.keep_sectors(&dirty, rng, loss),
         }
         let same = whole.iter().zip(&self.durable).filter(|(a, b)| a == b).count();
         loss.bytes += (whole.len() - same) as u64;
         self.cached.clone_from(&self.durable);
+    }
+
+    /// Keeps, loses or tears each write in place, whatever became of the earlier ones.
+    fn keep_any(&mut self, dirty: &[Write], rng: &mut Rng, loss: &mut Loss) {
+        for write in dirty {
+            match (write, rng.below(3)) {
+                (_, 0) => write.apply(&mut self.durable),
+                (Write::At(at, bytes), 1) => {
+                    loss.holed += 1;
+                    for (at, sector) in
+                        (*at..).step_by(SECTOR).zip(bytes.chunks(SECTOR)).filter(|_| rng.coin())
+                    {
+                        Write::At(at, bytes.slice_ref(sector)).apply(&mut self.durable);
+                    }
+                }
+                _ => loss.truncates += truncates(std::slice::from_ref(write)),
+            }
+        }
     }
 
     /// Keeps the first writes, and the next one up to some byte or sector.
@@ -332,6 +354,10 @@ impl Write {
                 // Dropped pages before this write read as zeros.
                 to.resize((*at).max(to.len()), 0);
                 to.extend_from_slice(bytes);
+            }
+            Write::At(at, bytes) => {
+                to.resize((at + bytes.len()).max(to.len()), 0);
+                to[*at..][..bytes.len()].copy_from_slice(bytes);
             }
             Write::Truncate(len) => to.truncate(*len as usize),
         }

@@ -1,6 +1,6 @@
 //! A simulated disk, which keeps the durable data apart from the page cache.
 //!
-//! - Appends and truncations are visible to readers at once, and survive power loss only after `sync`. Without it they
+//! - Writes and truncations are visible to readers at once, and survive power loss only after `sync`. Without it they
 //!   may be lost, kept, cut anywhere, or kept in some sectors only (`faults`).
 //! - A new name, a rename or a removal survives power loss only after `sync_dir` of the folder. Syncing the file is not
 //!   enough.
@@ -39,6 +39,7 @@ pub type Inode = usize;
 #[derive(Clone, Debug)]
 enum Write {
     Append(usize, Bytes),
+    At(usize, Bytes),
     Truncate(u64),
 }
 
@@ -219,6 +220,12 @@ impl DiskContents {
         content.appending_from = Some(content.cached.len() as u64);
         content.dirty.push(Write::Append(content.cached.len(), bytes.clone()));
         content.cached.extend_from_slice(&bytes);
+    }
+
+    pub fn write_at(&mut self, file: Inode, offset: u64, bytes: Bytes) {
+        let (content, write) = (&mut self.files[file], Write::At(offset as usize, bytes));
+        write.apply(&mut content.cached);
+        content.dirty.push(write);
     }
 
     pub fn appended(&mut self, file: Inode) {

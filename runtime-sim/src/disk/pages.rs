@@ -2,7 +2,7 @@
 //! than those that the member wrote or verified. The file itself stays sound, so reading it again shows nothing.
 //!
 //! Safe Rust cannot change memory that others refer to. So the pages are changed when the file is mapped, in those
-//! mappings that a member keeps for later: of an image or spill file that it has just written, and the second one at a start.
+//! mappings that a member keeps for later: all of a backend but the first, from which it loads the state.
 use super::{DiskContents, Inode};
 use crate::{event::Event, slot::Slot, world::World};
 use bytes::Bytes;
@@ -36,7 +36,7 @@ impl Pages {
 }
 
 fn is_image(name: &str) -> bool {
-    name.ends_with(".snap.db")
+    name.ends_with(".snap.db") || name.ends_with("/db")
 }
 
 impl DiskContents {
@@ -57,8 +57,7 @@ impl World {
         let disk = self.disk_mut(member);
         let Some(bit) = disk.pages.bit else { return content };
         let name = disk.name_of(file).unwrap_or_default();
-        let is_spill = name.ends_with(".spill") && !content.is_empty();
-        if !is_spill && (!is_image(name) || disk.pages.known.insert(file)) {
+        if !is_image(name) || disk.pages.known.insert(file) {
             return content;
         }
         disk.pages.has_changed = true;

@@ -59,6 +59,14 @@ impl SimDisk {
         }
     }
 
+    async fn open_or_create(&self, method: &'static str, name: &str) -> io::Result<SimFile> {
+        self.intercept(method, name)?;
+        let inode =
+            self.name_operation("open", name, |world, member| world.disk_mut(member).open(name)).await;
+        let holder = self.handle.enter(|world| world.disk_mut(self.life.member).hold(inode, name));
+        Ok(SimFile { disk: self.clone(), inode, holder })
+    }
+
     async fn name_operation<T>(
         &self,
         what: &'static str,
@@ -78,15 +86,20 @@ impl Disk for SimDisk {
     type File = SimFile;
 
     async fn open(&self, name: &str) -> io::Result<SimFile> {
-        self.intercept("open", name)?;
-        let inode =
-            self.name_operation("open", name, |world, member| world.disk_mut(member).open(name)).await;
-        let holder = self.handle.enter(|world| world.disk_mut(self.life.member).hold(inode, name));
-        Ok(SimFile { disk: self.clone(), inode, holder })
+        self.open_or_create("open", name).await
+    }
+
+    async fn open_for_update(&self, name: &str) -> io::Result<SimFile> {
+        self.open_or_create("open_for_update", name).await
+    }
+
+    fn is_at(&self, file: &SimFile, name: &str) -> io::Result<bool> {
+        self.intercept("is_at", name)?;
+        Ok(self.handle.enter(|world| world.disk(self.life.member).name_of(file.inode) == Some(name)))
     }
 
     async fn open_read_only(&self, name: &str) -> io::Result<SimFile> {
-        self.intercept("open", name)?;
+        self.intercept("open_read_only", name)?;
         let opened = self.name_operation("open", name, |world, member| {
             let disk = world.disk_mut(member);
             let inode = disk.exists(name).then(|| disk.open(name))?;
@@ -255,11 +268,27 @@ impl File for SimFile {
                 sum: StableHasher::of(&bytes),
             });
             let until = world.disk_ends(member);
-            Some((world.append(member, inode, bytes), until))
+            Some((world.write_file(member, inode, None, bytes), until))
         });
         let result = result.await;
         self.disk.handle.enter(|world| world.disk_mut(self.disk.life.member).appended(inode));
         result
+    }
+
+    async fn write_at(&mut self, offset: u64, bytes: Bytes) -> io::Result<()> {
+        let (inode, life) = (self.inode, self.disk.life.clone());
+        self.disk
+            .operate(|world, member| {
+                let sum = offset << 32 | u64::from(detcd_core::crc32c::checksum(&bytes));
+                world.record(&Event::Append { member, file: inode, bytes: bytes.len() as u64, sum });
+                let (result, name) = (
+                    world.write_file(member, inode, Some(offset), bytes),
+                    world.disk_mut(member).written_name(inode),
+                );
+                world.observe(&WorldEvent::PagesWritten { member, name: &name, offset });
+                world.is_alive(&life).then(|| (result, world.disk_ends(member)))
+            })
+            .await
     }
 
     async fn truncate(&mut self, len: u64) -> io::Result<()> {
@@ -270,7 +299,7 @@ impl File for SimFile {
                 world.record(&Event::Disk { member, what: "truncate", name: "" });
                 let shortens = len < world.disk(member).len(inode);
                 world.disk_mut(member).truncate(inode, len);
-                if shortens {
+                if shortens && !world.disk_mut(member).written_name(inode).ends_with("db") {
                     world.observe(&WorldEvent::Truncated { member });
                 }
                 world.is_alive(&life).then(|| ((), world.disk_ends(member)))

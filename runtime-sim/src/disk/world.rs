@@ -20,27 +20,43 @@ impl World {
         self.members[member].disk.knobs.sync_ends(now, self.generators.machine(Choice::SyncTime, member))
     }
 
-    pub(crate) fn append(&mut self, member: Slot, file: Inode, bytes: Bytes) -> io::Result<()> {
-        if let Err(error) = self.intercept_file(member, "append", file) {
-            self.members[member].disk.fail_append(
-                file,
-                bytes,
-                self.generators.machine(Choice::AppendFault, member),
-            );
-            return Err(error);
-        }
-        let (disk, disk_rng) =
+    /// Appends without an `offset`.
+    pub(crate) fn write_file(
+        &mut self,
+        member: Slot,
+        file: Inode,
+        offset: Option<u64>,
+        bytes: Bytes,
+    ) -> io::Result<()> {
+        let mut result =
+            self.intercept_file(member, if offset.is_some() { "write_at" } else { "append" }, file);
+        let (disk, rng) =
             (&mut self.members[member].disk, self.generators.machine(Choice::AppendFault, member));
-        let full = disk.knobs.full || disk.is_in_full_folder(file) || disk.overflows(file, bytes.len());
-        if full || disk_rng.permille(disk.knobs.append_fails_permille) {
-            disk.fail_append(file, bytes, disk_rng);
-            self.count(if full { "disk: full" } else { "disk: write failed" });
-            let kind = if full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
-            let text = if full { "no space left on device" } else { "input/output error" };
-            return Err(io::Error::new(kind, text));
+        let growth = offset.map_or(bytes.len(), |offset| {
+            (offset as usize + bytes.len()).saturating_sub(disk.len(file) as usize)
+        });
+        let mut counted = None;
+        if result.is_ok() && (disk.knobs.full || disk.is_in_full_folder(file) || disk.overflows(file, growth))
+        {
+            (result, counted) = (
+                Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on device")),
+                Some("disk: full"),
+            );
+        } else if result.is_ok() && rng.permille(disk.knobs.append_fails_permille) {
+            (result, counted) = (Err(io::Error::other("input/output error")), Some("disk: write failed"));
         }
-        disk.append(file, bytes);
-        Ok(())
+        match (offset, &result) {
+            (None, Ok(())) => disk.append(file, bytes),
+            (None, Err(_)) => disk.fail_append(file, bytes, rng),
+            (Some(offset), Ok(())) => disk.write_at(file, offset, bytes),
+            (Some(offset), Err(_)) => disk.write_at(
+                file,
+                offset,
+                bytes.slice(..rng.index(bytes.len() + 1) / super::SECTOR * super::SECTOR),
+            ),
+        }
+        counted.into_iter().for_each(|what| self.count(what));
+        result
     }
 
     pub(crate) fn sync(&mut self, member: Slot, file: Inode) -> io::Result<()> {

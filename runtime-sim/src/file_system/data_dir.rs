@@ -30,6 +30,14 @@ impl Disk for MemoryDataDir {
         self.open(name).await
     }
 
+    async fn open_for_update(&self, name: &str) -> io::Result<ReadOnly> {
+        self.open(name).await
+    }
+
+    fn is_at(&self, file: &ReadOnly, name: &str) -> io::Result<bool> {
+        Ok(file.0.stat()?.inode == self.system.stat(&self.root.join(name))?.inode)
+    }
+
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         let folder = self.root.join(folder);
         let listed = match self.system.list(&folder) {
@@ -71,6 +79,10 @@ impl File for ReadOnly {
     }
 
     async fn append(&mut self, _: Bytes) -> io::Result<()> {
+        read_only()
+    }
+
+    async fn write_at(&mut self, _: u64, _: Bytes) -> io::Result<()> {
         read_only()
     }
 

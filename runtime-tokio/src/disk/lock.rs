@@ -68,7 +68,7 @@ pub fn lock_segment(path: &Path) -> io::Result<File> {
 }
 
 /// Returns `None` if the file system does not support `flock`.
-fn flock(file: File, path: &Path) -> io::Result<Option<File>> {
+pub fn flock(file: File, path: &Path) -> io::Result<Option<File>> {
     match file.try_lock() {
         Ok(()) => Ok(Some(file)),
         Err(TryLockError::WouldBlock) => Err(already_locked(path)),

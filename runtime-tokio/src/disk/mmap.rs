@@ -60,7 +60,8 @@ unsafe impl Send for Mapping {}
 
 impl AsRef<[u8]> for Mapping {
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: `address` and `len` describe a mapping that lives until drop, and the file does not change.
+        // SAFETY: `address` and `len` describe a mapping that lives until drop, and callers read only bytes
+        // that are in the file and do not change.
         unsafe { slice::from_raw_parts(self.address, self.len) }
     }
 }
@@ -105,12 +106,15 @@ pub fn release_mapped_pages() {
 ///
 /// Errors: `Unsupported` if the caller should read the file into memory instead; OS errors.
 pub fn map(file: &File, path: &Path) -> io::Result<Bytes> {
-    map_with_advice(file, path, libc::MADV_NORMAL)
+    map_with_advice(file, path, file_len(file)?, libc::MADV_NORMAL)
+}
+
+pub fn file_len(file: &File) -> io::Result<usize> {
+    usize::try_from(file.metadata()?.len()).map_err(|_| io::ErrorKind::Unsupported.into())
 }
 
 /// Like [`map`], with an `madvise` hint for the access pattern.
-pub fn map_with_advice(file: &File, path: &Path, advice: c_int) -> io::Result<Bytes> {
-    let len = usize::try_from(file.metadata()?.len()).map_err(|_| io::ErrorKind::Unsupported)?;
+pub fn map_with_advice(file: &File, path: &Path, len: usize, advice: c_int) -> io::Result<Bytes> {
     if detcd_platform::is_on_network_file_system(file)? {
         return Err(io::ErrorKind::Unsupported.into());
     }

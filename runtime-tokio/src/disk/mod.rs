@@ -33,7 +33,7 @@ const LOCK_WAIT_LOG_THRESHOLD: Duration = Duration::from_secs(10);
 
 pub struct DataDir {
     root: PathBuf,
-    locks: lock::Locks,
+    locks: Mutex<lock::Locks>,
     /// WAL segment locks by file name. etcd takes the same locks, so neither program opens segments that the other is
     /// using.
     segment_locks: Mutex<BTreeMap<String, fs::File>>,
@@ -74,8 +74,8 @@ impl DataDir {
     }
 
     /// Releases the lock of `member/snap/db` for a caller that locks the file itself.
-    pub fn release_backend(&mut self) {
-        self.locks.release_backend();
+    pub fn release_backend(&self) {
+        self.locks.lock().unwrap_or_else(PoisonError::into_inner).release_backend();
     }
 
     /// Turns fsync off: acknowledged writes can be lost when the machine fails.
@@ -91,7 +91,7 @@ impl DataDir {
         let locks = lock::Locks::acquire(root)?;
         Ok(DataDir {
             root: root.to_path_buf(),
-            locks,
+            locks: Mutex::new(locks),
             segment_locks: Mutex::default(),
             open_files: Mutex::default(),
             directories: Mutex::default(),
@@ -132,6 +132,8 @@ impl DataDir {
             is_fsync_enabled: self.is_fsync_enabled,
             preallocation: Preallocation::new(preallocates),
             unsynced: crate::process::seeded_bugs::UnsyncedWrites::default(),
+            mappings: None,
+            is_locked: false,
         }
     }
 
@@ -198,7 +200,31 @@ impl Disk for DataDir {
     async fn open_read_only(&self, name: &str) -> io::Result<DataFile> {
         let path = self.path(name);
         let file = fs::File::open(&path).map_err(with_path(&path))?;
-        Ok(self.wrap(file, path, None, false))
+        let mut file = self.wrap(file, path, None, false);
+        file.mappings = Some(BTreeMap::new());
+        Ok(file)
+    }
+
+    async fn open_for_update(&self, name: &str) -> io::Result<DataFile> {
+        let (path, mut options) = (self.path(name), fs::OpenOptions::new());
+        self.check_ownership(name, true)?;
+        let file = options
+            .create(true)
+            .truncate(false)
+            .read(true)
+            .write(true)
+            .mode(0o600)
+            .open(&path)
+            .map_err(with_path(&path))?;
+        self.release_backend();
+        lock::flock(file.try_clone()?, &path)?;
+        let mut file = self.wrap(file, path, None, false);
+        file.is_locked = true;
+        Ok(file)
+    }
+
+    fn is_at(&self, file: &DataFile, name: &str) -> io::Result<bool> {
+        Ok(ownership::is_at(&file.file, &self.path(name)) == Some(true))
     }
 
     async fn list(&self, dir: &str) -> io::Result<Vec<String>> {
@@ -222,7 +248,9 @@ impl Disk for DataDir {
 
     async fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.check_ownership(to, false)?;
+        let replaced_bytes = fs::metadata(self.path(to)).map_or(0, |metadata| metadata.len());
         fs::rename(self.path(from), self.path(to)).map_err(with_path(&self.path(from)))?;
+        self.open_files().record_unlink(self.path(to), replaced_bytes);
         self.open_files().record_rename(&self.path(from), self.path(to));
         mmap::record_rename(&self.path(from), &self.path(to));
         let mut segment_locks = self.segment_locks();
@@ -266,6 +294,27 @@ pub struct DataFile {
     path_check: Option<PathCheck>,
     preallocation: Preallocation,
     unsynced: crate::process::seeded_bugs::UnsyncedWrites,
+    /// For a read-only handle, the last mapping with each advice. It can reach beyond the file, which grows into it.
+    mappings: Option<BTreeMap<libc::c_int, Bytes>>,
+    is_locked: bool,
+}
+
+impl DataFile {
+    fn map(&mut self, advice: libc::c_int) -> io::Result<Bytes> {
+        let len = mmap::file_len(&self.file)?;
+        let capacity = match self.mappings.as_ref().and_then(|mappings| mappings.get(&advice)) {
+            Some(mapped) if mapped.len() >= len => return Ok(mapped.slice(..len)),
+            Some(_) => len.saturating_mul(2),
+            None => len,
+        };
+        let mapped =
+            mmap::map_with_advice(&self.file, &self.path, capacity, advice).map_err(with_path(&self.path))?;
+        let mapped = usage::track_mapping(mapped, &self.file_ref);
+        if let Some(mappings) = &mut self.mappings {
+            mappings.insert(advice, mapped.clone());
+        }
+        Ok(mapped.slice(..len))
+    }
 }
 
 impl Drop for DataFile {
@@ -273,6 +322,9 @@ impl Drop for DataFile {
         // Flush the writes that a seeded bug held back: even without fsync, other processes see writes until the
         // machine fails.
         self.unsynced.write_to(&mut self.file).ok();
+        if self.is_locked {
+            lock::release(&self.file);
+        }
     }
 }
 
@@ -304,15 +356,15 @@ impl File for DataFile {
     async fn mmap(&mut self) -> io::Result<Bytes> {
         #[cfg(feature = "seeded-bugs")]
         self.unsynced.write_to(&mut self.file)?;
-        map(&self.file, &self.path)
-            .map(|mapped| usage::track_mapping(mapped, &self.file_ref))
-            .map_err(with_path(&self.path))
+        self.map(libc::MADV_NORMAL)
     }
 
     async fn mmap_for_random_reads(&mut self) -> io::Result<Bytes> {
-        mmap::map_with_advice(&self.file, &self.path, libc::MADV_RANDOM)
-            .map(|mapped| usage::track_mapping(mapped, &self.file_ref))
-            .map_err(with_path(&self.path))
+        self.map(libc::MADV_RANDOM)
+    }
+
+    async fn write_at(&mut self, offset: u64, bytes: Bytes) -> io::Result<()> {
+        std::os::unix::fs::FileExt::write_all_at(&self.file, &bytes, offset).map_err(with_path(&self.path))
     }
 
     async fn append(&mut self, bytes: Bytes) -> io::Result<()> {

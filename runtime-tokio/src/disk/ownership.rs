@@ -52,7 +52,7 @@ pub fn check_wal(root: &Path, locked: &BTreeMap<String, fs::File>) -> io::Result
 }
 
 /// Whether `path` names this file. `None` if it names nothing. Other errors prove no change.
-fn is_at(file: &fs::File, path: &Path) -> Option<bool> {
+pub fn is_at(file: &fs::File, path: &Path) -> Option<bool> {
     let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
     match (file.metadata(), fs::metadata(path)) {
         (Ok(open), Ok(named)) => Some(id(open) == id(named)),

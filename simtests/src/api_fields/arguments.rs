@@ -17,6 +17,7 @@ const SEEDS: u64 = 1_000;
 
 const EXEMPT: &[(&str, &str)] = &[
     ("Config.bugs", "only `--seeded-bug` sets it"),
+    ("Config.has_live_backend", "only the replay of an older recording clears it"),
     ("Config.decides_as_layout_8", "only the replay of an older recording clears it"),
     ("Config.force_new_cluster", "the simulated operator sets it during a run, so no plan shows it"),
     ("change_members_as_server.change", "the four calls that change members pass through it"),

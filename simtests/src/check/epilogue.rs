@@ -1,8 +1,5 @@
 //! Plays an [`Epilogue`] and judges it. A lost disk breaks the assumptions of Raft, so no other checker applies meanwhile.
-use crate::{
-    plan::epilogue::Epilogue,
-    world::{cluster::Cluster, nemesis::BOOTED},
-};
+use crate::{plan::epilogue::Epilogue, world::cluster::Cluster};
 use bytes::Bytes;
 use detcd_core::{KeyRange, store::Keyspace};
 use detcd_proto::{
@@ -40,36 +37,6 @@ observer! {
         Noted { member, line } if line.contains("two histories") || line.contains("has lost its data") => {
             self.reports.lock().push((member, line.to_owned()));
         }
-    }
-}
-
-/// While a member runs, a copy of its `db` cannot be mistaken for its data.
-#[derive(Default)]
-pub struct EmptyBackend {
-    /// The member that has just logged that its disk has no room to empty the file.
-    excused: Vec<Slot>,
-}
-
-impl EmptyBackend {
-    fn noted(&mut self, member: Slot, line: &str, world: &mut World) {
-        if line.contains("member/snap/db keeps an old state") {
-            self.excused.push(member);
-        } else if line.contains(BOOTED)
-            && !self.excused.contains(&member)
-            && !backend(world, member).is_empty()
-        {
-            world.report_violation(
-                CHECKER,
-                format!("m{} runs, and member/snap/db has an old state", member + 1),
-            );
-        }
-    }
-}
-
-observer! {
-    impl Observer for EmptyBackend (&mut self, world) {
-        Booting { member } => { self.excused.retain(|excused| *excused != member) }
-        Noted { member, line } => { self.noted(member, line, world) }
     }
 }
 
@@ -287,6 +254,19 @@ impl Play<'_> {
 
     async fn copied_backend(&mut self) -> Outcome {
         let (slot, handle) = (self.slots[0], self.cluster.handle());
+        self.put(slot, "running").await?;
+        let is_copied = async || {
+            handle
+                .enter(|world| try_load(backend(world, slot)))
+                .ok()?
+                .view
+                .keyspace
+                .get(b"running", 0)
+                .map(drop)
+        };
+        self.until(is_copied)
+            .await
+            .ok_or_else(|| format!("m{} runs, and member/snap/db keeps an old state", slot + 1))?;
         self.put(slot, "last").await?;
         let before = self.keyspace(slot).ok_or(None)?;
         self.each(&[slot], World::stop);

@@ -113,7 +113,7 @@ pub fn effect(effect: &Effect) -> Option<String> {
             Err(error) => format!("answer #{}: {error}", ticket.0),
         },
         Effect::Expelled => "this member was removed".to_owned(),
-        Effect::Spill { keyspace } => format!("write the hot values up to revision {}", keyspace.revision()),
+        Effect::Spill { revision } => format!("write the hot values up to revision {revision}"),
         Effect::Released => "the others know that this member was removed".to_owned(),
         Effect::Halt { why } => format!("halt: {why}"),
         Effect::Note(note) => note.to_string(),

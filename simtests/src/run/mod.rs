@@ -20,7 +20,7 @@ pub(crate) use property::check_property;
 use crate::{
     check::{
         checkers::{self, Linearizability, RevisionRecords, RunHistory},
-        epilogue::{self, EmptyBackend},
+        epilogue::{self},
         invariants::{
             Canary, Checkpoints, ConfirmedReads, Durability, HaltsWithReason, LeaderRules, NoCorruption,
             NoForgetfulVote, OneLeaderPerTerm, UnsafeChanges,
@@ -314,7 +314,9 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
         Durability::new(members, options.causes).starting_from(past)
     });
     world.add_observer(harness.lost_tails.clone());
-    world.add_observer(Checkpoints::new(options.causes));
+    if options.causes {
+        world.add_observer(Checkpoints::default());
+    }
     world.add_observer(NoCorruption);
     world.add_observer(harness.written_logs.clone());
     if plan.settings.auto_compaction != AutoCompaction::None {
@@ -360,10 +362,10 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     if let Some(no_election) = NoElection::of(plan) {
         world.add_observer(no_election);
     }
-    world.add_observer(EmptyBackend::default());
     if !plan.settings.sizes.is_empty() {
         world.add_observer(Resizer::new(&harness.cluster));
         world.add_observer(checkers::FullBudgets(harness.cluster.nodes().clone()));
+        world.add_observer(crate::check::invariants::PinnedRows::new(harness.cluster.nodes().clone()));
     }
     world.link_settings = plan.links.map(TightLinks::settings).unwrap_or_default();
     world.link_settings.bugs = options.bugs;

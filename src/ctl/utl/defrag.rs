@@ -1,4 +1,4 @@
-//! `defrag`: defragments the backend file of a stopped etcd. detcd's own files are written without free space.
+//! `defrag`: defragments the backend file of a stopped member.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

@@ -119,20 +119,24 @@ impl SalvageArgs {
                 ));
             }
         }
-        if FILES.has_backend(folder) {
-            let (path, sums) = (folder.join(snap::BACKEND_FILE), folder.join(snap::BACKEND_CHECKSUMS_FILE));
+        for suffix in ["", snap::BROKEN_SUFFIX] {
+            let [path, sums] = [snap::BACKEND_FILE, snap::BACKEND_CHECKSUMS_FILE]
+                .map(|name| folder.join(format!("{name}{suffix}")));
+            if !path.metadata().is_ok_and(|metadata| metadata.len() > 0) {
+                continue;
+            }
             // If its index is unreadable, it is tried last.
-            let (index, is_changed) =
-                FILES.read_log_position(&path).map_or((0, false), |it| (it.index, it.is_modified));
-            // etcd leaves the checksums as they are when it writes to the file.
-            let sums = (sums.exists() && !is_changed).then_some(sums);
-            images.push((index, path, sums));
+            let index = FILES.read_log_position(&path).map_or(0, |it| it.index);
+            images.push((index, path, sums.exists().then_some(sums)));
         }
         images.sort_by_key(|(index, path, sums)| (Reverse(*index), sums.is_none(), path.clone()));
         images.into_iter().find_map(|(_, path, sums)| {
-            let checked = sums.map_or(Ok(()), |sums| FILES.verify_checksums(&path, &sums));
-            let loaded =
-                if self.skip_hash_check { Ok(()) } else { checked.clone() }.and_then(|()| FILES.load(&path));
+            // A commit leaves the checksums beside the file as they are.
+            let sums = sums.filter(|_| !FILES.read_log_position(&path).is_ok_and(|it| it.is_modified));
+            let checked =
+                sums.map_or_else(|| FILES.verify_pages(&path), |sums| FILES.verify_checksums(&path, &sums));
+            let loaded = if self.skip_hash_check { Ok(()) } else { checked.clone() }
+                .and_then(|()| FILES.load_unverified(&path));
             let loaded =
                 loaded.map_err(|why| log_problem("warn", "cannot read a checkpoint", &path, &why)).ok()?;
             if let Err(why) = &checked {

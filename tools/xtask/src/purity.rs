@@ -126,6 +126,7 @@ const RULES: &[Rule] = &[
         all_features: true,
         may_declare: Some(&[
             "detcd-archive",
+            "detcd-backend",
             "detcd-core",
             "detcd-proto",
             "bytes",

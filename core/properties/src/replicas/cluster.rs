@@ -4,9 +4,9 @@ use detcd_core::{
     Effect, Input, MemberId, Moment, Note, SnapshotSendResult, Span, checkpoint::LogPosition,
     view::RestoredState,
 };
-use detcd_proto::raftpb::SnapshotMetadata;
+
 use detcd_runtime_sim::{Rng, Slot};
-use detcd_testkit::{cold_records, property::Checked};
+use detcd_testkit::property::Checked;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -138,20 +138,12 @@ impl Cluster {
             Effect::WriteCheckpoint { log_position, .. } if rng.permille(200) => {
                 self.deliver(slot, 1, Input::CheckpointFailed { index: log_position.index })
             }
-            Effect::WriteCheckpoint { view, log_position } => {
-                let (index, bytes, cold) =
-                    (log_position.index, 1000 << rng.below(7), cold_records(rng.permille(900), 1));
-                self.checkpoints
-                    .insert(index, RestoredState { view: *view, log_position: *log_position, bytes });
-                self.deliver(slot, delay(rng), Input::CheckpointDone { index, bytes, cold });
+            Effect::WriteCheckpoint { log_position, .. } => {
+                let (index, bytes) = (log_position.index, 1000 << rng.below(7));
+                self.deliver(slot, delay(rng), Input::CheckpointDone { index, bytes, cold: None });
             }
             // These hosts keep no WAL.
             Effect::ReadWal(_) => self.deliver(slot, 0, Input::WalRead { entries: Vec::new() }),
-            Effect::Spill { .. } => self.deliver(
-                slot,
-                3 * delay(rng),
-                Input::Spilled { cold: cold_records(rng.permille(800), 1) },
-            ),
             Effect::Send { to, message } if condition != Condition::Mute => match self.connected(slot, to) {
                 Some(peer) if self.hosts[peer].machine.state.update.view.removed.contains(&from) => {
                     self.deliver(slot, 0, Input::Expelled { by: to })
@@ -160,9 +152,8 @@ impl Cluster {
                 None => {}
             },
             Effect::SendCheckpoint { to, message, view } => {
-                let SnapshotMetadata { conf_state, index, term } =
-                    message.snapshot.clone().unwrap_or_default().metadata;
-                let log_position = LogPosition { index, term, conf_state };
+                let log_position = LogPosition::from(message.snapshot.clone().unwrap_or_default().metadata);
+                let index = log_position.index;
                 self.checkpoints.extend(
                     view.map(|view| (index, RestoredState { view: *view, log_position, bytes: 1000 })),
                 );

@@ -183,9 +183,7 @@ impl Machine {
     fn check_no_timer_is_hidden(&mut self, now: Moment) -> Checked {
         let early = Moment(now.min(self.state.deadline).0.saturating_sub(1));
         if early - self.state.at > Span::millis(50) {
-            let idle_writers = |replica: &Replica| {
-                (replica.backlog().checkpoint.is_some(), replica.backlog().hot_bytes.is_some())
-            };
+            let idle_writers = |replica: &Replica| replica.backlog().checkpoint.is_some();
             let before = idle_writers(&self.replica);
             self.replica.turn(early, iter::empty(), &mut self.effects);
             ensure!(self.effects.is_empty(), "no deadline announced {:?}", self.effects);

@@ -31,7 +31,7 @@ pub const PROPERTIES: &[Property] = &[
     },
     Property {
         name: "replica-overload",
-        rule: "a backlog of writes starves no renewal, large request or relocation, and the member begins to serve",
+        rule: "a backlog of writes starves no renewal or large request, and the member begins to serve",
         share: 25,
         expected: &[],
         play: overload::play,

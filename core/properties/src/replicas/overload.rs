@@ -1,8 +1,7 @@
 //! A sole voter gets more writes than it can apply, while its disk stalls and it restarts. Nothing may starve.
 use super::{machine::request_of, solo::Solo};
-use crate::state::spill_file;
-use bytes::Bytes;
-use detcd_core::{ClientError, Config, Effect, Input, Limits, Pace, Reply, Span, Ticket, meter};
+
+use detcd_core::{ClientError, Config, Effect, Input, Limits, Reply, Span, Ticket};
 use detcd_proto::{Message as _, etcdserverpb as pb};
 use detcd_runtime_sim::Rng;
 use detcd_testkit::{
@@ -37,7 +36,7 @@ pub fn play(context: &mut Context) -> Checked {
         max_request_bytes: REQUEST_BYTES,
         max_uncommitted_bytes: *rng.pick(&[150, 1 << 30, 1 << 30]),
         limits: Limits { apply_slice_records: 2, ..Limits::default() },
-        ..defaults.clone()
+        ..defaults
     };
     let retry = config.request_timeout() + config.election_timeout.times(2);
     let (mut solo, mut leases) = (Solo::boot(config, rng.u64()), 0);
@@ -65,7 +64,7 @@ pub fn play(context: &mut Context) -> Checked {
         solo.fsync();
         solo.restart(rng.u64())?;
     }
-    if rng.below(8) == 0 { check_relocation(defaults, rng) } else { Ok(()) }
+    Ok(())
 }
 
 fn put_request(key: u64, len: usize) -> pb::InternalRaftRequest {
@@ -148,29 +147,4 @@ impl Clients {
         }
         Ok(())
     }
-}
-
-/// Writers add keys ahead of a relocation's cursor. They must not pile up for its last slice.
-fn check_relocation(config: Config, rng: &mut Rng) -> Checked {
-    const KEYS: u64 = 100;
-    let (mut solo, mut clients) =
-        (Solo::boot(Config { cold_from_bytes: Some(1), ..config }, 0), Clients::default());
-    let (mut keys, visits) = (KEYS.., rng.between(4, 8) as usize);
-    let mut write = |solo: &mut Solo, count| {
-        let inputs = keys.by_ref().take(count).map(|key| clients.propose(put_request(key, 1))).collect();
-        clients.turn(solo, inputs)?;
-        clients.run_for(solo, Span::ZERO, true)
-    };
-    write(&mut solo, KEYS as usize)?;
-    solo.turn([Input::Pace(Pace { spill: true, ..Pace::default() })]);
-    let (packer, file) = spill_file(solo.replica.backlog().keyspace);
-    solo.turn([Input::Spilled { cold: Some(packer.finish(Bytes::from(file).into())) }]);
-    while solo.replica.backlog().relocation_target.is_some() {
-        write(&mut solo, visits)?;
-        meter::replace(meter::Work::default());
-        solo.turn([Input::Pace(Pace { relocation_visits: visits, ..Pace::default() })]);
-        let work = meter::replace(meter::Work::default()).records;
-        ensure!(work < KEYS, "a relocation slice of {visits} records visits {work}");
-    }
-    Ok(())
 }

@@ -270,7 +270,8 @@ impl Script {
         let is_busy =
             life.halted_at.is_some() || self.solo.deadline <= self.solo.now || raft.durable < raft.commit;
         ensure!(is_busy || applied == raft.commit, "committed entries wait for an input");
-        if let Some((view, position)) = replica.final_state() {
+        if replica.can_commit() {
+            let (view, position) = (replica.view(), replica.log_position());
             let expected = &self.log[applied as usize].1;
             same(
                 "the state that a stop would save",

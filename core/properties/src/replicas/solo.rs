@@ -5,11 +5,8 @@ use detcd_core::{
     replica::{RecoveredData, RestoredState},
     wal::{CheckpointPosition, Reader, SegmentName, obsolete_segments},
 };
-use detcd_testkit::{cold_records, property::Checked};
+use detcd_testkit::property::Checked;
 use std::collections::BTreeMap;
-
-/// Under a memory budget, scripts write no larger record.
-const RECORD_BYTES_MAX: u64 = 1200;
 
 pub struct Solo {
     pub replica: Replica,
@@ -81,16 +78,10 @@ impl Solo {
         let recovered =
             RecoveredData { checkpoint: newest.map(|index| self.checkpoints[&index].clone()), wal };
         let config = self.replica.config().clone();
-        let slice_bytes = RECORD_BYTES_MAX * config.limits.apply_slice_records as u64;
-        let spill_bytes_max = config.memory.map_or(0, |budget| budget.hot + slice_bytes);
+
         (self.write, self.deadline) = (None, self.now);
-        self.replica = Replica::begin_boot(config, Some(recovered), seed, self.now, &mut self.effects);
-        while self.replica.replay(self.now, &mut self.effects).is_some() {
-            let before = self.replica.resource_demand().disk.spilled_bytes;
-            self.replica.finish_replay_spill(self.now, cold_records(true, 1));
-            let bytes = self.replica.resource_demand().disk.spilled_bytes - before;
-            ensure!(bytes <= spill_bytes_max, "a replay holds {bytes} bytes of values on the heap");
-        }
+        self.replica = Replica::boot(config, Some(recovered), seed, self.now, &mut self.effects);
+
         Ok(())
     }
 }

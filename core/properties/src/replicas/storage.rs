@@ -1,9 +1,9 @@
-//! The oracle for checkpoints, spill files and the log in memory. A ledger of effects recounts the replica's accounts.
+//! The oracle for checkpoints and the log in memory. A ledger of effects recounts the replica's accounts.
 use super::machine::{Machine, Oracle, Turn};
-use detcd_core::{Effect, Input, Moment, Note, SnapshotSendResult, raft::ProgressMode, version::Version};
+use detcd_core::{Effect, Input, Moment, Note, raft::ProgressMode, version::Version};
 use detcd_proto::raftpb::{Entry, MessageType};
 use detcd_testkit::property::{Checked, same};
-use std::{collections::BTreeSet, mem, sync::Arc};
+use std::{mem, sync::Arc};
 
 /// The replica counts a segment's header one write before it emits the header.
 pub const SEGMENT_HEADER_BYTES_MAX: u64 = 400;
@@ -11,16 +11,11 @@ pub const SEGMENT_HEADER_BYTES_MAX: u64 = 400;
 /// The accounts of one state. A snapshot from the leader replaces them.
 #[derive(Default)]
 struct Ledger {
-    hot_bytes: u64,
-    spilling_bytes: Option<u64>,
-    spill_files: Vec<u64>,
-    /// The number of `spill_files` that are older than the last checkpoint attempt.
-    superseded_files: usize,
-    /// The bytes of records and of the WAL since the checkpoint in progress was taken.
-    since_taken: Option<(u64, u64)>,
+    /// The bytes of the WAL since the checkpoint in progress was taken.
+    since_taken: Option<u64>,
     wal_bytes: u64,
     failures: u32,
-    unreadable: BTreeSet<u64>,
+
     checkpoint_index: u64,
 }
 
@@ -29,7 +24,7 @@ pub struct Storage {
     ledger: Ledger,
     written_bytes: u64,
     retry_at: Moment,
-    cannot_spill: bool,
+
     lacks_room: bool,
     is_restoring: bool,
     may_drop_older: bool,
@@ -47,35 +42,14 @@ impl Oracle for Storage {
     fn input(&mut self, now: Moment, input: &Input, machine: &Machine) {
         let (ledger, config) = (&mut self.ledger, machine.replica.config());
         match input {
-            Input::Spilled { cold } => {
-                self.cannot_spill = cold.is_none();
-                match ledger.spilling_bytes.take() {
-                    Some(bytes) if cold.is_none() => ledger.hot_bytes += bytes,
-                    bytes => ledger.spill_files.extend(bytes),
-                }
-            }
-            Input::CheckpointDone { index, bytes, cold } => {
-                let Some((records, wal)) = ledger.since_taken.take() else { return };
-                (ledger.wal_bytes, ledger.failures) = (wal, 0);
-                ledger.unreadable.remove(index);
-                if cold.is_some() {
-                    ledger.spill_files.drain(..mem::take(&mut ledger.superseded_files));
-                    ledger.hot_bytes = ledger.hot_bytes.min(if config.keeps_small_values_on_disk(*bytes) {
-                        records
-                    } else {
-                        u64::MAX
-                    });
+            Input::CheckpointDone { .. } => {
+                if let Some(wal) = ledger.since_taken.take() {
+                    (ledger.wal_bytes, ledger.failures) = (wal, 0);
                 }
             }
             Input::CheckpointFailed { .. } => {
                 self.retry_at = now + config.election_timeout.times(5 << ledger.failures);
                 ledger.failures += 1;
-            }
-            Input::CheckpointSent { index, shipment: SnapshotSendResult::Unreadable, .. } => {
-                let demand = machine.replica.resource_demand();
-                if *index == demand.checkpoint_index && !demand.disk.is_checkpointing {
-                    ledger.unreadable.insert(*index);
-                }
             }
             Input::CheckpointStaged { restored: Some(restored), .. } => {
                 self.staged_version =
@@ -97,7 +71,7 @@ impl Oracle for Storage {
     }
 
     fn check(&mut self, turn: &Turn<'_>, machine: &Machine) -> Checked {
-        let (demand, update) = (machine.replica.resource_demand(), &machine.state.update);
+        let demand = machine.replica.resource_demand();
         ensure!(
             !demand.disk.may_checkpoint || demand.applied > demand.checkpoint_index,
             "writes may wait for a checkpoint that has no new entry"
@@ -117,27 +91,21 @@ impl Oracle for Storage {
             self.versions.drain(..mem::take(&mut self.superseded_versions));
         }
         self.written_bytes += written;
-        ledger.hot_bytes += written;
-        ledger.since_taken.iter_mut().for_each(|(records, _)| *records += written);
+
         for effect in turn.effects {
             match effect {
                 Effect::Note(Note::ClusterVersion { version }) => self.versions.push(Version::parse(version)),
                 Effect::Persist { bytes, .. } => {
                     ledger.wal_bytes += bytes.len() as u64;
-                    ledger.since_taken.iter_mut().for_each(|(_, wal)| *wal += bytes.len() as u64);
+                    ledger.since_taken.iter_mut().for_each(|wal| *wal += bytes.len() as u64);
                 }
                 Effect::WriteCheckpoint { log_position, .. } => {
                     ensure!(
                         turn.now >= self.retry_at && !self.lacks_room,
                         "a checkpoint begins during a backoff or without room"
                     );
-                    ensure!(
-                        log_position.index > demand.checkpoint_index
-                            || demand.has_peers
-                            || !update.view.removed.is_empty(),
-                        "a checkpoint is repeated"
-                    );
-                    (ledger.since_taken, ledger.superseded_files) = (Some((0, 0)), ledger.spill_files.len());
+                    ensure!(log_position.index > demand.checkpoint_index, "a checkpoint is repeated");
+                    ledger.since_taken = Some(0);
                     self.superseded_versions = self.versions.len().saturating_sub(1);
                 }
                 Effect::StageCheckpoint { .. }
@@ -148,10 +116,9 @@ impl Oracle for Storage {
                 Effect::Note(Note::MemberAdded(member)) => {
                     ensure!(!member.is_learner || machine.is_writing, "the learner limit is not saved")
                 }
-                Effect::Spill { .. } => ledger.spilling_bytes = Some(mem::take(&mut ledger.hot_bytes)),
+
                 Effect::Forget { checkpoints_below: oldest, log_upto } => {
-                    let exists = mem::replace(&mut self.purged_below, *oldest) <= *oldest
-                        && !ledger.unreadable.contains(oldest);
+                    let exists = mem::replace(&mut self.purged_below, *oldest) <= *oldest;
                     ensure!(
                         log_upto <= oldest && (may_drop_older || exists && *oldest < demand.checkpoint_index),
                         "{effect:?} leaves no fallback"
@@ -169,34 +136,20 @@ impl Storage {
     fn check_accounts(&self, turn: &Turn<'_>, machine: &Machine) -> Checked {
         let (backlog, demand) = (machine.replica.backlog(), machine.replica.resource_demand());
         let (ledger, update) = (&self.ledger, &machine.state.update);
-        ensure!(
-            update.raft_status.applied > 0 || machine.replica.final_state().is_none(),
-            "a stop would save an empty state"
-        );
+
         ensure!(self.undecided == 0 || machine.is_writing, "a received snapshot is forgotten");
         ensure!(
             (turn.before.update.tally.put_bytes..=self.written_bytes).contains(&update.tally.put_bytes),
             "written bytes are miscounted"
         );
-        same("bytes on the heap", backlog.hot_bytes.unwrap_or(ledger.hot_bytes), ledger.hot_bytes)?;
-        same(
-            "spilled bytes and failure",
-            (demand.disk.spilled_bytes, demand.cannot_spill),
-            (ledger.spill_files.iter().sum(), self.cannot_spill),
-        )?;
         if let Some(growth) = backlog.checkpoint {
-            let files = ledger.spill_files.len() - ledger.superseded_files;
-            same("spill files since the checkpoint", growth.spill_file_count as usize, files)?;
             ensure!(
                 growth.log_bytes.abs_diff(ledger.wal_bytes) <= SEGMENT_HEADER_BYTES_MAX,
                 "WAL bytes are miscounted"
             );
         } else {
             let is_busy = demand.disk.is_checkpointing || self.is_restoring || machine.is_writing;
-            ensure!(
-                is_busy || self.lacks_room || turn.now < self.retry_at || !ledger.unreadable.is_empty(),
-                "checkpoints are blocked"
-            );
+            ensure!(is_busy || self.lacks_room || turn.now < self.retry_at, "checkpoints are blocked");
         }
         let highest = self.versions.iter().max().filter(|highest| Some(*highest) != self.versions.last());
         same("the storage version", update.raft_status.storage_above_cluster, highest.copied().flatten())

@@ -54,8 +54,6 @@ pub fn play(context: &mut Context) -> Checked {
                 cluster.hosts.iter_mut().enumerate().filter(|(_, host)| host.condition != Exited)
             {
                 host.condition = if other == slot { fault } else { Healthy };
-                (host.machine.pacer.spills_early, host.machine.pacer.lacks_spill_room) =
-                    (rng.permille(250), rng.permille(250));
             }
             cluster.calm_since = None;
             cluster.update_links(rng)?;
@@ -101,7 +99,6 @@ fn config(rng: &mut Rng, founders: usize) -> Config {
         max_apply_bytes: *rng.pick(&[200, 1 << 20]),
         compaction_batch: 10,
         compaction_pause: Span::millis(*rng.pick(&[0, 20])),
-        relocation_batch: 30,
         cold_from_bytes: Some(8000),
         memory: rng.coin().then_some(memory),
         limits: Limits {
@@ -111,9 +108,6 @@ fn config(rng: &mut Rng, founders: usize) -> Config {
             apply_slice_records: *rng.pick(&[2, 8, 1024]),
             compaction_slice: 6,
             checkpoint_small_bytes: 3000,
-            spill_files: 3,
-            burst_sample_timeouts: 1,
-            spill_backoff_timeouts: 2,
             ..Limits::default()
         },
         ..Stage::config(0, founders)

@@ -15,7 +15,7 @@ mod upkeep;
 
 pub use pair::{Pair, is_part_of, metered};
 pub use reads::check_range;
-pub use upkeep::{image, spill_file};
+pub use upkeep::{cold_copies, image};
 
 use bytes::Bytes;
 use detcd_core::{KeyRange, state::State};
@@ -126,13 +126,13 @@ pub fn play_sizes(context: &mut Context) -> Result<(), String> {
     pair.apply(&InternalRaftRequest { lease_grant: Some(lease), ..Default::default() })?;
     for _ in 0..3 {
         (0..60).try_for_each(|_| pair.apply(&puts(&[hot])).map(drop))?;
-        pair.spill(rng);
+        pair.relocate(usize::MAX, rng);
         pair.finish()?;
         let keyspace = pair.state.store.keyspace();
-        ensure!(keyspace.hot_records().next().is_none(), "a spill leaves values on the heap");
+        ensure!(keyspace.hot_records().next().is_none(), "a relocation leaves values on the heap");
         ensure!(
             keyspace.history_entry_count(&KeyRange::all()) < keyspace.record_count() / 2,
-            "a spill does not fold old versions"
+            "a relocation does not fold old versions"
         );
     }
     for batch in Vec::from_iter((0..count).map(|nth| nth * stride % count)).chunks(400) {

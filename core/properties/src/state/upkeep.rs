@@ -1,11 +1,11 @@
-//! Work that no client may notice: compaction, spills and restarts from a checkpoint. Size counters equal a recount.
+//! Work that no client may notice: compaction, relocation and restarts from a checkpoint. Size counters equal a recount.
 use super::{Pair, entries, same};
 use bytes::Bytes;
 use detcd_core::{
     KeyRange, View, auth,
     checkpoint::{Image, Loader, LogPosition},
     state::State,
-    store::{BlockPacker, Keyspace, Record, RelocationOptions, RelocationTarget::Spill},
+    store::{BlockPacker, Keyspace, MappedFile, Record},
 };
 use detcd_proto::Message as _;
 use detcd_runtime_sim::Rng;
@@ -20,14 +20,18 @@ pub fn image(view: View, position: &LogPosition) -> Vec<u8> {
     file
 }
 
-pub fn spill_file(keyspace: &Keyspace) -> (BlockPacker, Vec<u8>) {
+/// The hot records with their values in a new file.
+pub fn cold_copies(
+    keyspace: &Keyspace,
+    mmap: impl FnOnce(Bytes) -> MappedFile,
+) -> detcd_core::store::ColdRecords {
     let (mut packer, mut file) = (BlockPacker::new(true).sharing_keys_with(keyspace.clone()), Vec::new());
     for record in keyspace.hot_records() {
         let offset = file.len();
         record.write_backend_value(&mut file);
         packer.add(record, &file[offset..], offset as u64);
     }
-    (packer, file)
+    packer.finish(mmap(file.into()))
 }
 
 impl Pair {
@@ -35,19 +39,19 @@ impl Pair {
     pub fn upkeep(&mut self, rng: &mut Rng, visits: usize) -> Result<(), String> {
         match rng.below(12) {
             0 => self.restart(rng.coin().then(|| rng.coin()))?,
-            1..=5 if !self.state.store.is_relocating(Spill) => self.spill(rng),
+            1..=5 => self.relocate(rng.index(8 * visits), rng),
             _ => {}
         }
         let store = &mut self.state.store;
         store.compact_merged(rng.index(2 * visits), 1 + rng.index(3));
-        store.relocate_step(Spill, rng.index(4 * visits), 0);
+
         self.recount()
     }
 
     /// Completes the background jobs, and compares everything.
     pub fn finish(&mut self) -> Result<(), String> {
         while !self.state.store.compact_step(100) {}
-        while !self.state.store.relocate_step(Spill, 100, 0) {}
+
         self.recount()?;
         let (view, model) = (self.state.view(), &self.model);
         let stored = |(_, row): (_, &Row)| {
@@ -95,12 +99,9 @@ impl Pair {
         Ok(())
     }
 
-    pub fn spill(&mut self, rng: &mut Rng) {
-        let keyspace = self.state.store.keyspace().clone();
-        let (packer, file) = spill_file(&keyspace);
-        let options =
-            RelocationOptions { visits: keyspace.relocation_visits(), keeps_live_on_heap: rng.coin() };
-        self.state.store.relocate(Spill, packer.finish(Bytes::from(file).into()), options);
+    pub fn relocate(&mut self, count: usize, rng: &mut Rng) {
+        let mut cold = cold_copies(self.state.store.keyspace(), MappedFile::from);
+        self.state.store.relocate(&mut cold, count, rng.coin());
     }
 
     /// A file from another member can list roles and permissions in any order, and hold leases that are too short here.

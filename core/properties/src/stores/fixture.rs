@@ -1,18 +1,15 @@
 //! A state with numbered keys of one length, beside the reference model.
-use super::state::Pair;
+use super::state::{Pair, cold_copies};
 use bytes::Bytes;
 use detcd_core::{
-    SeededBugs,
-    checkpoint::Image,
-    crc32c,
-    store::{BlockPacker, Keyspace, MappedFile, RelocationOptions, RelocationTarget::Checkpoint},
+    SeededBugs, crc32c,
+    store::{Keyspace, MappedFile},
 };
 use detcd_proto::etcdserverpb::{self as pb, InternalRaftRequest, request_op::Request};
 use detcd_testkit::reference::responses::all_of;
 
 /// The lease of every second key.
 pub const LEASE: i64 = 1;
-pub const IN_ONE_STEP: RelocationOptions = RelocationOptions { visits: 1, keeps_live_on_heap: false };
 
 pub struct Fixture {
     pub pair: Pair,
@@ -78,17 +75,9 @@ impl Fixture {
         while !self.pair.state.store.compact_step(100) {}
     }
 
-    pub fn checkpoint_file(&self, packs_small_values: bool) -> (BlockPacker, Vec<u8>) {
-        let mut packer = BlockPacker::new(packs_small_values).sharing_keys_with(self.keyspace().clone());
-        let (mut image, mut file) = (Image::new(self.pair.state.view(), &self.pair.position()), Vec::new());
-        while image.write_next_with_offsets(1 << 20, &mut file, Some(&mut packer)) {}
-        (packer, file)
-    }
-
-    /// Moves all values into a new checkpoint.
+    /// Moves all values into a file.
     pub fn make_cold(&mut self, mmap: impl FnOnce(Bytes) -> MappedFile) {
-        let ((packer, file), store) = (self.checkpoint_file(true), &mut self.pair.state.store);
-        store.relocate(Checkpoint, packer.finish(mmap(file.into())), IN_ONE_STEP);
-        store.relocate_step(Checkpoint, 1, 0);
+        let mut cold = cold_copies(self.keyspace(), mmap);
+        self.pair.state.store.relocate(&mut cold, usize::MAX, false);
     }
 }

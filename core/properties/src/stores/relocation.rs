@@ -1,25 +1,26 @@
-//! Checkpoints and spills between writes and compactions. Addresses show where each value and each key ends up.
-use super::{
-    fixture::{Fixture, IN_ONE_STEP},
-    state::{is_part_of, metered, spill_file},
-};
+//! Rows are added, moved and removed between writes and compactions. Addresses show where each value and key ends up.
+use super::{fixture::Fixture, state::metered};
 use bytes::Bytes;
 use detcd_core::{
     KeyRange,
-    store::{
-        ColdRecords, Keyspace, Record, RelocationOptions,
-        RelocationTarget::{self, Checkpoint, Spill},
-    },
+    store::{Keyspace, Record, RowMap},
 };
 use detcd_runtime_sim::Rng;
 use detcd_testkit::property::{Context, same};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const LARGE_VALUE_BYTES: usize = 2_048;
 
 pub fn play(Context { rng, bugs, .. }: &mut Context) -> Result<(), String> {
     let mut fixture = Fixture::new(*bugs, *rng.pick(&[19, 20, 127, 600, 600]))?;
-    let (keys, mut files) = (*rng.pick(&[1, 4, 40]), Vec::new());
+    let (keys, mut file) = (
+        *rng.pick(&[1, 4, 40]),
+        RowFile {
+            packs_small_values: rng.permille(700),
+            keeps_live_on_heap: rng.coin(),
+            ..RowFile::default()
+        },
+    );
     fixture.has_collisions = rng.permille(300);
     // Keys that never change make live records the majority.
     fixture.write(keys..keys + *rng.pick(&[0, 0, 0, 80]), |it, key| it.put(key, 1))?;
@@ -34,29 +35,16 @@ pub fn play(Context { rng, bugs, .. }: &mut Context) -> Result<(), String> {
             })?;
         }
         if rng.permille(300) {
-            compact(&mut fixture, rng.below(8) as i64)?;
+            fixture.compact(rng.below(8) as i64)?;
+            fixture.finish_compaction();
         }
-        if rng.permille(150) {
-            fixture.pair.restart(rng.coin().then_some(false))?;
-        }
-        let target = *rng.pick(&[Checkpoint, Checkpoint, Spill]);
-        let file = relocate(&mut fixture, target, keys, rng)?;
-        ensure!(
-            target == Spill || files.iter().all(Bytes::is_unique),
-            "an old file stays mapped after a checkpoint"
-        );
-        files.push(file);
+        file.commit(&mut fixture, keys, rng)?;
     }
     if rng.coin() {
         fixture.pair.restart(Some(true))?;
         check_estimate(fixture.keyspace(), fixture.key_len)?;
     }
-    compact(&mut fixture, 0)?;
-    // After a checkpoint that is not mmapped, a page of records must not pin the old files.
-    let (is_tiny, cold) = (fixture.keyspace().bytes_total() <= 4_096, cold_count(fixture.keyspace()));
-    fixture.pair.state.store.relocate(Checkpoint, ColdRecords::default(), IN_ONE_STEP);
-    same("the cold records", cold_count(fixture.keyspace()), if is_tiny { 0 } else { cold })?;
-    ensure!(!is_tiny || files.iter().all(Bytes::is_unique), "a tiny keyspace pins a file");
+
     fixture.pair.finish()
 }
 
@@ -64,100 +52,97 @@ fn records(keyspace: &Keyspace) -> impl Iterator<Item = &Record> {
     keyspace.stored_changes_from((0, 0))
 }
 
-fn cold_count(keyspace: &Keyspace) -> usize {
-    keyspace.record_count() - keyspace.hot_records().count()
-}
-
 fn key_copies<'a>(records: impl Iterator<Item = &'a Record>) -> usize {
     BTreeSet::from_iter(records.map(|record| record.key().as_ptr())).len()
 }
 
-/// The headers of removed cold records stay allocated, so they must be counted.
-fn compact(fixture: &mut Fixture, kept: i64) -> Result<(), String> {
-    let before = fixture.keyspace().clone();
-    fixture.compact(kept)?;
-    fixture.finish_compaction();
-    let removed = cold_count(&before) - cold_count(fixture.keyspace());
-    let bytes = (fixture.keyspace().removed_header_bytes() - before.removed_header_bytes()) as usize;
-    ensure!(
-        (10 * removed..=(fixture.key_len + 64) * removed).contains(&bytes),
-        "{removed} removed headers count as {bytes} bytes"
-    );
-    Ok(())
+#[derive(Default)]
+struct RowFile {
+    bytes: Vec<u8>,
+    offsets: BTreeMap<(i64, i64), usize>,
+    map: RowMap,
+    packs_small_values: bool,
+    keeps_live_on_heap: bool,
 }
 
-/// Returns the new file.
-fn relocate(
-    fixture: &mut Fixture,
-    target: RelocationTarget,
-    keys: usize,
-    rng: &mut Rng,
-) -> Result<Bytes, String> {
-    let (before, packs_small_values) = (fixture.keyspace().clone(), target == Spill || rng.permille(700));
-    let (packer, file) =
-        if target == Spill { spill_file(&before) } else { fixture.checkpoint_file(packs_small_values) };
-    let is_large = |record: &Record| record.value_len() >= LARGE_VALUE_BYTES;
-    let moves = |record: &Record| {
-        if record.is_cold() { target == Checkpoint } else { packs_small_values || is_large(record) }
-    };
-    let file = Bytes::from(file);
-    let cold = packer.finish(file.clone().into());
-    // bbolt stores a small bucket inline, and such rows are not mmapped.
-    if target == Checkpoint && cold.is_empty() && before.bytes_total() <= 1_024 {
-        fixture.pair.state.store.relocate(target, cold, IN_ONE_STEP);
-        return Ok(file);
-    }
-    same("the records in a file", cold.len(), records(&before).filter(|record| moves(record)).count())?;
-    let (keeps_live_on_heap, spare_visits, step) = (rng.coin(), *rng.pick(&[0, 200]), *rng.pick(&[1, 7, 40]));
-    fixture.pair.state.store.relocate(
-        target,
-        cold,
-        RelocationOptions { visits: before.relocation_visits() + spare_visits, keeps_live_on_heap },
-    );
-    while fixture.pair.state.store.is_relocating(target) {
-        let added = usize::from(rng.permille(3 * step as u64));
-        (0..added).try_for_each(|_| fixture.write([rng.index(keys)], |it, key| it.put(key, 1)))?;
-        let (_, work) = metered(|| fixture.pair.state.store.relocate_step(target, step, added));
-        ensure!(
-            work.records as usize <= 2 * step + 16 && work.bytes == 0,
-            "a relocation step of {step} does {work:?}"
+impl RowFile {
+    fn commit(&mut self, fixture: &mut Fixture, keys: usize, rng: &mut Rng) -> Result<(), String> {
+        let (before, mut old_offsets, moved_permille) =
+            (fixture.keyspace().clone(), std::mem::take(&mut self.offsets), *rng.pick(&[0, 20, 500]));
+        let (mut moves, mut read) = (Vec::new(), None);
+        for record in records(&before) {
+            let old = old_offsets.remove(&record.revision());
+            let offset = old.filter(|_| !rng.permille(moved_permille)).unwrap_or_else(|| {
+                let offset = self.bytes.len();
+                if let Some(old) = old.filter(|_| record.is_cold() && record.value_len() > 0) {
+                    self.bytes[old] ^= 1;
+                    read = Some((record.to_kv().value, old as u64));
+                }
+                record.write_backend_value(&mut self.bytes);
+                moves.push((record.revision(), Some(offset as u64)));
+                offset
+            });
+            self.offsets.insert(record.revision(), offset);
+        }
+        moves.extend(old_offsets.into_keys().map(|revision| (revision, None)));
+        let file = Bytes::from(self.bytes.clone());
+        let (mut cold, step) = (
+            self.map.update(rng.shuffled(moves), &before, self.packs_small_values, file.into()),
+            *rng.pick(&[1, 7, 40]),
         );
+        while cold.len() > 0 {
+            if rng.permille(3 * step as u64) {
+                fixture.write([rng.index(keys)], |it, key| it.put(key, 1))?;
+            }
+            let (_, work) =
+                metered(|| fixture.pair.state.store.relocate(&mut cold, step, self.keeps_live_on_heap));
+            ensure!(
+                (!self.packs_small_values || work.records as usize <= 3 * step + 16) && work.bytes == 0,
+                "a relocation step of {step} does {work:?}"
+            );
+        }
+        self.check(before, fixture, keys)?;
+        if let Some((_value, offset)) = read {
+            ensure!(self.map.pinned_rows()(offset..offset + 1), "the row of a response may be overwritten");
+        }
+        same("whether rows are pinned without a reader", self.map.pinned_rows()(0..u64::MAX), false)
     }
-    let after = fixture.keyspace();
-    let is_in_file = |record: &Record| is_part_of(record.unverified_value(), &file);
-    for (old, new) in records(&before).zip(records(after)) {
+
+    fn check(&self, before: Keyspace, fixture: &Fixture, keys: usize) -> Result<(), String> {
+        let (after, is_large) =
+            (fixture.keyspace(), |record: &Record| record.value_len() >= LARGE_VALUE_BYTES);
+        for (old, new) in records(&before).zip(records(after)) {
+            ensure!(
+                old == new && new.is_cold() == (old.is_cold() || self.packs_small_values || is_large(old)),
+                "{old:?} is not relocated correctly"
+            );
+            let by_key = after.get(old.key(), old.mod_revision()).unwrap_or(new);
+            ensure!(
+                new.is_readable_in(&self.bytes) && by_key.is_readable_in(&self.bytes),
+                "{old:?} is at its old place"
+            );
+            let is_live = |keyspace: &Keyspace| keyspace.get(old.key(), 0) == Some(old);
+            if is_live(after) == is_live(&before) {
+                same(
+                    "whether a read finds a cold value",
+                    by_key.is_cold(),
+                    new.is_cold() && !(is_live(after) && self.keeps_live_on_heap && !is_large(old)),
+                )?;
+            }
+        }
+        // A key that is created again is looked up only where most records are not live.
+        let version_min = if before.record_count() > 2 * before.len() { 1 } else { 2 };
+        let packed = records(&before)
+            .zip(records(after))
+            .filter(|(old, new)| !old.is_cold() && new.is_cold() && new.version() >= version_min);
+        let end = fixture.key(keys);
+        let copies = key_copies(packed.map(|(_, new)| new).filter(|new| new.key() < &end[..]));
         ensure!(
-            old == new && new.is_cold() == (old.is_cold() || moves(old)),
-            "{old:?} is not relocated correctly"
+            fixture.key_len <= 20 || fixture.has_collisions || copies <= 2 * keys,
+            "a file adds {copies} copies of {keys} keys"
         );
-        ensure!(is_in_file(new) == (moves(old) && old.value_len() > 0), "{old:?} is in the wrong file");
+        Ok(())
     }
-    let is_sparse = 10 * after.history_entry_count(&KeyRange::all()) < before.record_count();
-    for old in before
-        .range(&KeyRange::all(), 0)
-        .filter(|old| !old.is_cold() && packs_small_values && target == Checkpoint)
-    {
-        let Some(new) = after.get(old.key(), 0).filter(|new| new.revision() == old.revision()) else {
-            continue;
-        };
-        same("whether a live value is cold", new.is_cold(), is_large(old) || !keeps_live_on_heap)?;
-        ensure!(
-            !is_sparse || spare_visits == 0 || new.key().as_ptr() != old.key().as_ptr(),
-            "a live record pins a page of freed records"
-        );
-    }
-    // A key that is created again is looked up only where most records are not live.
-    let version_min = if before.record_count() > 2 * before.len() { 1 } else { 2 };
-    let packed = records(&before)
-        .zip(records(after))
-        .filter(|(old, new)| !old.is_cold() && new.is_cold() && new.version() >= version_min);
-    let end = fixture.key(keys);
-    let copies = key_copies(packed.map(|(_, new)| new).filter(|new| new.key() < &end[..]));
-    ensure!(
-        fixture.key_len <= 20 || fixture.has_collisions || copies <= 2 * keys,
-        "a file adds {copies} copies of {keys} keys"
-    );
-    Ok(file)
 }
 
 /// The allocations of the keys bound the estimate for a keyspace that was just loaded.

@@ -1,10 +1,6 @@
 //! Random state updates, and a plain list of the events that they must cause.
 use bytes::Bytes;
-use detcd_core::{
-    Config, SeededBugs, StateUpdate,
-    state::State,
-    store::{BlockPacker, Change, RelocationOptions, RelocationTarget::Spill},
-};
+use detcd_core::{Config, SeededBugs, StateUpdate, state::State, store::Change};
 use detcd_proto::{
     Message as _,
     etcdserverpb::{WatchCreateRequest, WatchResponse},
@@ -91,15 +87,8 @@ impl History {
     }
 
     pub fn spill(&mut self) {
-        let (store, mut packer, mut file) = (&mut self.state.store, BlockPacker::new(true), Vec::new());
-        for record in store.keyspace().hot_records() {
-            let offset = file.len();
-            record.write_backend_value(&mut file);
-            packer.add(record, &file[offset..], offset as u64);
-        }
-        let options = RelocationOptions { visits: 1, keeps_live_on_heap: false };
-        store.relocate(Spill, packer.finish(Bytes::from(file).into()), options);
-        store.relocate_step(Spill, 1, 0);
+        let mut cold = crate::state::cold_copies(self.state.store.keyspace(), Into::into);
+        self.state.store.relocate(&mut cold, usize::MAX, false);
         self.spilled = self.revision;
     }
 

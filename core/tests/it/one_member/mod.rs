@@ -3,7 +3,7 @@
 use crate::paced::PacedReplica;
 use detcd_core::{
     ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Reply, SeededBugs,
-    Span, replica::RecoveredData, store::Keyspace, wal,
+    Span, replica::RecoveredData,  wal,
 };
 use detcd_proto::{
     Message as _,
@@ -36,8 +36,6 @@ pub struct ReplicaHarness {
     /// Proposals that were forwarded to another leader.
     pub forwarded_proposals: Vec<InternalRaftRequest>,
     pub notes: Vec<String>,
-    /// The keyspace of each `Effect::Spill` that the test has not completed yet.
-    pub pending_spills: Vec<Keyspace>,
     /// The indexes of requested checkpoints that the test has not completed yet.
     pub pending_checkpoints: Vec<u64>,
     /// The reason of `Effect::Halt`.
@@ -73,7 +71,6 @@ impl ReplicaHarness {
             held_writes: None,
             forwarded_proposals: Vec::new(),
             notes: Vec::new(),
-            pending_spills: Vec::new(),
             pending_checkpoints: Vec::new(),
             halt_reason: None,
             silent_peer: None,
@@ -114,7 +111,6 @@ impl ReplicaHarness {
                     Err(error) => self.errors.push(error),
                 },
                 Effect::Send { message, .. } => next_inputs.extend(self.peer_response(&message)),
-                Effect::Spill { keyspace } => self.pending_spills.push(*keyspace),
                 Effect::WriteCheckpoint { log_position, .. } => {
                     self.pending_checkpoints.push(log_position.index)
                 }

@@ -44,7 +44,7 @@ fn bbolt_checks_reads_and_changes_the_file_after_each_power_loss() {
 
             let (mut backend, mut old) = (disk.open().unwrap(), model.clone());
             disk.state().calls_left = Some(rng.below(400));
-            while commit(&mut backend, &mut model, None, rng).is_ok() {
+            while commit(&mut backend, &mut model, &[], rng).is_ok() {
                 old = model.clone();
             }
             disk.lose_power(rng);

@@ -14,10 +14,10 @@ use std::{collections::BTreeMap, io};
 pub fn commit(
     backend: &mut Backend,
     model: &mut Buckets,
-    oldest_read: Option<u64>,
+    pinned: &[u64],
     rng: &mut Rng,
 ) -> io::Result<Vec<PlacedRow>> {
-    let mut transaction = backend.begin(oldest_read);
+    let mut transaction = now(backend.begin(|range| pinned.iter().any(|at| range.contains(at))))?;
     for _ in 0..rng.below(4) {
         let (bucket, key_len) = pick(rng, &[(KEY_BUCKET, 17), (b"lease", 8), (b"authUsers", 900)]);
         let (first, step) = (rng.below(260).saturating_sub(60), pick(rng, &[1, 1, 2, 30]));
@@ -45,7 +45,8 @@ pub fn commit(
 /// Shrinks the file until a commit has nothing to do.
 pub fn settle(backend: &mut Backend) {
     for _ in 0..200 {
-        let (before, mut transaction) = (backend.transaction_id(), backend.begin(None));
+        let (before, mut transaction) =
+            (backend.transaction_id(), now(backend.begin(|_| false)).expect("the disk works"));
         now(transaction.shrink(200_000)).and_then(|()| now(transaction.commit())).expect("the disk works");
         if backend.transaction_id() == before {
             return;
@@ -62,9 +63,9 @@ fn a_failed_commit_leaves_the_old_rows_or_the_new() {
             let old = model.clone();
             disk.state().recovers = rng.below(2) == 0;
             disk.state().calls_left = pick(rng, &[None, Some(15), Some(60)]).map(|calls| rng.below(calls));
-            let is_committed = commit(&mut backend, &mut model, None, rng).is_ok();
+            let is_committed = commit(&mut backend, &mut model, &[], rng).is_ok();
             disk.state().calls_left = None;
-            if rng.below(3) == 0 || !is_committed && now(backend.begin(None).commit()).is_err() {
+            if rng.below(3) == 0 {
                 if rng.below(2) == 0 {
                     // The process is killed, and the next one may not get far.
                     disk.state().calls_left = Some(rng.below(25));
@@ -75,6 +76,8 @@ fn a_failed_commit_leaves_the_old_rows_or_the_new() {
                 read(&disk.file());
                 backend = disk.open().unwrap();
             }
+            // This takes back a meta page whose write has failed.
+            drop(now(backend.begin(|_| false)).unwrap());
             let found = read(&disk.file());
             assert!(found == model || !is_committed && found == old);
             model = found;
@@ -89,11 +92,10 @@ fn a_failed_commit_leaves_the_old_rows_or_the_new() {
 fn readers_and_the_older_meta_page_keep_their_rows() {
     for_seeds(8, |rng| {
         let ((disk, mut backend), mut model) = (Disk::create(), Buckets::default());
-        let (mut places, mut reader) = (BTreeMap::new(), None);
+        let (mut places, mut reader, mut pinned) = (BTreeMap::new(), None, Vec::new());
         for _ in 0..30 {
-            let (old, old_id, oldest_read) =
-                (model.clone(), backend.transaction_id(), reader.as_ref().map(|(id, _, _)| *id));
-            let placed = commit(&mut backend, &mut model, oldest_read, rng).unwrap();
+            let (old, old_id) = (model.clone(), backend.transaction_id());
+            let placed = commit(&mut backend, &mut model, &pinned, rng).unwrap();
             places.extend(
                 placed
                     .into_iter()
@@ -101,7 +103,8 @@ fn readers_and_the_older_meta_page_keep_their_rows() {
             );
             // This writes to free pages, and does not commit.
             let large = [Edit { key: "k".into(), value: Some(vec![1; 3_000].into()) }];
-            let mut discarded = backend.begin(oldest_read);
+            let mut discarded =
+                now(backend.begin(|range| pinned.iter().any(|at| range.contains(at)))).unwrap();
             (0..9).for_each(|name| now(discarded.edit(&[name], &large)).unwrap());
             drop(discarded);
 
@@ -123,6 +126,11 @@ fn readers_and_the_older_meta_page_keep_their_rows() {
             }
             if rng.below(5) == 0 {
                 reader = reader.is_none().then_some(newest);
+                pinned = Vec::from_iter(
+                    reader
+                        .iter()
+                        .flat_map(|(_, places, rows)| rows.keys().map(|key| places[key].start as u64)),
+                );
             }
         }
     });
@@ -133,7 +141,7 @@ fn flipped_lost_and_misdirected_writes_never_give_other_rows() {
     for_seeds(5, |rng| {
         let ((disk, mut backend), mut model) = (Disk::create(), Buckets::default());
         let [earlier, file] = [(); 2].map(|()| {
-            (0..6).for_each(|_| drop(commit(&mut backend, &mut model, None, rng).unwrap()));
+            (0..6).for_each(|_| drop(commit(&mut backend, &mut model, &[], rng).unwrap()));
             settle(&mut backend);
             disk.file()
         });
@@ -166,19 +174,19 @@ fn flipped_lost_and_misdirected_writes_never_give_other_rows() {
 #[test]
 fn a_transaction_that_fills_the_disk_returns_its_space() {
     let (disk, mut backend) = Disk::create();
-    let (file, mut transaction) = (disk.file(), backend.begin(None));
+    let (file, mut transaction) = (disk.file(), now(backend.begin(|_| false)).expect("the disk works"));
     disk.state().capacity = Some(100_000);
     now(transaction.edit(b"lease", &[Edit { key: "k".into(), value: Some(vec![1; 200_000].into()) }]))
         .unwrap();
     assert_eq!(now(transaction.commit()).unwrap_err().kind(), io::ErrorKind::StorageFull);
-    now(backend.begin(None).commit()).unwrap();
+    now(backend.trim());
     assert!(disk.file() == file);
 }
 
 #[test]
 fn opening_after_a_kill_never_endangers_a_commit() {
     let put = |backend: &mut Backend, value: &'static str| {
-        let mut transaction = backend.begin(None);
+        let mut transaction = now(backend.begin(|_| false))?;
         now(transaction.edit(b"lease", &[Edit { key: "k".into(), value: Some(value.into()) }]))?;
         now(transaction.commit())
     };
@@ -207,7 +215,7 @@ fn keys_that_bbolt_refuses_and_unsorted_edits_change_nothing() {
     for keys in [vec![vec![]], vec![vec![1; 32_769]], vec![vec![2], vec![1]], vec![vec![1], vec![1]]] {
         let edits =
             Vec::from_iter(keys.into_iter().map(|key| Edit { key: key.into(), value: Some(Bytes::new()) }));
-        let mut transaction = backend.begin(None);
+        let mut transaction = now(backend.begin(|_| false)).expect("the disk works");
         assert_eq!(now(transaction.edit(b"lease", &edits)).unwrap_err().kind(), io::ErrorKind::InvalidInput);
         assert!(now(transaction.commit()).is_err() && disk.file() == file);
     }

@@ -72,7 +72,17 @@ impl Disk {
     }
 
     pub fn open(&self) -> io::Result<Backend> {
-        crate::now(Backend::open(Box::new(self.clone()), &mut Buckets::default()))
+        crate::now(async {
+            let mut backend = Backend::open(
+                Box::new(self.clone()),
+                None,
+                &mut Buckets::default(),
+                detcd_core::SeededBugs::NONE,
+            )
+            .await?;
+            backend.begin(|_| false).await?.commit().await?;
+            Ok(backend)
+        })
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {

@@ -35,7 +35,7 @@ fn a_file_is_adopted_in_place_with_a_power_loss_at_any_call() {
                 }
             };
             for _ in 0..5 {
-                commit(&mut backend, &mut model, None, rng).unwrap();
+                commit(&mut backend, &mut model, &[], rng).unwrap();
                 assert!(read(&disk.file()) == model);
             }
         }

@@ -28,7 +28,8 @@ impl RowSink for Buckets {
 /// The rows that the backend finds in a copy of the file.
 pub fn load(file: &[u8]) -> io::Result<Buckets> {
     let mut buckets = Buckets::default();
-    crate::now(Backend::open(Box::new(Disk::with(file)), &mut buckets)).map(|_| buckets)
+    crate::now(Backend::open(Box::new(Disk::with(file)), None, &mut buckets, detcd_core::SeededBugs::NONE))
+        .map(|_| buckets)
 }
 
 pub fn read(file: &[u8]) -> Buckets {

@@ -53,7 +53,7 @@ impl Store {
     }
 
     fn commit(&mut self, step_bytes: u64) -> io::Result<()> {
-        let mut transaction = self.backend.begin(None);
+        let mut transaction = now(self.backend.begin(|_| false)).expect("the disk works");
         now(transaction.edit(KEY_BUCKET, &self.uncommitted))?;
         let step = now(self.sweep.step(&mut transaction, step_bytes))?;
         now(transaction.commit())?;

@@ -390,6 +390,13 @@ impl EntryFields<'_> {
     }
 }
 
+/// The last entry that was applied to a backend file.
+pub fn position_of(file: &[u8]) -> Option<detcd_core::wal::CheckpointPosition> {
+    let mut reader = detcd_core::checkpoint::PositionReader::new(file.len() as u64);
+    let position = reader.feed_all(file).and_then(|()| reader.finish()).ok()?;
+    Some(detcd_core::wal::CheckpointPosition { index: position.index, term: position.term })
+}
+
 /// The content of `member/snap/db`.
 pub fn backend(world: &World, member: Slot) -> &[u8] {
     let mut files = world.disk(member).cached(snap::SNAP_DIR);

@@ -1,4 +1,4 @@
-//! Calls that may wait for days, while checkpoints replace the file from which they have read.
+//! Calls that may wait for days, while a new backend replaces the file from which they have read.
 use detcd_core::{Config, DiskBudget};
 use detcd_driver::{Disk as _, Runtime as _, start_polled};
 use detcd_proto::{
@@ -34,7 +34,8 @@ async fn run(stage: &Stage, config: Config, rng: &mut Rng) -> Result<(), Box<dyn
         let request = PutRequest { key: key.into(), value: value.clone(), lease, ..Default::default() };
         node.put(request).await.map_err(|error| error.to_string())
     };
-    let replace_checkpoints = async || {
+    let replace_backend = async || {
+        sim.disk().remove("member/snap/db").await.map_err(|error| error.to_string())?;
         for _ in 0..24 {
             put("k", 0).await?;
             stage.sleep_ms(100).await;
@@ -46,7 +47,8 @@ async fn run(stage: &Stage, config: Config, rng: &mut Rng) -> Result<(), Box<dyn
         node.lease_grant(LeaseGrantRequest { id, ttl: 1_000 }).await.map_err(|error| error.to_string())?;
         put(key, id).await?;
     }
-    let before = replace_checkpoints().await?;
+    stage.sleep_ms(1_000).await;
+    replace_backend().await?;
 
     let mut leaders =
         node.observe(LeaderRequest { name: "queue".into() }).map_err(|error| error.to_string())?;
@@ -55,10 +57,7 @@ async fn run(stage: &Stage, config: Config, rng: &mut Rng) -> Result<(), Box<dyn
         node.campaign(CampaignRequest { name: "queue".into(), lease: 3, value: value.clone() }),
         async { while leaders.next().await.is_ok() {} },
     );
-    let after =
-        unless(replace_checkpoints(), async { drop(waiters.await) }).await.ok_or("no call waits")??;
-    let has_old_file =
-        after.files.iter().any(|file| file.0.ends_with(".snap.db") && before.files.contains(file));
-    same("whether an old checkpoint is left", has_old_file, false)?;
+    let after = unless(replace_backend(), async { drop(waiters.await) }).await.ok_or("no call waits")??;
+
     Ok(same("the bytes of deleted files that waiting calls pin", after.unlinked_bytes, 0)?)
 }

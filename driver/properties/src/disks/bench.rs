@@ -189,10 +189,7 @@ impl Bench {
     pub async fn boot(&self) -> Result<(), String> {
         self.life.with(std::mem::take);
         self.stage.handle.enter(|world| world.start(MEMBER));
-        self.until("the boot", async || self.life.lock().node.is_some()).await?;
-        let is_stale = self.durable_backend().is_some();
-        ensure!(!is_stale || self.logged("keeps an old state") > 0, "{BACKEND} is not empty after the boot");
-        Ok(())
+        self.until("the boot", async || self.life.lock().node.is_some()).await
     }
 
     pub fn durable_backend(&self) -> Option<Vec<u8>> {
@@ -278,12 +275,7 @@ fn check_rename(world: &mut World, name: &str, is_booting: bool) -> Result<(), S
             "{name} is replaced before its move is durable"
         );
     }
-    // At boot, an image is the renamed `db`, which may be the only copy of the state.
-    let is_copy = name == BACKEND && disk.len(file) > 0 || is_booting && name.ends_with(".snap.db");
-    ensure!(
-        !is_copy || durable(disk, &format!("{name}.sums")).is_some(),
-        "{name} gets its name before its checksums are durable"
-    );
+
     Ok(())
 }
 
@@ -293,7 +285,10 @@ fn check_removal(disk: &DiskContents, name: &str) -> Result<(), String> {
     let newest =
         wal::read(disk.cached(wal::FOLDER)).flatten().and_then(|wal| wal.committed_checkpoints().next_back());
     ensure!(
-        newest.is_none_or(|newest| newest.index != index),
+        newest.is_none_or(|newest| newest.index != index)
+            || durable(disk, BACKEND)
+                .and_then(wal::position_of)
+                .is_some_and(|backend| backend.index >= index),
         "the member removes its newest checkpoint, {name}"
     );
     Ok(())

@@ -86,38 +86,28 @@ async fn live(
 fn damage(past: &[Directory], rng: &mut Rng) -> (Directory, String) {
     let (mut directory, mut story) = (past[past.len() - 1].clone(), Vec::new());
     if rng.below(4) == 0 {
-        // A start on a full disk leaves the restored state in `db`.
-        directory
-            .files
-            .retain(|path, _| !path.ends_with("/db.sums") && !path.contains("0000000000000001.snap.db"));
         directory.files.insert(BACKEND.into(), past[0].files[BACKEND].clone());
         story.push("the restored db is back".to_owned());
     }
     for _ in 0..=rng.below(2) {
-        let suffix =
-            *rng.pick(&[".wal", ".wal", ".snap.db", ".snap.db", ".sums", ".snap", "/db", "incarnations"]);
+        let suffix = *rng.pick(&[".wal", ".wal", ".snap", "/db", "/db", "/db", "incarnations"]);
         let (paths, damage) = (directory.paths(suffix), *rng.pick(&Damage::ALL));
         let any = rng.index(paths.len().max(1));
         let (skipped, count) = *rng.pick(&[(0, 1), (0, any + 1), (any, 1), (0, usize::MAX)]);
         // The restored `db` has no checksums, as in etcd.
+        let has_checksums = directory.files.get(BACKEND) != past[0].files.get(BACKEND);
         for path in paths
             .into_iter()
             .rev()
             .skip(skipped)
             .take(count)
-            .filter(|path| path != BACKEND || damage != Damage::FlippedBit)
+            .filter(|path| path != BACKEND || has_checksums || damage != Damage::FlippedBit)
         {
             let (pattern, source) = (path_pattern(&path), rng.pick(past));
             let other = source.files.keys().find(|other| path_pattern(other) == pattern);
             let bytes = directory.files.remove(&path).unwrap_or_default();
             let bytes = damage.apply(&bytes, other.map_or(&[], |other| &source.files[other]), rng);
-            // Matching checksums leave only the log position to tell the images apart.
-            if let Some(sums) = other
-                .and_then(|other| source.files.get(&format!("{other}.sums")))
-                .filter(|_| damage == Damage::Replaced)
-            {
-                directory.files.insert(format!("{path}.sums"), sums.clone());
-            }
+
             story.push(format!("{damage:?} {path}"));
             directory.files.extend(bytes.map(|bytes| (path, bytes)));
         }
@@ -132,13 +122,9 @@ async fn judge(
     snapshot: Option<&Snapshot>,
 ) -> Result<(), String> {
     let is_intact = |path: &String| damaged.files.get(path) == sound.files.get(path);
-    let has_checksums = |path: &String| {
-        sound.files.contains_key(&format!("{path}.sums")) && is_intact(&format!("{path}.sums"))
-    };
-    let images: Vec<String> =
-        sound.paths("db").into_iter().filter(|path| is_intact(path) && has_checksums(path)).collect();
+    let is_backend_intact = is_intact(&BACKEND.into());
     let is_wal_intact = sound.paths(".wal").iter().all(is_intact);
-    let is_recoverable = is_wal_intact && images.iter().any(|path| path != BACKEND);
+    let is_recoverable = is_wal_intact && is_backend_intact;
     bench.reset(damaged);
     if let Err(why) = bench.boot().await {
         bench.stage.count("damaged-files: refused");
@@ -149,15 +135,10 @@ async fn judge(
         return Ok(());
     }
     bench.stage.count("damaged-files: started");
-    if is_wal_intact
-        && let Some(newest) = sound.paths(".snap.db").pop()
-        && damaged.files.contains_key(&newest)
-        && !is_intact(&newest)
-    {
-        let is_kept = bench.directory().files.get(&format!("{newest}.broken")) == damaged.files.get(&newest);
+    if bench.logged("failed to read a snap file") > 0 {
         ensure!(
-            is_kept && bench.logged("failed to read a snap file") > 0,
-            "{newest} is not reported and set aside"
+            bench.directory().files.get(&format!("{BACKEND}.broken")) == damaged.files.get(BACKEND),
+            "a damaged backend is not set aside"
         );
     }
     if is_wal_intact && !damaged.paths("incarnations").iter().all(is_intact) {
@@ -166,12 +147,11 @@ async fn judge(
     match snapshot {
         // Damage to a WAL can be harmless. A member that has recovered the snapshot ignores a second copy.
         Some(snapshot) if !is_recoverable && !Snapshot::is_applied(bench) => snapshot.deliver(bench).await?,
-        // A WAL that has lost its end looks complete, unless an image proves that it was longer.
+        // A WAL that has lost its end looks complete, unless the backend proves that it was longer.
         None if !sound.paths(".wal").last().is_some_and(is_intact) => {
-            let revisions = images
-                .iter()
-                .filter_map(|path| Some(try_load(&sound.files[path]).ok()?.view.keyspace.revision()));
-            bench.writes.0.split_off(&(revisions.max().unwrap_or(0) + 1));
+            let revision =
+                if is_backend_intact { try_load(&sound.files[BACKEND])?.view.keyspace.revision() } else { 0 };
+            bench.writes.0.split_off(&(revision + 1));
         }
         _ => {}
     }

@@ -17,8 +17,10 @@ use std::io::ErrorKind;
 
 const LASTING_MS: u64 = 1200;
 /// A process without file descriptors, and a file system that has become read-only.
-const OUTAGES: [&[&str]; 2] =
-    [&["open", "list", "sync_dir"], &["append", "truncate", "sync", "rename", "remove"]];
+const OUTAGES: [&[&str]; 2] = [
+    &["open", "open_read_only", "open_for_update", "list", "sync_dir"],
+    &["append", "write_at", "truncate", "sync", "rename", "remove"],
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Activity {
@@ -28,7 +30,7 @@ enum Activity {
     InstalledBoot,
     /// A boot with much to repair and remove. It calls every method.
     Recovery,
-    /// Puts, with new WAL segments, spills, a checkpoint and a purge.
+    /// Puts, with new WAL segments, commits, a checkpoint and a purge.
     Load,
     Stop,
     Receive,
@@ -128,9 +130,12 @@ impl Sweep {
         match self.activity {
             _ if site.method == "usage" => self.activity == Recovery && site.occurrence == 0,
             FirstBoot => true,
-            InstalledBoot => site.path.contains(".snap.db") && site.occurrence < 2,
+            InstalledBoot => site.path.ends_with("db") && site.occurrence < 2,
             Recovery => site.occurrence < 4,
-            Load => site.occurrence == 0 || is_last && matches!(site.method, "sync" | "list" | "mmap"),
+            Load => {
+                site.occurrence == 0
+                    || is_last && matches!(site.method, "sync" | "write_at" | "list" | "mmap")
+            }
             RestoredBoot | Stop | Receive | Transmit => is_in_snap && (site.occurrence < 3 || is_last),
             Meet => !site.path.starts_with(FOLDER),
         }
@@ -199,36 +204,31 @@ impl Sweep {
             Load => {
                 let has_spilled = |bench: &Bench| bench.node().meters().spilled_bytes.get() > 0;
                 bench
-                    .write_until("a checkpoint and a spill", |bench| {
+                    .write_until("a checkpoint and cold values", |bench| {
                         bench.logged("saved snapshot") > 0 && has_spilled(bench)
                     })
                     .await?;
-                let spilled = bench.node().meters().spilled_bytes.get();
-                if bench.disk(|disk| disk.exists("member/snap/tmp.spill")) {
-                    bench
-                        .write_until("the next spill", |bench| {
-                            bench.node().meters().spilled_bytes.get() > spilled
-                        })
-                        .await?;
-                }
+
                 bench.write(1).await?;
                 ensure!(!bench.node().is_disk_full(), "the disk counts as full after a write");
             }
             Stop => {
                 bench.stop().await?;
-                match bench.durable_backend() {
-                    Some(image) => bench.writes.check(&try_load(&image)?.view)?,
-                    None => ensure!(bench.logged(INJECTED) > 0, "{BACKEND} is empty after a stop"),
-                }
+                let view = try_load(&bench.durable_backend().unwrap_or_default())?.view;
+                ensure!(
+                    bench.writes.check(&view).is_ok() || bench.logged(INJECTED) > 0,
+                    "{BACKEND} is stale after a stop"
+                );
                 bench.stage.handle.enter(|world| world.crash(MEMBER));
             }
             Receive => {
                 // An earlier attempt could not remove its file.
-                let stale = format!("member/snap/tmp.{}", snap::checksums_name(transfers::INDEX));
+                let stale =
+                    format!("member/snap/tmp.{}", snap::file_name(super::peer::TERM, transfers::INDEX));
                 bench.disk(|disk| disk.fill([(stale, DEBRIS.to_vec())].into()));
                 self.snapshot.deliver(bench).await?;
             }
-            Transmit => drop(transfers::fetch(bench, &self.directory.files[BACKEND][..1000]).await?),
+            Transmit => drop(transfers::fetch(bench, &[]).await?),
             Meet => {
                 incarnations::introduce_peer(bench).await?;
                 let fault_end = bench.disk(|disk| disk.injector.as_ref()?.ends_at).unwrap_or(0);
@@ -245,7 +245,7 @@ impl Sweep {
         let is_full = matches!(error, ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
         let may_halt = |site: &CallSite| match site.method {
             "mmap" | "mmap_for_random_reads" | "usage" => false,
-            "append" if is_full => false,
+            "append" | "write_at" if is_full => false,
             "open" if is_full && site.path.ends_with(".tmp") => false,
             method => self.is_boot() || site.path.starts_with(FOLDER) && method != "remove",
         };
@@ -260,10 +260,9 @@ impl Sweep {
         let is_best_effort = match first.method {
             "mmap" | "mmap_for_random_reads" | "usage" => true,
             "remove" => !self.is_boot() && (*error == ErrorKind::NotFound || first.path.contains("tmp")),
-            // Recovery reads the newest checkpoint again before it gives that checkpoint up.
-            _ if self.is_boot() && first.path.contains("/*.snap.db") => trace.failed.len() == 1,
-            // A new checkpoint is opened only to mmap it.
-            "open" if self.activity == Load => first.path.ends_with("/*.snap.db"),
+            // The next commit truncates again, and a missing backend is created.
+            "truncate" if first.path.ends_with("db") => true,
+            "open_read_only" if first.path == BACKEND => *error == ErrorKind::NotFound,
             _ => self.activity == Meet,
         };
         ensure!(is_best_effort || bench.logged(INJECTED) > 0, "the member neither halts nor logs the error");

@@ -16,7 +16,7 @@ macro_rules! matrix {
 
 // `Other` stands for every error that the driver does not tell apart, such as EIO, EROFS and EMFILE.
 matrix! {
-    [open list rename remove sync_dir usage len read_at append truncate sync mmap mmap_for_random_reads]
+    [open open_read_only open_for_update is_at list rename remove sync_dir usage len read_at append write_at truncate sync mmap mmap_for_random_reads]
     [Other StorageFull QuotaExceeded NotFound Unsupported]
 }
 
@@ -28,9 +28,8 @@ mod tests {
     #[test]
     fn every_method_of_the_ports_is_injected() {
         let ports = read("driver/src/runtime");
-        let mut methods = [trait_methods(&ports, "Disk"), trait_methods(&ports, "File")].concat();
-        // The simulated disk injects the errors of `open` into both ways of opening.
-        methods.retain(|method| *method != "open_read_only");
+        let methods = [trait_methods(&ports, "Disk"), trait_methods(&ports, "File")].concat();
+
         assert_eq!(methods, METHODS);
     }
 

@@ -50,7 +50,7 @@ pub const PROPERTIES: &[Property] = &[
     },
     Property {
         name: "large-files",
-        rule: "large files are written in bounded bursts, read once, and delay neither a stop nor a purge",
+        rule: "large files are written in bounded bursts, and verified completely",
         share: 40,
         expected: &[],
         play: bulk::play,

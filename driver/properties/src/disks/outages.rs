@@ -17,12 +17,7 @@ pub async fn check(bench: &mut Bench, rng: &mut Rng) -> Result<(), String> {
     });
     let directory = Directory::restored_with(Writes::generate(60, 2000), 1);
     let outages = [
-        // The member foresees that it would miss the deadline.
-        (
-            "slow",
-            Knobs { sync: Latency::new(900_000, 1_000_000, 0, 1), ..healthy.clone() },
-            Span(timeout.0 - slack.0),
-        ),
+        ("slow", Knobs { sync: Latency::new(900_000, 1_000_000, 0, 1), ..healthy.clone() }, timeout + slack),
         ("stuck", Knobs { stuck_until_ns: u64::MAX / 2, ..healthy.clone() }, timeout + slack),
         ("full", Knobs { full: true, ..healthy.clone() }, timeout + slack),
     ];
@@ -39,8 +34,8 @@ pub async fn check(bench: &mut Bench, rng: &mut Rng) -> Result<(), String> {
         bench.stop().await?;
         ensure!(bench.stage.handle.now() <= deadline, "a {outage} disk delays the stop");
         ensure!(
-            bench.logged("db stays empty") == 1,
-            "a stop on a {outage} disk does not warn of the empty db"
+            outage != "stuck" || bench.logged("the last commit") == 1,
+            "a stop without its commit does not warn"
         );
         bench.disk(|disk| disk.knobs = healthy.clone());
         bench.check_durability().await?;

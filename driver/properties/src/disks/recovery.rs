@@ -31,7 +31,7 @@ enum Backend {
     Empty,
     Garbage,
     ShutdownCopy(u64),
-    /// Written by etcd, an import or a restore.
+    /// Written by a restore or a tool.
     Foreign(u64),
 }
 use Backend::*;
@@ -94,14 +94,14 @@ impl Case {
             data::image(&view, &position).to_vec()
         };
         for (&index, &kind) in checkpoints.iter().filter(|(_, kind)| **kind != Absent) {
-            // Recovery never reads this file: it is for etcd and for peers.
+            // Recovery does without this file: it is for etcd.
             files.insert(snap_path(history, index), vec![1]);
             if kind != OnlySnapFile {
                 let [(path, mut bytes), checksums] = data::with_checksums(&image_path(index), image(index));
                 match rng.index(2 * bytes.len()) {
                     _ if kind == Intact => {}
                     at if at < bytes.len() => bytes[at] ^= 1,
-                    _ => bytes.extend([0; 4096]),
+                    _ => bytes.truncate(bytes.len() - 4096),
                 }
                 files.extend([(path, bytes), checksums]);
             }
@@ -113,8 +113,8 @@ impl Case {
             Foreign(index) => files.extend([(BACKEND.into(), image(index))]),
         }
         let [are_images_unreadable, forces_new_cluster, has_stray] =
-            [5, 8, 8].map(|odds| rng.below(odds) == 0);
-        files.extend(has_stray.then(|| (snap_path(history, LAST), vec![1])));
+            [12, 8, 8].map(|odds| rng.below(odds) == 0);
+        files.extend(has_stray.then(|| (image_path(LAST + 1), vec![1])));
         (
             Case { wal, checkpoints, backend, are_images_unreadable, forces_new_cluster, has_stray },
             Directory { files, ..Directory::default() },
@@ -123,27 +123,25 @@ impl Case {
 
     /// The newest state that the WAL continues. Index 0 is the empty state.
     fn start(&self, history: &History) -> Option<u64> {
-        let newest = self.checkpoints.iter().rfind(|&(&index, &kind)| {
-            kind == Intact && !self.are_images_unreadable
-                || self.backend == Foreign(index) && (kind == OnlySnapFile || index == self.wal.marks[0])
-        });
-        newest.map(|(index, _)| *index).or((self.wal.first == 1 && !history.is_restored).then_some(0))
+        let image = self.checkpoints.iter().rfind(|(_, kind)| **kind == Intact).map(|(index, _)| *index);
+        let backend = self.backend_index().filter(|index| index + 1 >= self.wal.first);
+        image.max(backend).or((self.wal.first == 1 && !history.is_restored).then_some(0))
+    }
+
+    fn backend_index(&self) -> Option<u64> {
+        if let ShutdownCopy(index) | Foreign(index) = self.backend { Some(index) } else { None }
     }
 
     /// A member gives up committed entries only if they are lost for good, and a peer can replace them.
     fn must_refuse(&self, history: &History, start: Option<u64>) -> bool {
-        let (commit, end) = (self.wal.commit(), self.wal.last.max(start.unwrap_or(0)));
-        let may_heal = self.are_images_unreadable
-            && self.checkpoints.range(start.unwrap_or(0)..).any(|(_, kind)| matches!(kind, Intact | Damaged));
-        let is_alone = self.forces_new_cluster || history.view(commit).members.len() == 1;
-        match (start, self.backend) {
-            _ if self.has_stray && history.view(commit).members.len() == 1 => true,
-            (None, _) if may_heal || is_alone || history.voters(commit).len() == 1 => true,
-            (None, Garbage) => true,
-            (None, Foreign(index)) => self.wal.marks.iter().all(|mark| *mark <= index),
-            (_, ShutdownCopy(index)) if index > end && is_alone => true,
-            _ => may_heal && end < commit,
-        }
+        let has_image =
+            self.has_stray || self.checkpoints.values().any(|kind| matches!(kind, Intact | Damaged));
+        self.are_images_unreadable && has_image
+            || self.has_stray && history.view(self.wal.commit()).members.len() == 1
+            || start.is_none()
+                && (self.forces_new_cluster
+                    || history.voters(self.wal.commit()).len() == 1
+                    || matches!(self.backend, Foreign(_)) && self.wal.marks.is_empty())
     }
 
     async fn check(
@@ -162,7 +160,7 @@ impl Case {
         bench.config.lock().force_new_cluster = self.forces_new_cluster;
         bench.reset(&directory);
         bench.inject(self.are_images_unreadable.then(|| Injection {
-            site: CallSite { method: "len", path: path_pattern(&image_path(1)), occurrence: 0 },
+            site: CallSite { method: "read_at", path: path_pattern(&image_path(1)), occurrence: 0 },
             error: ErrorKind::Other,
             duration_ns: u64::MAX / 2,
             spreads_to: &[],
@@ -193,7 +191,7 @@ impl Case {
             bench.config.lock().force_new_cluster = false;
             return if self.are_images_unreadable { Ok(()) } else { restart(bench).await };
         }
-        let acked = if let ShutdownCopy(index) = self.backend { index } else { self.wal.commit() };
+        let acked = self.wal.commit();
         let knows_loss =
             || bench.logged(&format!("the log ends before the commit index commit={acked} ")) > 0;
         let abstains = knows_loss();
@@ -215,24 +213,19 @@ impl Case {
                     .await?;
             }
             restart(bench).await?;
-            // The first start may have turned `db` into a checkpoint with the lost entries.
-            let is_short = abstains && bench.node().latest().raft_status.applied < acked;
-            same("a second start knows of lost entries", knows_loss(), is_short)?;
+            same("a second start knows of lost entries", knows_loss(), abstains)?;
         }
         for site in failing_changes(calls, rng).filter(|_| !self.are_images_unreadable) {
             let checked = boot_after_error(bench, &directory, site.clone()).await.and_then(|()| {
                 let update = bench.node().latest();
-                // Once `db` has checksums under a checkpoint's name, the next boot may start from its later state.
-                let applied = update.log_position.index;
-                let is_from_backend = self.backend == Foreign(applied) && applied == self.wal.commit();
-                history.check(if is_from_backend { applied } else { end }, &update.view, &update.log_position)
+                history.check(end, &update.view, &update.log_position)
             });
             checked.map_err(|why| format!("{why} (after an error at {site:?})"))?;
         }
         Ok(())
     }
 
-    /// Damaged images are reported and set aside. `db` survives while it is a fallback, or may have unique data.
+    /// Damaged images are reported and set aside. So is a `db` that may have unique data. No other image stays.
     fn check_files(
         &self,
         history: &History,
@@ -241,56 +234,43 @@ impl Case {
         after: &Files,
     ) -> Result<(), String> {
         let start = self.start(history);
-        let mut images = Vec::new();
         for (&index, &kind) in &self.checkpoints {
-            let (path, is_tried) = (image_path(index), Some(index) >= start);
-            let (aside, is_broken) = (format!("{path}.broken"), is_tried && kind == Damaged);
-            let is_missed =
-                is_tried && kind == OnlySnapFile && matches!(self.backend, Empty | ShutdownCopy(_));
-            let warnings = (bench.logged(&format!("snap file path={path} ")), bench.logged(&aside));
+            let (path, is_broken) = (image_path(index), Some(index) >= start && kind == Damaged);
+            let aside = format!("{path}.broken");
             same(
                 format!("warnings about {path}"),
-                warnings,
-                (usize::from(is_broken || is_missed), usize::from(is_broken)),
+                [bench.logged(&format!("snap file path={path} ")), bench.logged(&aside)],
+                [usize::from(is_broken); 2],
             )?;
-            ensure!(after.get(&aside) == before.get(&path).filter(|_| is_broken), "{aside} is wrong");
-            let stays = kind != Absent && (start == Some(index) || !is_broken && !is_missed);
+            ensure!(
+                after.get(&aside) == before.get(&path).filter(|_| is_broken) && !after.contains_key(&path),
+                "{aside} or its original is wrong"
+            );
             same(
                 format!("the snap file of {index} stays"),
                 after.contains_key(&snap_path(history, index)),
-                stays,
+                kind != Absent,
             )?;
-            images.extend((before.contains_key(&path) && !is_broken).then_some(index));
         }
-        let is_fallback = |index| {
-            self.wal.marks.contains(&index)
-                && (!self.forces_new_cluster || index <= self.wal.last || Some(index) <= start)
-                && !images.contains(&index)
-                && images.iter().filter(|image| **image > index).count() < 2
-        };
-        let new_path = match self.backend {
-            Foreign(index) if is_fallback(index) => Some(image_path(index)),
-            Foreign(index) if Some(index) <= start => None,
-            ShutdownCopy(index) if start.is_some_and(|start| index <= start.max(self.wal.last)) => None,
-            Empty => None,
-            _ => Some(format!("{BACKEND}.broken")),
-        };
-        let found = after
-            .iter()
-            .find(|&(path, bytes)| before.get(BACKEND) == Some(bytes) && before.get(path) != Some(bytes));
-        same("the new name of db", found.map(|(path, _)| path), new_path.as_ref())
+        let is_unique = self.backend == Garbage || self.backend_index() > start;
+        ensure!(
+            after.get(&format!("{BACKEND}.broken")) == before.get(BACKEND).filter(|_| is_unique),
+            "db.broken is wrong"
+        );
+        Ok(())
     }
 }
 
-/// Draws calls with which recovery sets checkpoint files aside or removes them. `disk-errors` has the calls of every boot.
+/// Draws calls with which recovery migrates files, sets them aside or removes them.
+/// `disk-errors` has the calls of every boot.
 fn failing_changes(calls: Vec<CallSite>, rng: &mut Rng) -> impl Iterator<Item = CallSite> + use<> {
     let is_change = |site: &CallSite| {
-        matches!(site.method, "rename" | "remove" | "sync_dir")
+        matches!(site.method, "rename" | "remove" | "sync_dir" | "write_at" | "sync")
             && site.path.starts_with(snap::SNAP_DIR)
             && !site.path.contains("tmp")
     };
     let changes = Vec::from_iter(calls.into_iter().filter(is_change));
-    let count = changes.len() / 2;
+    let count = changes.len() / 4;
     rng.shuffled(changes).into_iter().take(count)
 }
 

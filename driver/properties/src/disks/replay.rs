@@ -8,7 +8,7 @@ use detcd_core::{
     Config, Effect, Effects, MemoryBudget, Moment, Replica,
     checkpoint::{LoadedState, MemberFiles, SalvageOptions, salvage, voters_in_wal},
     replica::{RecoveredData, RestoredState},
-    store::{BlockPacker, ColdRecords, Keyspace},
+    store::{  },
     wal::{Reader, SegmentName, Writer},
 };
 use detcd_proto::{
@@ -78,21 +78,14 @@ fn check(history: &History, is_unruly: bool, rng: &mut Rng) -> Result<(), String
         log_position,
         bytes: 1,
     });
-    let mut hot_at_start =
-        checkpoint.as_ref().map_or(0, |restored| restored.view.keyspace.hot_records().count());
+
     let (recovered, effects) = (Some(RecoveredData { checkpoint, wal }), &mut Effects::default());
-    let mut replica = Replica::begin_boot(config.clone(), recovered, 0, NOW, effects);
-    while let Some(keyspace) = replica.replay(NOW, effects) {
-        let hot = keyspace.hot_records().count() - std::mem::take(&mut hot_at_start);
-        same("the values in a spill of the replay", hot, BUDGET_PUTS)?;
-        replica.finish_replay_spill(NOW, Some(spill(&keyspace)));
-    }
+    let mut replica = Replica::boot(config.clone(), recovered, 0, NOW, effects);
+
     let (update, kept) = (replica.last_update(), Vec::from_iter(replica.entries().map(|entry| entry.index)));
     history.check(end, &update.view, &update.log_position)?;
     same("the puts that a replay counts", replica.counters().puts, 0)?;
     if config.memory.is_some() {
-        let hot = update.view.keyspace.hot_records().count() - hot_at_start;
-        ensure!(hot <= BUDGET_PUTS, "a replay leaves {hot} values on the heap");
         let unsaved = (end - start) as usize;
         ensure!(
             kept.len() <= unsaved.max(BUDGET_PUTS),
@@ -116,16 +109,6 @@ fn check(history: &History, is_unruly: bool, rng: &mut Rng) -> Result<(), String
     let is_expelled = effects.iter().any(|effect| matches!(effect, Effect::Expelled));
     same("the member leaves", is_expelled, history.view(end).removed.contains(&config.me.id))?;
     if rng.below(4) == 0 { check_salvage(history, start, end, segments) } else { Ok(()) }
-}
-
-fn spill(keyspace: &Keyspace) -> ColdRecords {
-    let (mut packer, mut file) = (BlockPacker::new(true), Vec::new());
-    for record in keyspace.hot_records() {
-        let offset = file.len();
-        record.write_backend_value(&mut file);
-        packer.add(record, &file[offset..], offset as u64);
-    }
-    packer.finish(Bytes::from(file).into())
 }
 
 fn check_salvage(

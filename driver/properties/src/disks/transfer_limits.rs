@@ -1,11 +1,11 @@
 //! Connects a snapshot sender to a receiver without members, to reach limits that a member meets only with gigabytes.
 use super::{
     bench::{MEMBER, PEER},
-    data::{self, Files},
+    data::{self, Writes},
     peer::{TERM, message},
     transfers::INDEX,
 };
-use detcd_core::{Input, Limits, SnapshotSendResult, checkpoint::snap};
+use detcd_core::{Input, Limits, SnapshotSendResult, checkpoint::MemberFiles};
 use detcd_driver::{
     Budgets, Net as _, Runtime as _,
     observe::meters::{Direction, Meters},
@@ -13,7 +13,7 @@ use detcd_driver::{
     sync::{latch::Latch, mailbox::Mailbox},
 };
 use detcd_proto::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
-use detcd_runtime_sim::{Latency, Rng, Sim, founder, links::Weather};
+use detcd_runtime_sim::{Latency, Sim, founder, links::Weather};
 use detcd_testkit::{
     property::{Context, Stage, same},
     shared::Shared,
@@ -35,34 +35,40 @@ struct Case {
     image_bytes: usize,
     bytes_max: usize,
     stall_ms: u64,
-    /// The sender's disk needs the space of the checkpoints below this index.
-    released_below: u64,
+    /// The sender's disk needs the space of the pages that the view pins.
+    needs_space: bool,
     sender_stops: bool,
 }
 
 pub fn play(context: &mut Context) -> Result<(), String> {
     context.in_world(2, false, async |stage, rng| {
         // More pieces than the connection buffers.
-        let image_bytes = 12 * PIECE_BYTES + rng.index(4 * PIECE_BYTES);
+        let MemberFiles { view, mut log_position, .. } =
+            Writes::generate(1 + rng.index(3), PIECE_BYTES).restore(2);
+        (log_position.index, log_position.term) = (INDEX, TERM);
+        let image = data::image(&view, &log_position).to_vec();
+        let image_bytes = image.len();
         let case = Case {
             image_bytes,
             bytes_max: image_bytes - rng.pick(&[0, 0, 0, 0, 1, 8 * PIECE_BYTES]),
             stall_ms: PIECE_TIMEOUT_MS / 10 * rng.pick(&[1, 2, 5, 9, 11]),
-            released_below: *rng.pick(&[0, INDEX - 1, INDEX, INDEX + 1]),
+            needs_space: rng.below(4) == 0,
             sender_stops: rng.below(8) == 0,
         };
-        case.check(stage, rng).await.map_err(|why| format!("{why} ({case:?})"))
+        case.check(stage, view, log_position.metadata(), image)
+            .await
+            .map_err(|why| format!("{why} ({case:?})"))
     })
 }
 
-/// Returns the runtimes of the sender, which has these files, and of the receiver.
-async fn connect(stage: &Stage, files: Files) -> [Sim; 2] {
+/// Returns the runtimes of the sender and of the receiver.
+async fn connect(stage: &Stage) -> [Sim; 2] {
     let (booted, fast) = (Shared::new(BTreeMap::new()), Latency::new(5, 40, 0, 1));
     stage.handle.enter(|world| {
         let booted = booted.clone();
         world.is_calm = true;
         world.links.set_weather(Weather { latency: fast, ..Weather::FINE });
-        world.replace_files(PEER, files);
+
         world.set_boot(Arc::new(move |sim| {
             booted.lock().insert(sim.member(), sim);
             Box::pin(async { Ok(()) })
@@ -84,23 +90,29 @@ async fn connect(stage: &Stage, files: Files) -> [Sim; 2] {
 }
 
 impl Case {
-    async fn check(&self, stage: &Stage, rng: &mut Rng) -> Result<(), String> {
-        let mut image = rng.u64().to_le_bytes()[..7].repeat(self.image_bytes / 7 + 1);
-        image.truncate(self.image_bytes);
-        let metadata = SnapshotMetadata { index: INDEX, term: TERM, ..SnapshotMetadata::default() };
+    async fn check(
+        &self,
+        stage: &Stage,
+        view: detcd_core::View,
+        metadata: SnapshotMetadata,
+        image: Vec<u8>,
+    ) -> Result<(), String> {
         let snapshot = Snapshot { metadata, ..Snapshot::default() };
-        let mut files = Files::from(data::with_checksums(&data::image_path(INDEX), image.clone()));
-        files.insert(format!("{}/{}", snap::SNAP_DIR, snap::file_name(TERM, INDEX)), snap::encode(&snapshot));
-        let (sender, receiver) = self.endpoints(connect(stage, files).await);
+
+        let (sender, receiver) = self.endpoints(connect(stage).await);
         let message = Box::new(Message { snapshot: Some(snapshot), ..message(MessageType::MsgSnap, TERM) });
-        sender.work.push_completion(SenderCommand::Send { to: receiver.me, message, view: None });
+        sender.work.push_completion(SenderCommand::Send {
+            to: receiver.me,
+            message,
+            view: Some(Box::new(view)),
+        });
         sender.rt.spawn("sender", sender.clone().run());
 
         stage.sleep_ms(self.stall_ms).await;
         let outgoing = sender.meters.snapshots(Direction::Outgoing, receiver.me);
         let times_out = self.stall_ms > PIECE_TIMEOUT_MS;
         same("transfers after the stall", outgoing.inflight.get(), u64::from(!times_out))?;
-        sender.budgets.release_checkpoints_below.store(self.released_below, Relaxed);
+        sender.budgets.needs_pinned_space.store(self.needs_space, Relaxed);
         if self.sender_stops {
             sender.stopping.open();
         }
@@ -109,10 +121,8 @@ impl Case {
         same("snapshots that arrive without a pause after the stall", receiver.inbox.len(), 0)?;
 
         stage.sleep_ms(PAUSE_MS).await;
-        let arrives = !(times_out
-            || self.sender_stops
-            || self.released_below > INDEX
-            || self.image_bytes > self.bytes_max);
+        let arrives =
+            !(times_out || self.sender_stops || self.needs_space || self.image_bytes > self.bytes_max);
         let stored = || Vec::from_iter(stage.handle.enter(|world| world.disk(MEMBER).files()).into_values());
         same("snapshots that arrive", receiver.inbox.len(), usize::from(arrives))?;
         same("transfers that await an ack", outgoing.inflight.get(), u64::from(arrives))?;

@@ -52,7 +52,7 @@ fn changed(effect: &Effect, field: usize) -> Option<Effect> {
         (Effect::Reply { outcome: Ok(Reply::Deferred(deferred)), .. }, 3) => drop(deferred.reads.pop()?),
         (Effect::Peers { removed, .. }, 0) => removed.push(MemberId(1)),
         (Effect::Peers { peers, .. }, 1) => peers.first_mut()?.is_learner ^= true,
-        (Effect::Spill { keyspace }, 0) if keyspace.revision() > 1 => **keyspace = Default::default(),
+        (Effect::Spill { revision }, 0) => *revision += 1,
         (Effect::Halt { why }, 0) => why.push('x'),
         _ => return None,
     }

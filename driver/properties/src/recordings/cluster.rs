@@ -1,7 +1,7 @@
 //! Recorded replicas without a driver: each effect completes after a random delay, with a random result.
 //!
 //! A few hundred turns thereby reach inputs for which a simulated world needs rare faults.
-use super::{codec::cold_records, tape::Tape, workload};
+use super::{tape::Tape, workload};
 use detcd_core::{
     AdminRequest, Config, Effect, Effects, Input, Limits, MemberChange, MemberId, MemoryBudget, Moment,
     Pacer, Replica, Retention, SnapshotSendResult, Span, Ticket, checkpoint::LogPosition,
@@ -118,7 +118,7 @@ impl Cluster {
     /// Returns the input that reports the effect's result.
     fn execute(&mut self, slot: Slot, effect: Effect, rng: &mut Rng) -> Option<Input> {
         let (from, fails) = (self.machines[slot].id, rng.permille(150));
-        let cold = |rng: &mut Rng| cold_records(rng.permille(800), rng.index(9));
+        let cold = |rng: &mut Rng| rng.permille(800).then_some(rng.index(9));
         match effect {
             Effect::Persist { upto, .. } => {
                 self.machines[slot].inbox.extend(fails.then_some(Input::DiskFull));

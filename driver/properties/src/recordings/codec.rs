@@ -12,7 +12,7 @@ use detcd_core::{
 use detcd_proto::{Message as _, raftpb::HardState};
 use detcd_runtime_sim::Rng;
 use detcd_testkit::property::same;
-pub use detcd_testkit::{cold_records, saved};
+pub use detcd_testkit::saved;
 use std::{any::type_name, collections::BTreeMap, mem::discriminant};
 
 /// The number of prefixes to try of one value.

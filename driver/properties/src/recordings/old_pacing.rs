@@ -1,7 +1,7 @@
 //! Pins the decisions of `old_pacer` and `old_alarms` under fixed workloads, because the fixtures reach few of them.
 //!
 //! That code is frozen, so it has no specification but its own behaviour: another decision breaks old recordings.
-use super::codec::{cold_records, saved};
+use super::codec::saved;
 use detcd_core::{
     Config, Effect, Effects, Input, Limits, MemoryBudget, Moment, Replica, Rng, Span, Ticket, crc32c,
     saved::{Reader, Saved as _},
@@ -48,14 +48,14 @@ pub fn check_burst(rng: &mut detcd_runtime_sim::Rng) -> Result<(), String> {
         let (mut delay_ms, mut is_relocating) = (None, false);
         for elapsed_ms in (0..if fails { 2_500 } else { 1_000 }).step_by(50) {
             replica.turn(now, inputs.drain(..), &mut effects);
-            is_relocating |= elapsed_ms == 50 && replica.resource_demand().is_relocating;
+            is_relocating |= elapsed_ms == 50 && replica.legacy_file_work()[0];
             for mut input in effects.drain().filter_map(complete) {
                 if let Input::CheckpointDone { index, .. } = input
                     && std::mem::take(&mut fails)
                 {
                     input = Input::CheckpointFailed { index };
                 } else if let Input::CheckpointDone { bytes, cold, .. } = &mut input {
-                    *cold = cold_records(true, records);
+                    *cold = Some(records);
                     (*bytes, delay_ms) = (CHECKPOINT_BYTES, Some(elapsed_ms));
                 }
                 inputs.push(input);
@@ -152,8 +152,8 @@ fn decisions(layout: u32, hot: Option<u64>) -> u32 {
         }
         let wake = replica.turn(now, inputs.into_iter(), &mut effects);
         let demand = replica.resource_demand();
-        let flags =
-            [demand.disk.is_checkpointing, demand.is_relocating, demand.is_spilling, demand.has_alarm];
+        let [is_relocating, is_spilling] = replica.legacy_file_work();
+        let flags = [demand.disk.is_checkpointing, is_relocating, is_spilling, demand.has_alarm];
         let state = saved(&(flags, replica.counters().compacted_records));
         if state != last {
             digest = crc32c::chain(crc32c::chain(digest, &saved(&now)), &state);
@@ -188,11 +188,9 @@ fn complete(effect: Effect) -> Option<Input> {
         Effect::WriteCheckpoint { view, log_position } => Some(Input::CheckpointDone {
             index: log_position.index,
             bytes: 2 * view.keyspace.bytes_total(),
-            cold: cold_records(true, view.keyspace.record_count()),
+            cold: Some(view.keyspace.record_count()),
         }),
-        Effect::Spill { keyspace } => {
-            Some(Input::Spilled { cold: cold_records(true, keyspace.record_count()) })
-        }
+        Effect::Spill { .. } => Some(Input::Spilled { cold: Some(1) }),
         _ => None,
     }
 }

@@ -4,7 +4,7 @@ use super::{
     file::{FRAMING_BYTES, INPUTS},
     workload::KEYS,
 };
-use detcd_core::{Effect, Effects, Input, Moment, Replica, raft::Status, store::ColdRecords};
+use detcd_core::{Effect, Effects, Input, Moment, Replica, raft::Status};
 use detcd_driver::recorder::{
     DeferredRecords, GroupHeader, NamedFile, Recorder, RecordingOptions, Sink, SinkDemand,
 };
@@ -59,10 +59,9 @@ impl Observed {
 
 /// The part of an input that a recording keeps.
 pub fn describe(input: &Input) -> String {
-    let len = |cold: &Option<ColdRecords>| cold.as_ref().map(ColdRecords::len);
     match input {
-        Input::CheckpointDone { index, bytes, cold } => format!("done {index} {bytes} {:?}", len(cold)),
-        Input::Spilled { cold } => format!("spilled {:?}", len(cold)),
+        Input::CheckpointDone { index, bytes, cold } => format!("done {index} {bytes} {cold:?}"),
+        Input::Spilled { cold } => format!("spilled {cold:?}"),
         Input::CheckpointStaged { draft, restored: Some(restored) } => {
             format!("staged {draft} {:?} {}", restored.log_position, restored.bytes)
         }

@@ -329,7 +329,7 @@ impl<'a> Trial<'a> {
         if is_probe {
             return Ok(());
         }
-        startup::lock_backend(fs, flags.data_dir, true).map_err(Unserved::Failed)?;
+        
         if host.run_until(forcing.persist_marker(fs, &host), || system.is_broken()).is_none() {
             return Err(Unserved::Failed("clients wait for the mark of the forced cluster".to_owned()));
         }

@@ -1,20 +1,15 @@
-//! Installs a received snapshot as a checkpoint: verifies every page, renames and fsyncs the files, and notifies the
-//! core. The checkpoint becomes valid when the core records it in the WAL.
+//! Has the backend's writer stage a received snapshot, and tells the core and the sender. The snapshot becomes valid
+//! when the core records it in the WAL.
 use super::{ReceivedSnapshot, ReceivedSnapshots, temporary_path};
 use crate::{
     Disk, Level, Runtime,
-    storage::{checkpoint_files as files, checkpoint_writer::CheckpointWriter, image::Image},
-    sync::{latest_state::LatestState, mailbox::Mailbox},
+    observe::meters::Meters,
+    storage::backend_writer::{BackendCommand, Staging},
+    sync::{latch::Latch, latest_state::LatestState, mailbox::Mailbox},
 };
-use bytes::Bytes;
-use detcd_core::{
-    Input, Line, MemoryBudget, View,
-    checkpoint::{LoadedState, LogPosition, snap},
-    replica::RestoredState,
-    store::HeapUsage,
-};
+use detcd_core::{Input, Line, MemoryBudget};
 use detcd_proto::raftpb::SnapshotMetadata;
-use std::io;
+use std::{io, sync::Arc};
 
 /// The core's decision about a received snapshot.
 pub enum SnapshotDecision {
@@ -27,8 +22,10 @@ pub struct SnapshotInstaller<R: Runtime> {
     pub decisions: Mailbox<SnapshotDecision>,
     pub inbox: Mailbox<Input>,
     pub received_snapshots: ReceivedSnapshots,
-    /// Writes, renames and fsyncs the checkpoint's files.
-    pub writer: CheckpointWriter<R>,
+    pub backend: Mailbox<BackendCommand>,
+    pub meters: Arc<Meters>,
+    pub memory: Option<MemoryBudget>,
+    pub stopping: Latch,
     pub latest_state: LatestState,
 }
 
@@ -54,9 +51,9 @@ impl<R: Runtime> SnapshotInstaller<R> {
                 .push_completion(Input::CheckpointStaged { draft: transfer_id, restored: None });
         };
         let index = snapshot.index;
-        self.writer.meters.snapshots_applying.add(1);
+        self.meters.snapshots_applying.add(1);
         let prepared = self.stage_checkpoint(transfer_id, &received, snapshot).await;
-        self.writer.meters.snapshots_applying.sub(1);
+        self.meters.snapshots_applying.sub(1);
         let result = match &prepared {
             // The member is stopping. The next startup removes checkpoint files that the WAL does not record.
             Ok(None) => return,
@@ -84,79 +81,21 @@ impl<R: Runtime> SnapshotInstaller<R> {
         transfer_id: u64,
         received: &ReceivedSnapshot,
         snapshot: SnapshotMetadata,
-    ) -> Result<Option<Input>, String> {
-        let (excess, LoadedState { view, log_position, .. }) = self.load(transfer_id, received).await?;
-        if (log_position.index, log_position.term) > (snapshot.index, snapshot.term) {
-            return Err(format!("it holds what led to index {} and more", snapshot.index));
-        }
-        let SnapshotMetadata { conf_state, index, term } = snapshot;
-        let snapshot_position = LogPosition { index, term, conf_state };
-        if let (Some(heap), Some(budget)) = (excess, self.writer.config.memory)
-            && (!fits_after_restart(heap, budget) || log_position != snapshot_position)
-        {
-            return Err(budget.over_limit_message(heap, &view));
-        }
-        let saved = if log_position == snapshot_position {
-            self.move_into_place(transfer_id, received, &view, &snapshot_position)
-                .await
-                .map(|()| Some(received.bytes))
-        } else {
-            // A snapshot from etcd may lack the matching log position or membership. Rewrite the file with both.
-            let image = self.writer.write(view.clone(), &snapshot_position).await;
-            image.map(|image| image.map(|image| image.checksums.image_len()))
-        };
-        match saved {
-            Ok(_) if excess.is_some() => {
-                Ok(Some(Input::CheckpointTooLarge { draft: transfer_id, revision: view.keyspace.revision() }))
-            }
-            Ok(bytes) => Ok(bytes.map(|bytes| {
-                let restored = Some(Box::new(RestoredState { view, log_position: snapshot_position, bytes }));
-                Input::CheckpointStaged { draft: transfer_id, restored }
-            })),
-            Err(error) => {
-                // Remove the partial files: the disk may be full, and the next attempt needs the space.
-                self.writer.remove_failed(&snapshot_position).await;
-                Err(error.to_string())
-            }
-        }
-    }
-
-    async fn load(
-        &self,
-        transfer_id: u64,
-        received: &ReceivedSnapshot,
-    ) -> Result<(Option<HeapUsage>, LoadedState), String> {
-        let (name, checksums) = (temporary_path(transfer_id), received.checksums.clone());
-        let current_heap = self.latest_state.latest().view.heap_usage();
-        let memory = self.writer.config.memory.map(|budget| {
-            budget.loading_bytes_max().saturating_sub(current_heap.index_bytes + current_heap.value_bytes)
-        });
-        let loaded = async {
-            Image::open(&self.rt, &name, checksums)
-                .await?
-                .load(received.bytes, &self.writer.config, memory)
-                .await
-        };
-        loaded.await.map_err(|reason| reason.to_string())
-    }
-
-    /// Renames the received file, which is already fsynced, into place, and writes its checksum and `.snap` files.
-    async fn move_into_place(
-        &self,
-        transfer_id: u64,
-        received: &ReceivedSnapshot,
-        view: &View,
-        log_position: &LogPosition,
-    ) -> io::Result<()> {
-        let disk = self.rt.disk();
-        let (from, to) = (temporary_path(transfer_id), files::image_path(log_position.index));
-        disk.rename(&from, &to).await?;
-        self.writer
-            .save(&files::checksums_path(log_position.index), Bytes::from(received.checksums.encode()))
-            .await?;
-        let snap_file = snap::encode(&snap::message(view, log_position));
-        self.writer.save(&files::snap(log_position.term, log_position.index), Bytes::from(snap_file)).await?;
-        disk.sync_dir(files::SNAP_DIR).await
+    ) -> io::Result<Option<Input>> {
+        let heap = self.latest_state.latest().view.heap_usage();
+        let (result, mut results) = (Mailbox::bounded(1), Vec::new());
+        self.backend.push_completion(BackendCommand::Stage(Box::new(Staging {
+            draft: transfer_id,
+            path: temporary_path(transfer_id),
+            checksums: received.checksums.clone(),
+            position: snapshot.into(),
+            memory: self
+                .memory
+                .map(|budget| budget.loading_bytes_max().saturating_sub(heap.index_bytes + heap.value_bytes)),
+            result: result.clone(),
+        })));
+        self.stopping.run_until_open(result.recv_batch(&mut results, 1)).await;
+        results.pop().transpose()
     }
 
     /// Deletes a snapshot that the core does not need. The peer gets the same ack as for an installed snapshot.
@@ -171,11 +110,4 @@ impl<R: Runtime> SnapshotInstaller<R> {
         // Ignore errors: the file may have been renamed, and the next startup removes leftovers.
         self.rt.disk().remove(&temporary_path(transfer_id)).await.ok();
     }
-}
-
-/// Whether a new process can load a state of this size. Loading sorts the records, in at most two thirds of the memory of
-/// their trees.
-fn fits_after_restart(heap: HeapUsage, budget: MemoryBudget) -> bool {
-    let bytes = heap.index_bytes + heap.value_bytes;
-    bytes <= budget.state && bytes + heap.tree_bytes / 3 * 2 <= budget.loading_bytes_max()
 }

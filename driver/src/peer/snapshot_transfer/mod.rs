@@ -24,7 +24,6 @@ const IMAGE_SIZE_LIMIT_MIN: u64 = 16 << 30;
 
 /// A fully received snapshot image in a temporary file.
 struct ReceivedSnapshot {
-    bytes: u64,
     checksums: Checksums,
     ack: Ack,
 }

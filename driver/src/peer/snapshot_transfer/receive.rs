@@ -177,7 +177,7 @@ impl<R: Runtime> Receiver<R> {
                 let bytes = checksums.image_len();
                 let line = self.log_line("received and saved database snapshot", &message);
                 self.rt.log(Level::Info, line.with("incoming-snapshot-size-bytes", bytes));
-                self.received_snapshots.put(number, ReceivedSnapshot { bytes, checksums, ack });
+                self.received_snapshots.put(number, ReceivedSnapshot { checksums, ack });
                 let message = Box::new(message);
                 return self.inbox.push_completion(Input::CheckpointArrived { from, message, draft: number });
             }

@@ -1,9 +1,10 @@
-//! Imports the data directory of an etcd member in place, when the server starts on it.
+//! Keeps a way back when the server first starts on the data directory of an etcd member. Without ample room for it,
+//! recovery opens etcd's files as they are.
 //!
 //! Writes a new `member` directory beside the old one, fsyncs it and swaps the two. The old directory is kept under
 //! another name, and etcd can start on it again. After a crash, either the old directory is in place and the next start
 //! repeats the import, or the new directory is, and the next start moves the old one to its final name.
-use super::{lock, read};
+use super::{lock, read, require_space};
 use crate::{
     Level,
     startup::{
@@ -15,9 +16,10 @@ use crate::{
         },
     },
 };
+use detcd_backend::Origin;
 use detcd_core::{
     Line,
-    checkpoint::{BackendPosition, snap},
+    checkpoint::snap,
     version::{PEER_VERSION_MIN, Version},
 };
 use std::path::{Path, PathBuf};
@@ -61,6 +63,17 @@ pub async fn in_place(
     claim_external_dirs(fs, data_dir)
 }
 
+/// Whether this server has run in a `member` directory.
+fn has_run(fs: Files, member: &Path) -> bool {
+    fs.exists(member.join("incarnations"))
+}
+
+/// Fails unless the member has as much room left for its own growth as the copy takes.
+fn check_room(fs: Files, member: &Path) -> Result<(), String> {
+    let bytes = fs.metadata(member.join("snap").join(snap::BACKEND_FILE)).map_or(0, |backend| backend.len);
+    require_space(fs, &member.join("snap"), 2 * bytes)
+}
+
 /// Whether etcd wrote the newest state in this `member` directory.
 fn is_written_by_etcd(fs: Files, member: &Path) -> Result<bool, String> {
     let (snap_dir, wal_dir) = (member.join("snap"), member.join("wal"));
@@ -71,13 +84,12 @@ fn is_written_by_etcd(fs: Files, member: &Path) -> Result<bool, String> {
     let backend = snap_dir.join(snap::BACKEND_FILE);
     // Lock the backend file before reading it: a running etcd modifies it.
     let _lock = lock(fs, &backend)?;
-    let located = fs.read_log_position(&backend);
-    if let Ok(BackendPosition { index, term, is_modified: false }) = located
-        && (index == 0 || fs.exists(snap_dir.join(snap::file_name(term, index))))
-    {
-        // A restore, an import or a migration created the file, and etcd has not run since.
-        return Ok(false);
+    match fs.origin(&backend)? {
+        Some(Origin::Own | Origin::Image) => return Ok(false),
+        None if has_run(fs, member) => return Ok(false),
+        Some(Origin::Foreign) | None => {}
     }
+    let located = fs.read_log_position(&backend);
     let backend_index = located.as_ref().map_or(0, |located| located.index);
     let Ok(wal) = fs.replay_wal(&wal_dir, backend_index) else { return Ok(false) };
     let has_newer_checkpoint = wal.committed_checkpoints().any(|start| {
@@ -108,8 +120,7 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
             "{reason}; `etcdutl import --from-data-dir {dir} --data-dir NEW` imports into another directory"
         )
     };
-    check_movable(fs, data_dir, member).map_err(elsewhere)?;
-    fs.log(Level::Info, Line::new("importing etcd data").with_text("data-dir", &dir));
+
     let (old_snap_dir, old_wal_dir) = (member.join("snap"), member.join("wal"));
     let source = read(fs, &old_snap_dir, &old_wal_dir)?;
     source.require_memory(fs)?;
@@ -124,6 +135,20 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
         ));
     }
 
+    if source.needs_conversion {
+        check_movable(fs, data_dir, member).map_err(elsewhere)?;
+    } else if has_run(fs, member) || fs.exists(data_dir.join(BACKUP_DIR)) {
+        return Ok(());
+    } else if let Err(reason) = check_movable(fs, data_dir, member).and_then(|()| check_room(fs, member)) {
+        fs.log(
+            Level::Warn,
+            Line::new("using etcd's files in place, without keeping a copy")
+                .with_text("data-dir", &dir)
+                .with_text("reason", reason),
+        );
+        return Ok(());
+    }
+    fs.log(Level::Info, Line::new("importing etcd data").with_text("data-dir", &dir));
     // A rollback and the backup rely on symlinks that a killed process may not have fsynced.
     fs.fsync_dir(member)?;
     let work = data_dir.join(WORK_DIR);

@@ -27,6 +27,8 @@ use std::{
 pub struct StoppedMember {
     member_files: MemberFiles,
     me: u64,
+    /// Whether the WAL has writes of the v2 API, which a member can neither apply nor send.
+    needs_conversion: bool,
     /// Keeps etcd from starting during the import.
     lock: Box<dyn OpenFile>,
 }
@@ -58,14 +60,15 @@ fn read_files(fs: Files, snap_dir: &Path, wal_dir: &Path) -> Result<StoppedMembe
     let loaded = newest_state(fs, snap_dir, &replayed)?;
     let newest = newest_snapshot(fs, snap_dir, loaded.log_position.index)?;
     let v2_store = newest.as_ref().and_then(|snapshot| snapshot.data.as_deref());
-    if v2_store.is_some_and(snap::has_v2_keys) || replayed.entries.iter().any(is_v2_write) {
+    let needs_conversion = replayed.entries.iter().any(is_v2_write);
+    if v2_store.is_some_and(snap::has_v2_keys) || needs_conversion {
         fs.log(
             Level::Warn,
             Line::new("keys of the v2 API are not imported").with_text("path", snap_dir.display()),
         );
     }
     let member_files = import_etcd_member(loaded, &replayed, newest.as_ref())?;
-    Ok(StoppedMember { member_files, me: replayed.metadata.node_id, lock })
+    Ok(StoppedMember { member_files, me: replayed.metadata.node_id, needs_conversion, lock })
 }
 
 /// Locks a backend file as a running etcd does. The inner error means that the file system does not support locks.
@@ -171,7 +174,11 @@ fn newest_state(fs: Files, snap_dir: &Path, replayed: &ReplayedWal) -> Result<Lo
         let (path, checksums) =
             (snap_dir.join(snap::image_name(index)), snap_dir.join(snap::checksums_name(index)));
         // Only detcd's checkpoints have checksums.
-        let verified = if fs.exists(&checksums) { fs.verify_checksums(&path, &checksums) } else { Ok(()) };
+        let verified = if fs.exists(&checksums) && fs.origin(&path)? != Some(detcd_backend::Origin::Own) {
+            fs.verify_checksums(&path, &checksums)
+        } else {
+            Ok(())
+        };
         match verified.and_then(|()| fs.load(&path)) {
             Ok(loaded) => return Ok(loaded),
             Err(reason) => fs.log(

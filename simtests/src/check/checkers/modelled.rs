@@ -180,25 +180,27 @@ fn last_states(cluster: &Cluster) -> Vec<Sample> {
     samples
 }
 
-/// The newest undamaged checkpoint of each member.
+/// The undamaged backend of each member, without the compacted rows that it may still have.
 fn checkpoints(cluster: &Cluster, past: u64) -> Vec<Sample> {
     let ttl_min = ttl_secs_min(cluster.settings().election.as_nanos());
     let newest = |slot: Slot| {
         cluster.handle().enter(|world| {
             let disk = world.disk(slot);
-            let files = disk.cached(CHECKPOINTS).filter_map(|(path, file)| {
-                let name = path.rsplit('/').next()?.strip_suffix(".snap.db")?;
-                let is_damaged = disk.damaged().any(|damaged| damaged == path);
-                Some((u64::from_str_radix(name, 16).ok()?, file)).filter(|_| !is_damaged)
-            });
-            let (index, file) = files.max_by_key(|(index, _)| *index)?;
-            let mut backend = Backend::read(file);
+            let file = Some(detcd_testkit::wal::backend(world, slot))
+                .filter(|_| !disk.damaged().any(|path| path.ends_with("/db")))?;
+            let (index, mut image) =
+                (detcd_testkit::wal::position_of(file).filter(|at| at.index > 0)?.index, Vec::new());
+            if let Ok(loaded) = detcd_testkit::origin::try_load(file) {
+                detcd_core::checkpoint::Image::new(loaded.view, &loaded.log_position)
+                    .write_next(usize::MAX, &mut image);
+            }
+            let mut backend = Backend::read(&image);
             // An import keeps the TTL that was asked for, and a start raises it to the member's minimum.
             if let Some(imported) = backend.as_mut().filter(|_| index <= past) {
                 imported.leases.values_mut().for_each(|lease| lease.ttl = lease.ttl.max(ttl_min));
             }
             let state = State::Stored(backend.map(Box::new));
-            Some(Sample { index, who: format!("the checkpoint of m{} at {index}", slot + 1), state })
+            Some(Sample { index, who: format!("the backend of m{} at {index}", slot + 1), state })
         })
     };
     cluster.living().into_iter().filter_map(newest).collect()

@@ -53,7 +53,8 @@ impl HaltsWithReason {
 }
 
 fn halted(member: Slot, why: &str, world: &mut World) {
-    let has_changed_value = why == CORRUPT_VALUE_MESSAGE && world.disk(member).has_changed_pages();
+    let has_changed_value = why == CORRUPT_VALUE_MESSAGE
+        && (world.disk(member).has_changed_pages() || world.disk(member).was_damaged());
     let names_file = names_damage(world, member, why) || names_flip(world, member, why);
     if !why.contains(EXCUSE) && !names_file && !has_changed_value {
         world.report_violation("recovery", format!("m{} gives up: {why}", member + 1));

@@ -1,16 +1,13 @@
-//! Reads the images of checkpoints completely, but loads no row of the keyspace twice: the images of a run share most.
+//! Reads backends completely, but loads no row of the keyspace twice: the backends of a run share most.
 use detcd_core::{
     SeededBugs,
-    checkpoint::{Checksums, Damage, LogPosition, PageWalker, RowSink, StateBuilder, snap},
+    checkpoint::{Damage, LogPosition, PageWalker, RowSink, StateBuilder},
     store::parse_revision,
 };
 use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub struct Images {
-    /// The newest image that was read at each index, by its checksums, and its log position. Members write equal images
-    /// of equal states, so most need not be read.
-    read: BTreeMap<u64, (Checksums, LogPosition)>,
     sound: SoundRows,
 }
 
@@ -19,32 +16,14 @@ type SoundRows = BTreeMap<((i64, i64), bool), Vec<u8>>;
 
 impl Images {
     /// The log position in an image, if the image is complete.
-    pub fn position(&mut self, files: &BTreeMap<&str, &[u8]>, index: u64) -> Result<LogPosition, String> {
-        let image = files.get(snap::image_name(index).as_str()).ok_or("its image is not safe")?;
-        let sums = files.get(snap::checksums_name(index).as_str()).ok_or("its sums are not safe")?;
-        let sums = Checksums::decode(sums).ok_or("its sums are damaged")?;
-        let part = |offset: u64, len: usize| {
-            let at = usize::try_from(offset).unwrap_or(usize::MAX).min(image.len());
-            &image[at..at.saturating_add(len).min(image.len())]
-        };
-        for block in 0..sums.blocks() {
-            let (offset, len) = sums.block_extent(block);
-            if !sums.is_block_valid(block, part(offset, len)) {
-                return Err(format!("its image is damaged at byte {offset}"));
-            }
-        }
-        if let Some((_, log_position)) = self.read.get(&index).filter(|(known, _)| *known == sums) {
-            return Ok(log_position.clone());
-        }
+    pub fn position(&mut self, image: &[u8]) -> Result<LogPosition, String> {
         let loading = StateBuilder::new(0, SeededBugs::NONE);
         let rows = Rows { loading, sound: &mut self.sound, in_keyspace: false, revision: None };
         let mut walk = PageWalker::with_sink(image.len() as u64, rows);
-        while let Some((offset, len)) = walk.next_read() {
-            walk.feed(part(offset, len)).map_err(|damage| damage.to_string())?;
-        }
+        walk.feed_all(image).map_err(|damage| damage.to_string())?;
         let finish = |rows: Rows<'_>| rows.loading.finish().map_err(|reason| Damage { page: 0, reason });
         let loaded = walk.into_sink().and_then(finish).map_err(|damage| damage.to_string())?;
-        self.read.insert(index, (sums, loaded.log_position.clone()));
+
         Ok(loaded.log_position)
     }
 }

@@ -13,6 +13,7 @@ mod images;
 mod leaders;
 mod log;
 mod lost_tail;
+mod pinned_rows;
 mod unsafe_changes;
 mod unsynced;
 
@@ -26,4 +27,5 @@ pub use leaders::LeaderRules;
 pub(crate) use log::state_fault;
 pub use log::{Durability, LOST_CHECKPOINTS};
 pub use lost_tail::NoVoteWithoutTail;
+pub use pinned_rows::PinnedRows;
 pub use unsafe_changes::UnsafeChanges;

@@ -1,4 +1,4 @@
-//! The files that a member may keep: no temporary file, no part of a checkpoint, and nothing that its two newest
+//! The files that a member may keep: no temporary file, no image beside the backend, and nothing that its two newest
 //! checkpoints replace.
 //!
 //! A crash can interrupt the removal of old files, and the next checkpoint makes up for it. So the rules for
@@ -12,9 +12,6 @@ use detcd_testkit::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A checkpoint consists of an image, its checksums, and etcd's `.snap` file.
-const FILES_OF_CHECKPOINT: usize = 3;
-
 #[derive(Clone, Default)]
 pub struct Folders(Shared<BTreeMap<Slot, Life>>);
 
@@ -24,8 +21,7 @@ struct Life {
     marks: BTreeSet<u64>,
     /// The checkpoints of which a file got its name, each with the number of marks at that time.
     named: BTreeMap<u64, usize>,
-    /// A checkpoint may have been unreadable. The member then keeps an older one.
-    has_failed_to_send: bool,
+
     /// The member may keep its WAL for a while for a peer that has fallen silent since.
     has_sent_snapshot: bool,
     /// The log is shorter than before the member lost its state. Only the old segments show how long it was.
@@ -43,12 +39,12 @@ impl Life {
     fn kept(&self) -> Option<(u64, u64)> {
         let mut marks = self.marks.iter().rev().copied();
         let (newer, older) = (marks.next()?, marks.next()?);
-        (!self.has_failed_to_send && !self.lacks_tail).then_some((older, newer))
+        (!self.lacks_tail).then_some((older, newer))
     }
 
     fn surplus(&self, checkpoints: &[String], segments: &[String], catchup_entries: u64) -> Vec<Surplus> {
         let of_checkpoints = checkpoints.iter().filter_map(|name| {
-            let what = self.fault_of_checkpoint(name, checkpoints)?;
+            let what = self.fault_of_checkpoint(name)?;
             // The part that a broken transfer left is kept, so that the next one can continue it.
             Some((snap::SNAP_DIR, name, what, name.contains("received")))
         });
@@ -67,19 +63,19 @@ impl Life {
         of_checkpoints.chain(of_log).map(surplus).collect()
     }
 
-    fn fault_of_checkpoint(&self, name: &str, all: &[String]) -> Option<&'static str> {
+    fn fault_of_checkpoint(&self, name: &str) -> Option<&'static str> {
         if name.starts_with(snap::TEMP_PREFIX) {
             return Some("a temporary file");
         }
         let index = checkpoint_of(name)?;
         let named = self.named.get(&index);
-        let files = all.iter().filter(|other| checkpoint_of(other) == Some(index)).count();
+
         // A leader's snapshot can arrive after the member has passed it. It goes with the next checkpoint.
         let is_late = named == Some(&self.marks.len());
         if self.kept().is_some_and(|(older, _)| index < older) && !is_late {
             Some("although it has two newer checkpoints")
-        } else if named.is_some() && files < FILES_OF_CHECKPOINT {
-            Some("a part of a checkpoint that is not complete")
+        } else if name.contains(".db") {
+            Some("an image beside the backend")
         } else {
             None
         }
@@ -129,9 +125,6 @@ observer! {
         Booting { member } => { self.edit(member, |life| *life = Life::default()) }
         Appending { member, name, bytes } if wal::is_log(name) => { self.appending(member, bytes) }
         Renamed { member, name } => { self.renamed(member, name) }
-        Noted { member, line } if line.starts_with("Warn") && line.contains("failed to send database") => {
-            self.edit(member, |life| life.has_failed_to_send = true)
-        }
         Noted { member, line } if line.contains("sending snapshot") => {
             self.edit(member, |life| life.has_sent_snapshot = true)
         }
@@ -149,9 +142,7 @@ mod tests {
     use super::*;
 
     fn files(indexes: &[u64]) -> Vec<String> {
-        let of =
-            |&index: &u64| [snap::image_name(index), snap::checksums_name(index), snap::file_name(1, index)];
-        indexes.iter().flat_map(of).collect()
+        indexes.iter().map(|index| snap::file_name(1, *index)).collect()
     }
 
     fn life(marks: &[u64]) -> Life {
@@ -162,12 +153,12 @@ mod tests {
     #[test]
     fn two_checkpoints_stay_once_both_are_of_this_life() {
         assert_eq!(life(&[10, 20, 30]).surplus(&files(&[20, 30]), &[], 0), []);
-        assert_eq!(life(&[10, 20, 30]).surplus(&files(&[10, 20, 30]), &[], 0).len(), 3);
+        assert_eq!(life(&[10, 20, 30]).surplus(&files(&[10, 20, 30]), &[], 0).len(), 1);
         assert_eq!(life(&[30]).surplus(&files(&[10, 20, 30]), &[], 0), []);
     }
 
     #[test]
-    fn temporary_files_and_parts_of_checkpoints_must_go() {
+    fn temporary_files_and_images_must_go() {
         let names = ["tmp.received.1".to_owned(), "tmp.x".to_owned(), snap::image_name(10), "db".to_owned()];
         let found = life(&[10]).surplus(&names, &["x.wal.tmp".to_owned()], 0);
         let timeouts: Vec<bool> = found.iter().map(|surplus| surplus.has_timeout).collect();

@@ -3,13 +3,16 @@
 //!
 //! This damage stays, and hits the data of an entry that is not the last record of its segment. `flips` hits every other
 //! field.
-use detcd_core::checkpoint::snap;
+use super::fields::{PAGE, STAMP};
+use detcd_core::wal::CheckpointPosition;
 use detcd_runtime_sim::{
     Slot, World,
     disk::{DiskContents, SECTOR},
 };
-use detcd_testkit::wal::{CHECKPOINTS, FOLDER, entry_data, read};
+use detcd_testkit::wal::{CHECKPOINTS, FOLDER, backend, entry_data, position_of, read};
 use std::{collections::BTreeSet, ops::Range};
+
+pub const BACKEND: &str = "member/snap/db";
 
 pub fn rot_log(world: &mut World, member: Slot, place: u64) {
     let Some(target) = target(world.disk(member), place) else { return };
@@ -38,72 +41,53 @@ pub fn misdirect_write(world: &mut World, member: Slot, place: u64) {
     }
 }
 
-pub fn rot_newest_checkpoint(world: &mut World, member: Slot, place: u64) {
-    let disk = world.disk(member);
-    let files = checkpoints(disk);
-    let image = files.iter().rfind(|(name, bytes)| name.ends_with(".db") && !bytes.is_empty());
-    let Some((image, _)) = image else { return };
-    // The damage hits the image, or the checksums beside it.
-    let sums = format!("{image}.sums");
-    let of_sums = place.is_multiple_of(8);
-    if !has_another_start(disk) || replaces_log(disk, &files, image) {
-        // A member that loses the checkpoint from its leader has lost entries.
-        return;
-    }
-    let Some((name, bytes)) =
-        files.iter().find(|(name, _)| *name == if of_sums { sums.as_str() } else { image.as_str() })
-    else {
-        return;
-    };
-    flip(world, member, (name, bytes), place / 104_729, place / 8);
-}
-
-pub fn rot_every_checkpoint(world: &mut World, member: Slot, place: u64) {
-    let files = checkpoints(world.disk(member));
-    for (name, bytes) in files.iter().filter(|(name, _)| name.ends_with(".db")) {
-        flip(world, member, (name, bytes), place / 8, place);
+/// The member restarts at once, because its next purge would leave it no other way to its state.
+pub fn rot_backend(world: &mut World, member: Slot, place: u64) {
+    let at = (place / 104_729) as usize % backend(world, member).len().max(1);
+    if survives_damage(world.disk(member), at) && flip(world, member, at, place) && world.is_up(member) {
+        world.crash(member);
+        world.start(member);
     }
 }
 
-/// Durable files of checkpoints, by name.
-fn checkpoints(disk: &DiskContents) -> Vec<(String, Vec<u8>)> {
-    disk.durable(CHECKPOINTS).map(|(name, bytes)| (name.to_owned(), bytes.to_vec())).collect()
+/// The member writes the file anew, or exits for a wrong value and gets the state from its leader.
+pub fn rot_every_page(world: &mut World, member: Slot, place: u64) {
+    if has_checksums(backend(world, member)) {
+        for at in (2 * PAGE + (place / 8) as usize % PAGE..backend(world, member).len()).step_by(PAGE) {
+            flip(world, member, at, place);
+        }
+    }
 }
 
-/// Flips a bit. Both numbers wrap around; an empty file stays as it is.
-fn flip(world: &mut World, member: Slot, (name, bytes): (&str, &[u8]), at: u64, bit: u64) {
-    let at = at as usize % bytes.len().max(1);
-    let Some(byte) = bytes.get(at) else { return };
-    if world.disk_mut(member).damage(name, at, &[byte ^ 1 << (bit % 8)]) {
+fn flip(world: &mut World, member: Slot, at: usize, bit: u64) -> bool {
+    let byte = backend(world, member)[at] ^ 1 << (bit % 8);
+    let is_flipped = world.disk_mut(member).damage(BACKEND, at, &[byte]);
+    if is_flipped {
         world.count("disk: bit flipped in a checkpoint");
     }
+    is_flipped
 }
 
-/// Whether the member can start from an older checkpoint without losing entries. The log does not lead from older ones
-/// to a checkpoint that came from the leader.
-pub fn has_another_start(disk: &DiskContents) -> bool {
-    // On a small disk, a purge that is not durable yet may have removed the way from an older checkpoint.
-    let log = if disk.space.size.is_some() { read(disk.cached(FOLDER)) } else { read(disk.durable(FOLDER)) };
-    let Some(Some(log)) = log else { return false };
-    let usable = log.committed_checkpoints().filter(|start| {
-        // A power loss can undo a part of a purge.
-        let files = [snap::image_name(start.index), snap::checksums_name(start.index)];
-        let is_whole = files.iter().all(|name| disk.exists(&format!("{CHECKPOINTS}/{name}")));
-        log.check_continues_from(*start).is_ok() && (start.index == 0 || is_whole)
-    });
-    let usable: BTreeSet<u64> = usable.map(|start| start.index).collect();
-    usable.len() > 1 && usable.last().is_some_and(|newest| log.last_index() >= *newest)
+/// A restored file has none until a member has committed to it.
+fn has_checksums(file: &[u8]) -> bool {
+    [0, PAGE].iter().all(|page| file.get(page + STAMP.start).is_some_and(|byte| *byte != 0))
 }
 
-/// Whether the durable log lacks the last entry of this image: it came from the leader, and its mark may be on its way to
-/// the disk.
-fn replaces_log(disk: &DiskContents, files: &[(String, Vec<u8>)], image: &str) -> bool {
-    let base = |name: &'_ str| name.rsplit('/').next().unwrap_or_default().to_owned();
-    let index = snap::parse_image_name(&base(image));
-    let mut named = files.iter().filter_map(|(name, _)| snap::parse_name(&base(name)));
-    let Some((term, index)) = named.find(|(_, named)| Some(*named) == index) else { return false };
-    let Some(Some(log)) = read(disk.durable(FOLDER)) else { return false };
-    index > log.last_index() || log.entries.iter().any(|entry| entry.index == index && entry.term != term)
+/// Whether the member loses no entry if this byte of its backend is wrong: it has its whole log, or the other meta page.
+pub fn survives_damage(disk: &DiskContents, at: usize) -> bool {
+    let file = disk.cached(CHECKPOINTS).find(|(name, file)| *name == BACKEND && has_checksums(file));
+    let (Some((_, file)), Some(Some(log))) = (file, read(disk.cached(FOLDER))) else { return false };
+    let start = if at < 2 * PAGE {
+        let mut file = file.to_vec();
+        file[at / PAGE * PAGE..][..PAGE].fill(0);
+        position_of(&file)
+    } else {
+        Some(CheckpointPosition::default())
+    };
+    let has_entries = position_of(file).is_some_and(|position| position.index <= log.last_index());
+    has_entries
+        && !disk.damaged().any(|name| name == BACKEND)
+        && start.is_some_and(|start| log.check_continues_from(start).is_ok())
 }
 
 /// A segment with the positions of its entries' data, except the last record.

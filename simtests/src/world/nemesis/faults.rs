@@ -83,8 +83,8 @@ pub fn begin(world: &mut World, kind: &FaultKind, lasting_ns: u64) {
         }
         FaultKind::BitRot { member, place } => damage::rot_log(world, member, place),
         FaultKind::Misdirected { member, place } => damage::misdirect_write(world, member, place),
-        FaultKind::ImageRot { member, place } => damage::rot_newest_checkpoint(world, member, place),
-        FaultKind::ImagesRot { member, place } => damage::rot_every_checkpoint(world, member, place),
+        FaultKind::ImageRot { member, place } => damage::rot_backend(world, member, place),
+        FaultKind::ImagesRot { member, place } => damage::rot_every_page(world, member, place),
         FaultKind::FullFolder { member } => {
             world.disk_mut(member).knobs.full_folder = Some(CHECKPOINTS.to_owned());
         }

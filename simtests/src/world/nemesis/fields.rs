@@ -119,19 +119,23 @@ fn number<const N: usize>(file: &[u8], at: usize) -> Option<usize> {
     Some(bytes.iter().rev().fold(0, |number, byte| number << 8 | usize::from(*byte)))
 }
 
-const PAGE: usize = 4096;
+pub const PAGE: usize = 4096;
+/// The checksums in a meta page.
+pub const STAMP: Range<usize> = 80..104;
 /// The lengths of a page's header, of a row's element, and of the content of a meta page.
 const HEADER: usize = 16;
 const ELEMENT: usize = 16;
 const META: usize = 64;
 const LEAF: usize = 2;
 
-/// The fields of this kind in a bbolt file without free pages.
+/// The fields of this kind in a bbolt file, also in free pages.
 pub fn of_image(image: &[u8], field: Field) -> Vec<Bits> {
     let mut found = Vec::new();
     let mut page = 2 * PAGE;
     if matches!(field, Field::MetaPage | Field::Backend) {
         found.extend([0, PAGE].map(|page| page + HEADER..page + HEADER + META));
+    } else if field == Field::Sums {
+        found.extend([STAMP, PAGE + STAMP.start..PAGE + STAMP.end]);
     } else {
         while let Some(end) = of_page(image, page, field, &mut found) {
             page = end;

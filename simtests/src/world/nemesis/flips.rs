@@ -3,7 +3,7 @@
 //! A member that refuses to start gets the bit corrected, as by an operator. So no member is lost, the fault fits any
 //! cluster, and one run can try many bits. Damage to a checkpoint stays: the member has another way to its state.
 use super::{
-    damage::has_another_start,
+    damage::{BACKEND, survives_damage},
     fields::{self, Bits},
 };
 use crate::plan::faults::{Field, FileKind};
@@ -59,7 +59,9 @@ pub fn flip_and_restart(world: &mut World, member: Slot, field: Field, place: u6
         beside_log(disk, field, place)
     };
     let Some(Target { name, at, mask, byte, part }) = target else { return };
-    let is_flipped = if field.file() == FileKind::Image || matches!(field, Field::Sums | Field::SnapFile) {
+    let is_flipped = if field.file() == FileKind::Image
+        || matches!(field, Field::Sums | Field::SnapFile | Field::Backend)
+    {
         world.disk_mut(member).damage(&name, at, &[byte])
     } else {
         let (changes_meaning, is_continued) = (field.has_meaning(), field == Field::Stamp);
@@ -109,31 +111,25 @@ fn beside_log(disk: &DiskContents, field: Field, place: &mut Place) -> Option<Ta
     let newest = |suffix: &str| files().filter(|(name, _)| name.ends_with(suffix) && !is_draft(name)).last();
     let file = match field {
         Field::SnapFile => newest(".snap")?,
-        Field::Backend => newest("/db")?,
+
         Field::Leftover => {
             let all = files().chain(disk.durable(FOLDER).filter(|(_, bytes)| !bytes.is_empty()));
             place.take(
                 all.filter(|(name, _)| name.ends_with(snap::BROKEN_SUFFIX) || is_draft(name)).collect(),
             )?
         }
-        _ if !may_lose_checkpoint(disk) => return None,
-        Field::Sums => newest(".sums")?,
-        _ => newest(".snap.db")?,
+        _ => newest(BACKEND)?,
     };
     let bits = match field {
-        Field::SnapFile | Field::Leftover | Field::Sums => Bits::all(0..file.1.len()),
+        Field::SnapFile | Field::Leftover => Bits::all(0..file.1.len()),
         _ => place.take(fields::of_image(file.1, field))?,
     };
     Some(Target::new(file, &bits, place))
+        .filter(|target| target.name != BACKEND || survives_damage(disk, target.at))
 }
 
 fn is_draft(name: &str) -> bool {
     name.rsplit('/').next().is_some_and(|name| name.starts_with(snap::TEMP_PREFIX))
-}
-
-/// Whether the member has two ways to its state, both sound.
-fn may_lose_checkpoint(disk: &DiskContents) -> bool {
-    !disk.damaged().any(|name| name.ends_with(".db") || name.ends_with(".sums")) && has_another_start(disk)
 }
 
 /// Whether `why` names the file in which a bit is flipped for now.

@@ -155,6 +155,7 @@ observer! {
             }
         }
         Appending { member, name, bytes } => { self.appending(member, name, bytes, world) }
+        PagesWritten { member, .. } => { self.take_steps(Moment::Drafting, member, world) }
         Renamed { member, name } => {
             let moment = if is_checkpoint(name) { Moment::DraftNamed } else { Moment::Named };
             self.take_steps(moment, member, world);

@@ -29,7 +29,8 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
         (demand.has_alarm, demand.is_leader, demand.is_fully_compacted) =
             (rng.permille(200), rng.permille(700), rng.coin());
         demand.has_successor = demand.is_leader && rng.permille(700);
-        (demand.disk.data, demand.heap.tombstone_bytes) = (bytes / 7 * 3, size / 5);
+        (demand.disk.data, demand.heap.tombstone_bytes, rig.backend.uncommitted_bytes) =
+            (bytes / 7 * 6, size / 5, bytes);
         demand.heap.index_bytes = bytes + if demand.is_fully_compacted { size / 5 } else { 0 };
         // The disk is sampled only after the turn in which the state has grown.
         rig.turn(host.config.heartbeat_interval + Span(rng.below(transfer_pause.0 / 4)), None, None);
@@ -58,9 +59,9 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
             [raises, transfers, is_full && !has_warned, transfers].map(usize::from),
         )?;
         same(
-            format_args!("early refusals, a lasting alarm and early spills at {needed} of {size} bytes"),
-            [rig.budgets.is_full.load(Relaxed), pressure.lacks_room, rig.pacer.spills_early],
-            [is_full, lacks_room, lacks_room && !is_disk],
+            format_args!("early refusals and a lasting alarm at {needed} of {size} bytes"),
+            [rig.budgets.is_full.load(Relaxed), pressure.lacks_room],
+            [is_full, lacks_room],
         )?;
         (was_full, has_warned) = (is_full, is_full || has_warned && lacks_room);
         transferred_at = transfers.then_some(now).or(transferred_at);

@@ -12,31 +12,27 @@ const APPLIED: u64 = 40;
 
 /// The listings of a member with this usage, in any order.
 pub fn sample(usage: &DiskUsage, foreign_bytes: u64, rng: &mut Rng) -> DiskSample {
-    let mut listing = |files: [(&str, u64); 4]| {
+    let mut listing = |files: &[(&str, u64)]| {
         rng.shuffled(Vec::from_iter(
             files
-                .into_iter()
+                .iter()
+                .copied()
                 .filter(|_| usage.capacity + usage.wal > 0)
                 .map(|(name, bytes)| (name.to_owned(), bytes)),
         ))
     };
-    let spilling_bytes = usage.unlinked_bytes / 4;
+
     let snap = DirUsage {
         total: usage.capacity.max(usage.free) + foreign_bytes,
         free: usage.free,
-        unlinked_bytes: usage.unlinked_bytes - spilling_bytes,
-        files: listing([
-            ("000000000000000a.snap.db", usage.older_checkpoints),
-            ("0000000000000014.snap.db", usage.newest_checkpoint),
-            ("0000000000000028.snap.db", usage.partial_checkpoint),
-            ("tmp.spill", spilling_bytes),
-        ]),
+        unlinked_bytes: usage.unlinked_bytes,
+        files: listing(&[("db", usage.backend), ("db.broken", 1)]),
         ..DirUsage::default()
     };
     let wal = DirUsage {
         device: u64::from(usage.wal_free.is_some()),
         free: usage.wal_free.unwrap_or(usage.free),
-        files: listing([
+        files: listing(&[
             ("0000000000000000-0000000000000000.wal", usage.wal_older),
             ("0000000000000001-0000000000000010.wal", usage.wal_closed),
             ("0000000000000002-0000000000000020.wal", usage.wal_open),
@@ -49,29 +45,16 @@ pub fn sample(usage: &DiskUsage, foreign_bytes: u64, rng: &mut Rng) -> DiskSampl
 
 pub fn check_sample(host: &Host, rng: &mut Rng) -> Result<(), String> {
     let scale = *rng.pick(&[MB, 300 * MB]);
-    let [
-        newest_checkpoint,
-        older_checkpoints,
-        partial_checkpoint,
-        unlinked_bytes,
-        wal_older,
-        wal_closed,
-        wal_open,
-    ] = std::array::from_fn(|_| rng.below(2) * rng.below(scale));
+    let [backend, unlinked_bytes, wal_older, wal_closed, wal_open] =
+        std::array::from_fn(|_| rng.below(2) * rng.below(scale));
     let (data, free) = (rng.below(scale), *rng.pick(&[MB, 10 * MB, 200 * MB]) * rng.below(100));
     let (wal, wal_free) = (wal_older + wal_closed + wal_open, rng.coin().then_some(100_000 * MB));
-    let used = newest_checkpoint
-        + older_checkpoints
-        + partial_checkpoint
-        + unlinked_bytes
-        + wal_free.map_or(wal, |_| 0);
+    let used = backend + unlinked_bytes + wal_free.map_or(wal, |_| 0);
     let usage = DiskUsage {
         free,
         capacity: used + free,
         wal_free,
-        newest_checkpoint,
-        older_checkpoints,
-        partial_checkpoint,
+        backend,
         unlinked_bytes,
         wal,
         wal_older,
@@ -95,55 +78,30 @@ pub fn check_sample(host: &Host, rng: &mut Rng) -> Result<(), String> {
         (NEWEST_CHECKPOINT, APPLIED, u64::from(has_grown));
     (demand.disk.data, demand.heap.value_bytes) = (data, data / 2);
     (demand.disk.is_checkpointing, demand.disk.may_checkpoint) = (is_checkpointing, !is_checkpointing);
-    (demand.is_leader, demand.has_successor, demand.peer_needs_snapshot) = (true, true, rng.coin());
+    (demand.is_leader, demand.has_successor) = (true, true);
     rig.turn(Span::ZERO, Some(files), None);
 
     let (Rig { demand, pressure, .. }, floor) = (&rig, DiskBudget::default().floor);
     let (capacity, samples_often) = (rig.meters.disk_capacity.get(), rig.budgets.is_disk_tight.load(Relaxed));
     let is_roomy = !uses_memory && free > 4 * data + 2 * floor;
-    let is_urgent = rig.budgets.is_checkpoint_urgent.load(Relaxed);
-    let is_stuck = free < data
-        && !is_checkpointing
-        && older_checkpoints + partial_checkpoint + unlinked_bytes + wal_older == 0;
+    let is_urgent = rig.budgets.is_disk_low.load(Relaxed);
     obeys(&[
         ("a disabled quota fits any disk", true, host.lines.take("Warn the quota").is_empty()),
-        (
-            "excess files hasten a checkpoint",
-            newest_checkpoint + unlinked_bytes > 2 * data + floor,
-            is_urgent,
-        ),
-        ("other checkpoints are throttled", is_roomy && scale == MB, !is_urgent),
-        ("old checkpoints give way", older_checkpoints > free, pressure.drops_older),
+        ("a filling disk shrinks the backend", free < data / 20, is_urgent),
+        ("a roomy disk does not", is_roomy, !is_urgent),
+        ("old segments give way", wal_free.is_none() && wal_older > free, pressure.drops_older),
         ("a large segment is cut", wal_free.is_none() && wal_open > capacity / 32, pressure.cuts_segment),
         ("the files are reported", true, rig.meters.disk_used.get() == used),
         (
-            "two checkpoints are needed",
+            "one copy is needed",
             true,
-            (2 * data..3 * data + 10 * MB).contains(&rig.meters.disk_needed.get()),
+            (data.min(backend)..data / 4 * 5 + 20 * MB).contains(&rig.meters.disk_needed.get()),
         ),
         ("the capacity is reported", !is_tmpfs, capacity == usage.capacity),
         ("a tmpfs fits the memory", is_tmpfs, capacity <= memory.state.min(usage.capacity)),
-        (
-            "a checkpoint needs room",
-            free < data * (1 + u64::from(is_checkpointing)),
-            pressure.lacks_checkpoint_room && !pressure.checkpoint,
-        ),
-        ("room permits a checkpoint", is_roomy, !pressure.lacks_checkpoint_room),
-        ("spills give way to checkpoints", is_checkpointing || free < 2 * data, rig.pacer.lacks_spill_room),
-        ("room permits spills", is_roomy && scale == MB && !is_checkpointing, !rig.pacer.lacks_spill_room),
         ("a filling disk is sampled often", has_grown && (free < floor || uses_memory), samples_often),
         ("other disks are not", !has_grown || is_roomy, !samples_often),
-        (
-            "a leader without room streams its state",
-            is_stuck && demand.peer_needs_snapshot,
-            pressure.streams_snapshot,
-        ),
         ("a leader stays while no write waits", true, !pressure.transfers_leadership),
-        (
-            "streaming has a reason",
-            pressure.streams_snapshot,
-            demand.peer_needs_snapshot && pressure.lacks_checkpoint_room,
-        ),
     ])
     .map_err(|why| format!("{why}: {usage:?}, {demand:?}"))?;
 
@@ -168,30 +126,33 @@ pub fn check_pinned_files(host: &Host, rng: &mut Rng) -> Result<(), String> {
         DiskUsage { free: 5 * MB, unlinked_bytes: 900 * MB, capacity: 905 * MB, ..DiskUsage::default() };
     let (mut rig, kind) = (Rig::new(host, None, true), *rng.pick(&[Kind::Put, Kind::Forwarded]));
     let step = Span(host.config.election_timeout.0 / 4 + 1);
-    let (arrival, busy_until, work) = (rng.below(6), rng.below(20), rng.below(3));
+    let arrival = rng.below(6);
     let (deposed, wal_full) = (arrival + 1 + rng.below(60), arrival + 1 + rng.below(60));
     let released = match kind {
         Kind::Put => (wal_full < deposed).then_some(wal_full),
         _ => Some(deposed),
     };
-    let admitted = (busy_until.max(arrival + 1) + 4 * 4).min(released.unwrap_or(u64::MAX));
+    let admitted = (arrival + 1 + 4 * 4).min(released.unwrap_or(u64::MAX));
     let (expired, transfer) =
         (arrival + host.config.request_timeout().0.div_ceil(step.0), wal_full.min(arrival + 2 * 4));
     let end = admitted.min(expired);
     for now in 0..=end {
         let demand = &mut rig.demand;
-        [demand.disk.is_checkpointing, demand.is_relocating, demand.is_spilling] =
-            [0, 1, 2].map(|kind| kind == work && now < busy_until);
+
         (demand.checkpoint_index, demand.is_leader, demand.has_successor) =
             (NEWEST_CHECKPOINT, now < deposed, now < deposed);
         rig.meters.wal_full.set(u64::from(now >= wal_full));
         rig.turn(step, Some(sample(&usage, 0, rng)), (now == arrival).then(|| kind.input(0, 10)));
-        let evicts_readers = rig.budgets.release_checkpoints_below.load(Relaxed) == NEWEST_CHECKPOINT;
+        let evicts_readers = rig.budgets.needs_pinned_space.load(Relaxed);
         let refusal = (now == expired && kind == Kind::Put).then_some(ClientError::DiskBusy);
         obeys(&[
             ("the write passes when it is due", true, rig.has_admitted == (now == admitted && now < expired)),
             ("a refusal names the disk", true, rig.refusal == refusal),
-            ("readers give way while a write waits", true, evicts_readers == (arrival..end).contains(&now)),
+            (
+                "readers give way while a write waits",
+                true,
+                evicts_readers == ((arrival + 1..end).contains(&now) || now >= wal_full),
+            ),
             (
                 "a blocked leader gives way once",
                 now < end.min(deposed),
@@ -221,6 +182,7 @@ pub fn check_room_ends_backoff(host: &Host, rng: &mut Rng) -> Result<(), String>
         [(50, false, false), (0, false, false), (50, false, true), (50, true, false), (50, false, false)]
     {
         (rig.demand.disk.is_checkpointing, rig.demand.is_backing_off) = (is_checkpointing, !is_checkpointing);
+        rig.backend.has_failed = free == 0;
         let usage =
             DiskUsage { free: free * MB, capacity: 300 * MB, wal_closed: 200 * MB, ..DiskUsage::default() };
         rig.turn(Span::millis(50), Some(sample(&usage, 0, rng)), None);

@@ -1,4 +1,4 @@
-//! Writes wait, and checkpoints come early, only while that frees memory.
+//! Writes wait only while that frees memory.
 use super::{Host, MB, Rig};
 use crate::budgets::{obeys, queues::Kind};
 use detcd_core::{ClientError, MemoryBudget, Span, state::State, store::HeapUsage};
@@ -8,12 +8,11 @@ use detcd_testkit::property::same;
 pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
     let budget = MemoryBudget::from_limit(rng.between(100, 5_000) * MB);
     let (mut rig, hot) = (Rig::new(host, Some(budget), false), budget.hot);
-    // Compacted metadata that is still allocated, and the part of it that the running checkpoint frees.
-    let (mut garbage, mut being_freed) = (0, None);
+
     for step in 0..100 {
-        let [values, live, tombstones, deletes, log, compacted] =
+        let [values, live, tombstones, deletes, log] =
             std::array::from_fn(|_| *rng.pick(&[0, 1, 8]) * rng.below(hot));
-        let (demand, index, is_packing) = (&mut rig.demand, live + tombstones, rng.coin());
+        let (demand, index) = (&mut rig.demand, live + tombstones);
         let tree = rng.below(index + 1);
         demand.heap = HeapUsage {
             index_bytes: index,
@@ -22,37 +21,26 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
             tombstone_bytes: tombstones,
             delete_all_bytes: deletes,
         };
-        (demand.has_peers, demand.is_spilling, demand.cannot_spill) =
+        (demand.has_peers, rig.backend.is_busy, rig.backend.holds_values) =
             (rng.coin(), rng.coin(), rng.permille(200));
         (demand.log_bytes, demand.pending_bytes) = (log, log / 4);
-        demand.is_relocating = is_packing && rng.coin();
-        demand.disk.is_checkpointing = is_packing && !demand.is_relocating;
-        demand.disk.may_checkpoint = !is_packing && rng.permille(800);
-        demand.compacted_metadata_bytes += compacted;
-        garbage += compacted;
-        if is_packing {
-            being_freed.get_or_insert(garbage);
-        } else {
-            garbage -= being_freed.take().unwrap_or(0);
-        }
+
         rig.turn(Span::secs(rng.below(9)), None, Some(Kind::Put.input(step, 10)));
 
-        let Rig { demand, pressure, has_admitted, .. } = rig;
+        let Rig { demand, backend, pressure, has_admitted, .. } = rig;
         let needed = rig.meters.memory_needed.get();
         let (spare, has_backlog) =
             (budget.state.saturating_sub(needed), demand.pending_bytes >= budget.writes);
-        let may_wait =
-            has_backlog || demand.is_spilling && values > hot || is_packing && garbage > hot + spare / 4;
-        let must_wait =
-            has_backlog || demand.is_spilling && values > 4 * hot || is_packing && garbage > hot + spare;
+        let is_draining = backend.is_busy && !backend.holds_values;
+        let [may_wait, must_wait] = [hot, 4 * hot].map(|limit| has_backlog || is_draining && values > limit);
         obeys(&[
             ("all memory is accounted", true, rig.meters.memory_accounted.get() == index + values + log),
             ("deletes and views have room", true, needed >= index + deletes.max(tree)),
             ("a snapshot has room", demand.has_peers, needed >= index + live),
-            ("values without a file have room", demand.cannot_spill, needed + hot >= index + values),
+            ("values without a file have room", backend.holds_values, needed + hot >= index + values),
             (
                 "a lone member needs no more",
-                !demand.has_peers && !demand.cannot_spill,
+                !demand.has_peers && !backend.holds_values,
                 needed <= index + deletes + tree,
             ),
             (
@@ -62,12 +50,6 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
                     (budget.log.max(spare / 4)..=budget.log + spare / 4).contains(&bytes)
                 }),
             ),
-            (
-                "garbage causes a checkpoint",
-                demand.disk.may_checkpoint && garbage > hot + spare / 4,
-                pressure.checkpoint,
-            ),
-            ("a checkpoint has a reason", pressure.checkpoint, demand.disk.may_checkpoint && garbage > hot),
             ("writes wait for memory", must_wait, !has_admitted),
             ("a wait has a reason", !has_admitted, may_wait),
             ("a held write is retried", !has_admitted, rig.governor.retry_deadline(rig.now).is_some()),
@@ -77,7 +59,7 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
                 rig.refusal == Some(ClientError::MemoryBusy),
             ),
         ])
-        .map_err(|why| format!("{why}: {garbage} bytes of garbage, {budget:?}, {demand:?}"))?;
+        .map_err(|why| format!("{why}: {backend:?}, {budget:?}, {demand:?}"))?;
     }
     Ok(())
 }

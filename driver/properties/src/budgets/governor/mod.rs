@@ -5,8 +5,8 @@ mod memory;
 
 use super::{Lines, queues, unread};
 use detcd_core::{
-    ClientError, Config, DiskBudget, Effects, Input, MemoryBudget, Moment, Pacer, Pressure, Span,
-    replica::ResourceDemand,
+    ClientError, Config, DiskBudget, Effects, Input, MemoryBudget, Moment, Pressure, Span,
+    budget::BackendLoad, replica::ResourceDemand,
 };
 use detcd_driver::{Budgets, DiskSample, Governor, observe::meters::Meters};
 use detcd_runtime_sim::Sim;
@@ -47,7 +47,7 @@ struct Rig {
     meters: Arc<Meters>,
     now: Moment,
     demand: ResourceDemand,
-    pacer: Pacer,
+    backend: BackendLoad,
     pressure: Pressure,
     has_admitted: bool,
     refusal: Option<ClientError>,
@@ -59,14 +59,14 @@ impl Rig {
         let config = Arc::new(Config { memory, disk, quota_backend_bytes: -1, ..host.config.clone() });
         let (budgets, meters) = (Arc::new(Budgets::new(&config)), Arc::default());
         let governor = Governor::new(&host.sim, &config, &budgets, &meters).expect("there is a budget");
-        let (demand, pacer, pressure) = Default::default();
+        let (demand, backend, pressure) = Default::default();
         Rig {
             governor,
             budgets,
             meters,
             now: Moment(0),
             demand,
-            pacer,
+            backend,
             pressure,
             has_admitted: false,
             refusal: None,
@@ -76,11 +76,11 @@ impl Rig {
     fn turn(&mut self, after: Span, sample: Option<DiskSample>, input: Option<Input>) {
         let (now, mut batch, mut effects) = (self.now + after, Vec::from_iter(input), Effects::default());
         *self.budgets.disk_sample.lock().expect("no holder panics") = sample;
-        self.governor.before_turn(now, self.demand, &mut self.pacer, &mut batch, &mut effects);
-        let Pressure { lacks_room, lacks_checkpoint_room, log_bytes, .. } = self.pressure;
+        self.governor.before_turn(now, self.demand, self.backend, &mut batch, &mut effects);
+        let Pressure { lacks_room, log_bytes, .. } = self.pressure;
         self.pressure = match batch.first() {
             Some(Input::Pressure(pressure)) => *pressure,
-            _ => Pressure { lacks_room, lacks_checkpoint_room, log_bytes, ..Pressure::default() },
+            _ => Pressure { lacks_room, log_bytes, ..Pressure::default() },
         };
         self.has_admitted = batch.iter().any(|input| !matches!(input, Input::Pressure(_)));
         (self.now, self.refusal) = (now, queues::refusals(effects).pop().map(|(_, error)| error));

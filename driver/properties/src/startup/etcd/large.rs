@@ -8,7 +8,7 @@ use bytes::Bytes;
 use detcd_core::{
     SeededBugs,
     checkpoint::{Image, LoadedState, Loader},
-    store::{BlockPacker, HeapUsage, Record},
+    store::{ HeapUsage, Record},
 };
 use detcd_proto::{Message as _, authpb::Role, leasepb::Lease, mvccpb::KeyValue};
 use detcd_runtime_sim::{Rng, file_system::MemoryFileSystem};
@@ -172,19 +172,11 @@ impl Shape {
         context: &mut Context,
     ) -> Result<(), String> {
         let plan = || Image::new(loaded.view.clone(), &loaded.log_position);
-        let (mut image, mut bytes, mut packer) =
-            (plan(), Vec::new(), BlockPacker::new(self.maps_small_values));
-        while image.write_next_with_offsets(10_000, &mut bytes, Some(&mut packer)) {}
+        let (mut image, mut bytes) = (plan(), Vec::new());
+        while image.write_next(10_000, &mut bytes) {}
         let bytes = Bytes::from(bytes);
         Buckets::read(&bytes)?.require(stored)?;
         check_separators(&bytes)?;
-        let movable =
-            loaded.view.keyspace.surviving_records(0).filter(|(_, record)| self.stays_in_file(record));
-        same(
-            "the records that can move to the image",
-            packer.finish(bytes.clone().into()).len(),
-            movable.count(),
-        )?;
 
         let system = MemoryFileSystem::new(FEATURES);
         let (fs, path, checksums) = (files(&system), Path::new("db"), Path::new("db.sums"));

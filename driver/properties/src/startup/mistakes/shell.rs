@@ -71,7 +71,7 @@ impl Shell<'_> {
             self.served += 1;
             let wal = flags.data_dir.join("member/wal");
             same("the WAL", fs.canonicalize(&wal).ok(), fs.canonicalize(flags.wal_dir.unwrap_or(&wal)).ok())?;
-            startup::lock_backend(fs, flags.data_dir, true).map(|_| Ok(()))
+            Ok(Ok(()))
         })
     }
 

@@ -1,13 +1,13 @@
-//! Moves values from the heap ("hot") to mmapped files ("cold").
+//! The bookkeeping of spill files, for recordings of layouts 1 to 8. Any change would break their replay.
 //!
-//! A value becomes cold when a checkpoint contains it. Values written since the last checkpoint can be a third of the
-//! data, so the pacer also has them moved to spill files.
+//! A replay keeps all values on the heap, and only has to take the same turns. A running member uses just the limits in
+//! [`MemoryState`].
+
 use super::Replica;
 use crate::{
     Effect, Effects, Moment,
-    store::{ColdRecords, Keyspace, RelocationOptions, RelocationTarget, WriteStats},
+    store::{Keyspace, WriteStats},
 };
-use alloc::boxed::Box;
 
 /// The bytes that a record takes on the heap in addition to its size in a file.
 const HEAP_RECORD_OVERHEAD_BYTES: u64 = 32;
@@ -85,45 +85,45 @@ impl Replica {
         written
     }
 
-    /// Starts relocating values to the newest checkpoint's mmap, which holds the records in `cold`.
-    pub(super) fn on_checkpoint_mapped(&mut self, bytes: u64, cold: ColdRecords) {
+    /// Starts relocating values to the newest checkpoint's mmap, which holds `cold` records.
+    pub(super) fn on_checkpoint_mapped(&mut self, bytes: u64, cold: usize) {
         if self.config.keeps_small_values_on_disk(bytes) {
             self.memory.hot_bytes = self.memory.hot_bytes.min(self.memory.bytes_since_checkpoint);
         }
         self.memory.spilled_bytes -= core::mem::take(&mut self.memory.spilled_before_checkpoint);
-        self.relocate(RelocationTarget::Checkpoint, cold);
+        self.state.store.checkpoint_relocation = self.relocation_visits(cold);
     }
 
-    fn relocate(&mut self, holder: RelocationTarget, cold: ColdRecords) {
-        let visits = self.legacy_relocation_visits(&cold).unwrap_or(self.keyspace().relocation_visits());
-        let keeps_live_on_heap = !self.config.keeps_small_values_on_disk(self.keyspace().live_bytes());
-        self.state.store.relocate(holder, cold, RelocationOptions { visits, keeps_live_on_heap });
+    fn relocation_visits(&self, cold: usize) -> Option<usize> {
+        (cold > 0).then(|| self.legacy_relocation_visits(cold).unwrap_or(2 * self.keyspace().record_count()))
     }
 
-    pub(super) fn relocation_target(&self) -> Option<RelocationTarget> {
-        [RelocationTarget::Spill, RelocationTarget::Checkpoint]
-            .into_iter()
-            .find(|holder| self.state.store.is_relocating(*holder))
+    /// Whether a replay is moving values to a checkpoint, and to a spill file.
+    pub fn legacy_file_work(&self) -> [bool; 2] {
+        let is_writing = matches!(self.memory.spill, SpillPhase::Writing { .. });
+        [
+            self.state.store.checkpoint_relocation.is_some(),
+            is_writing || self.state.store.spill_relocation.is_some(),
+        ]
     }
 
-    /// Relocates the next batch of values to the mmapped file that holds them. The scan also advances past newly
-    /// written records.
+    pub(super) fn is_relocating(&self) -> bool {
+        self.state.store.spill_relocation.or(self.state.store.checkpoint_relocation).is_some()
+    }
+
     pub(super) fn continue_relocation(&mut self, visits: usize, written: WriteStats, publishes: bool) {
-        if let Some(holder) = self.relocation_target().filter(|_| visits > 0 || written.records > 0) {
-            self.is_dirty |= self.state.store.relocate_step(holder, visits, written.records) || publishes;
-            if holder == RelocationTarget::Spill && written.records > 0 {
-                // A waiting relocation keeps up as well, or its last step would visit all these records at once.
-                self.state.store.relocate_step(RelocationTarget::Checkpoint, 0, written.records);
-            }
+        if !self.is_relocating() || visits == 0 && written.records == 0 {
+            return;
         }
-    }
-
-    /// The size in bytes of the heap-only records, or `None` while no spill can start.
-    pub(super) fn spillable_bytes(&self) -> Option<u64> {
-        let can_start = self.is_spill_idle()
-            && !self.state.store.is_relocating(RelocationTarget::Spill)
-            && !self.is_bootstrapping;
-        can_start.then_some(self.memory.hot_bytes)
+        let store = &mut self.state.store;
+        let left = if store.spill_relocation.is_some() {
+            store.checkpoint_relocation.take_if(|left| *left == 0 && written.records > 0);
+            &mut store.spill_relocation
+        } else {
+            &mut store.checkpoint_relocation
+        };
+        *left = left.map(|left| left.saturating_sub(visits)).filter(|left| *left > 0);
+        self.is_dirty |= left.is_none() || publishes;
     }
 
     /// Whether the values on the heap exceed their budget, which shrinks to an eighth under memory pressure.
@@ -138,18 +138,16 @@ impl Replica {
             SpillPhase::Backoff { until } if until <= now => self.memory.spill = SpillPhase::Idle,
             SpillPhase::Backoff { .. } | SpillPhase::Writing { .. } => return,
         }
-        if (self.pace.spill || self.is_legacy_spill_due(now)) && self.spillable_bytes().is_some() {
-            effects.push(Effect::Spill { keyspace: Box::new(self.begin_spill()) });
+        if (self.pace.spill || self.is_legacy_spill_due(now)) && self.state.store.spill_relocation.is_none() {
+            self.memory.spill = SpillPhase::Writing {
+                bytes: core::mem::take(&mut self.memory.hot_bytes),
+                is_outdated: false,
+            };
+            effects.push(Effect::Spill { revision: self.keyspace().revision() });
         }
     }
 
-    pub(super) fn begin_spill(&mut self) -> Keyspace {
-        let bytes = core::mem::take(&mut self.memory.hot_bytes);
-        self.memory.spill = SpillPhase::Writing { bytes, is_outdated: false };
-        self.keyspace().clone()
-    }
-
-    pub(super) fn on_spill_finished(&mut self, now: Moment, cold: Option<ColdRecords>) {
+    pub(super) fn on_spill_finished(&mut self, now: Moment, cold: Option<usize>) {
         let SpillPhase::Writing { bytes, is_outdated } = core::mem::take(&mut self.memory.spill) else {
             panic!("only a spill that was asked for can end")
         };
@@ -159,7 +157,7 @@ impl Replica {
             Some(cold) => {
                 self.memory.spill_file_count += 1;
                 self.memory.spilled_bytes += if self.memory.is_governed { bytes } else { 0 };
-                self.relocate(RelocationTarget::Spill, cold);
+                self.state.store.spill_relocation = self.relocation_visits(cold);
             }
             None => {
                 self.memory.hot_bytes += bytes;
@@ -168,10 +166,6 @@ impl Replica {
                 self.memory.spill = SpillPhase::Backoff { until };
             }
         }
-    }
-
-    pub(super) fn is_spill_idle(&self) -> bool {
-        matches!(self.memory.spill, SpillPhase::Idle)
     }
 
     pub(super) fn on_memory_pressure(&mut self, now: Moment, is_near_limit: bool) {

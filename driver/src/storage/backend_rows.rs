@@ -1,0 +1,146 @@
+//! Turns the difference between a view and the last commit into edits of the backend's buckets.
+
+use bytes::Bytes;
+use detcd_backend::{Edit, KEY_BUCKET, Transaction};
+use detcd_core::{
+    View,
+    checkpoint::{BackendContents, Bucket, Row, RowSink, StateBuilder},
+    lease,
+    store::Record,
+};
+use std::{collections::BTreeMap, io, iter};
+
+/// The content of the last commit, as far as the next needs it.
+#[derive(Default)]
+pub struct StoredRows {
+    pub revision: i64,
+    pub leases: lease::Table,
+    /// The existing buckets, with their rows unless these are keys or leases.
+    buckets: BTreeMap<Bucket, BTreeMap<Bytes, Bytes>>,
+}
+
+impl StoredRows {
+    /// Adds the new revisions, about `chunk_bytes` at a time. A sweep also needs those that are `removed` already.
+    pub async fn write_keys(
+        &self,
+        transaction: &mut Transaction<'_>,
+        view: &View,
+        removed: &[Record],
+        chunk_bytes: usize,
+    ) -> io::Result<()> {
+        let mut removed =
+            Vec::from_iter(removed.iter().filter(|record| record.mod_revision() > self.revision));
+        removed.sort_by_key(|record| record.revision());
+        let mut removed = removed.into_iter().peekable();
+        let mut kept = view.keyspace.stored_changes_from((self.revision + 1, 0)).peekable();
+        loop {
+            let records = iter::from_fn(|| {
+                removed
+                    .next_if(|removed| kept.peek().is_none_or(|kept| removed.revision() < kept.revision()))
+                    .or_else(|| kept.next())
+            });
+            let edits = encode(records.map(Row::Change), chunk_bytes);
+            transaction.edit(KEY_BUCKET, &edits).await?;
+            if kept.peek().or(removed.peek()).is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Updates the other buckets. The result takes the place of `self` after the commit.
+    pub async fn write_rest(
+        &self,
+        transaction: &mut Transaction<'_>,
+        view: &View,
+        contents: &BackendContents,
+    ) -> io::Result<StoredRows> {
+        let mut buckets = BTreeMap::new();
+        for bucket in Bucket::ALL {
+            let (old, new) = (self.buckets.get(&bucket), buckets.entry(bucket).or_insert_with(BTreeMap::new));
+            let mut edits = match bucket {
+                Bucket::Key => continue,
+                Bucket::Lease => lease_edits(&self.leases, &view.leases),
+                _ => {
+                    let mut edits = encode(contents.rows(bucket, 0).map(|(_, row)| row), usize::MAX);
+                    new.extend(edits.iter().cloned().filter_map(|edit| Some((edit.key, edit.value?))));
+                    edits.retain(|edit| old.and_then(|old| old.get(&edit.key)) != edit.value.as_ref());
+                    let gone = old.into_iter().flat_map(BTreeMap::keys).filter(|key| !new.contains_key(*key));
+                    edits.extend(gone.map(|key| Edit { key: key.clone(), value: None }));
+                    edits
+                }
+            };
+            edits.sort_by(|one, other| one.key.cmp(&other.key));
+            if old.is_none() || !edits.is_empty() {
+                transaction.edit(bucket.name().as_bytes(), &edits).await?;
+            }
+        }
+        Ok(StoredRows { revision: view.keyspace.revision(), leases: view.leases.clone(), buckets })
+    }
+}
+
+/// Encodes rows into one buffer, until that has `bytes_max`.
+fn encode<'a>(mut rows: impl Iterator<Item = Row<'a>>, bytes_max: usize) -> Vec<Edit> {
+    let (mut buffer, mut bounds) = (Vec::new(), Vec::new());
+    while buffer.len() < bytes_max
+        && let Some(row) = rows.next()
+    {
+        let start = buffer.len();
+        row.write_key(&mut buffer);
+        let middle = buffer.len();
+        row.write_value(&mut buffer);
+        bounds.push((start..middle, middle..buffer.len()));
+    }
+    let buffer = Bytes::from(buffer);
+    Vec::from_iter(
+        bounds
+            .into_iter()
+            .map(|(key, value)| Edit { key: buffer.slice(key), value: Some(buffer.slice(value)) }),
+    )
+}
+
+fn lease_edits(old: &lease::Table, new: &lease::Table) -> Vec<Edit> {
+    let deletion = |(id, _): (&i64, _)| Edit { key: Bytes::copy_from_slice(&id.to_be_bytes()), value: None };
+    let (mut old, mut edits) = (old.iter().peekable(), Vec::new());
+    let changed = new.iter().filter(|(id, lease)| {
+        edits.extend(iter::from_fn(|| old.next_if(|(old_id, _)| old_id < id)).map(deletion));
+        old.next_if(|(old_id, _)| old_id == id)
+            .is_none_or(|(_, old)| (old.ttl, old.remaining_ttl) != (lease.ttl, lease.remaining_ttl))
+    });
+    let changed = encode(changed.map(|(id, lease)| Row::Lease(*id, lease)), usize::MAX);
+    edits.extend(old.map(deletion).chain(changed));
+    edits
+}
+
+/// Builds the state, and keeps the rows of the small buckets as they are: etcd encodes some differently.
+pub struct LoadingSink {
+    pub state: StateBuilder,
+    pub stored: StoredRows,
+    pub bucket: Option<Bucket>,
+}
+
+impl RowSink for LoadingSink {
+    fn enter_bucket(&mut self, name: &[u8]) -> bool {
+        self.bucket = Bucket::from_name(name);
+        self.stored.buckets.extend(self.bucket.map(|bucket| (bucket, BTreeMap::new())));
+        self.state.enter_bucket(name)
+    }
+
+    fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
+        if let Some(bucket) = self.bucket.filter(|bucket| !matches!(bucket, Bucket::Key | Bucket::Lease)) {
+            self.stored
+                .buckets
+                .entry(bucket)
+                .or_default()
+                .insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+        }
+        self.state.visit_row(key, value)
+    }
+
+    fn visit_row_at(&mut self, key: &[u8], value: &[u8], offset: u64) -> Result<(), &'static str> {
+        if self.bucket == Some(Bucket::Key) {
+            self.state.visit_row_at(key, value, offset)
+        } else {
+            self.visit_row(key, value)
+        }
+    }
+}

@@ -1,0 +1,401 @@
+//! The only writer of `member/snap`, on a dedicated thread: commits, `.snap` files, a leader's snapshot, and purges.
+//!
+//! A failed write never halts the member: the WAL is complete, and the next commit includes the changes. A backend that
+//! was deleted or is damaged is written anew from memory. One that was replaced is left alone, and the member exits.
+
+use super::{
+    backend::{FollowUp, LiveBackend, OpenedBackend, Relocation, Upkeep, verify_image},
+    checkpoint_files::{self as files, FileKind},
+    wal_writer::{self, segment_path},
+};
+use crate::{
+    Disk, Fault, File, Level, Runtime,
+    observe::meters::Meters,
+    sync::{latch::Latch, mailbox::Mailbox},
+};
+use detcd_backend::{damaged, is_damage};
+use detcd_core::{
+    Config, Input, Line, MemoryBudget, Pace, View,
+    checkpoint::{Checksums, LoadedState, LogPosition},
+    quota,
+    replica::RestoredState,
+    seeded,
+    store::{HeapUsage, Record},
+    wal::{SegmentName, obsolete_segments},
+};
+use std::{io, mem, sync::Arc};
+
+pub const COMMIT_FAILED: &str = "failed to commit to member/snap/db; the WAL has the changes";
+
+pub type FileOf<R> = <<R as Runtime>::Disk as Disk>::File;
+
+pub enum BackendCommand {
+    Commit(Box<Commit>),
+    Purge {
+        checkpoints_below: u64,
+        wal_upto: u64,
+    },
+    Stage(Box<Staging>),
+    /// The staged snapshot has replaced the state, or the core has no use for it.
+    EndStaging {
+        is_installed: bool,
+    },
+}
+
+pub struct Commit {
+    pub view: View,
+    pub position: LogPosition,
+    /// The records that compactions have removed since the previous commit.
+    pub removed: Vec<Record>,
+    pub upkeep: Upkeep,
+    pub is_checkpoint: bool,
+}
+
+#[derive(Default)]
+pub struct Committed {
+    pub relocation: Relocation,
+    pub follow_up: FollowUp,
+    pub pinned_bytes: u64,
+    pub can_map: bool,
+}
+
+/// A request to verify and load a received snapshot, and to make it durable under its final name.
+pub struct Staging {
+    pub draft: u64,
+    pub path: String,
+    pub checksums: Checksums,
+    pub position: LogPosition,
+    /// The memory that is left beside the present state.
+    pub memory: Option<u64>,
+    /// Gets the input for the core.
+    pub result: Mailbox<io::Result<Input>>,
+}
+
+pub struct BackendWriter<R: Runtime> {
+    rt: R,
+    config: Arc<Config>,
+    meters: Arc<Meters>,
+    /// `None` if the next commit has to write the whole state to a new file.
+    current: Option<LiveBackend<FileOf<R>>>,
+    /// The member's previous backend, until `current` has taken its name.
+    predecessor: Option<FileOf<R>>,
+    is_name_durable: bool,
+    staged: Option<LiveBackend<FileOf<R>>>,
+    is_replaced: bool,
+    is_failing: bool,
+}
+
+impl<R: Runtime> BackendWriter<R> {
+    pub fn new(
+        rt: &R,
+        config: &Arc<Config>,
+        meters: &Arc<Meters>,
+        current: Option<LiveBackend<FileOf<R>>>,
+    ) -> BackendWriter<R> {
+        BackendWriter {
+            rt: rt.clone(),
+            config: config.clone(),
+            meters: meters.clone(),
+            current,
+            predecessor: None,
+            is_name_durable: true,
+            staged: None,
+            is_replaced: false,
+            is_failing: false,
+        }
+    }
+
+    /// Runs until `work` is closed. Each commit has one of the `results`, which is `None` after a failure.
+    pub async fn run(
+        mut self,
+        work: Mailbox<BackendCommand>,
+        results: Mailbox<Option<Committed>>,
+        inbox: Mailbox<Input>,
+        stopping: Latch,
+    ) {
+        let mut batch = Vec::new();
+        while work.recv_batch(&mut batch, 1).await
+            && let Some(command) = batch.pop()
+        {
+            match command {
+                BackendCommand::Commit(commit) => {
+                    let (index, is_checkpoint) = (commit.position.index, commit.is_checkpoint);
+                    let done =
+                        || Input::CheckpointDone { index, bytes: state_bytes(&commit.view), cold: None };
+                    let is_checkpoint = is_checkpoint
+                        && seeded!(
+                            true,
+                            self.config.bugs,
+                            SnapWalOrder = {
+                                inbox.push_completion(done());
+                                false
+                            }
+                        );
+                    let (done, (committed, is_saved)) = (done(), self.commit(*commit).await);
+                    if self.is_replaced && !stopping.is_open() {
+                        return self.rt.halt(Fault(replaced().to_string())).await;
+                    }
+                    results.push_completion(committed);
+                    inbox.push_completion(match (is_checkpoint, is_saved) {
+                        (true, true) => done,
+                        (true, false) => Input::CheckpointFailed { index },
+                        // This only wakes the event loop.
+                        (false, _) => Input::Pace(Pace::default()),
+                    });
+                }
+                BackendCommand::Purge { checkpoints_below, wal_upto } => {
+                    self.purge_checkpoints(checkpoints_below).await;
+                    self.purge_wal(wal_upto).await;
+                }
+                BackendCommand::Stage(staging) => staging.result.push_completion(self.stage(&staging).await),
+                BackendCommand::EndStaging { is_installed: true } => {
+                    self.retire_current();
+                    self.current = self.staged.take();
+                }
+                BackendCommand::EndStaging { is_installed: false } => {
+                    if let Some(staged) = self.staged.take() {
+                        self.remove(&staged.path).await;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Also returns whether the `.snap` file of a checkpoint is durable.
+    pub async fn commit(&mut self, mut commit: Commit) -> (Option<Committed>, bool) {
+        let started_at = self.rt.now();
+        let mut committed = self.try_commit(&mut commit).await;
+        if let Err(error) = &committed
+            && is_damage(error)
+        {
+            self.rt.log(Level::Error, Line::new("writing member/snap/db anew").with_text("error", error));
+            self.retire_current();
+            committed = self.try_commit(&mut commit).await;
+        }
+        match (&committed, mem::replace(&mut self.is_failing, committed.is_err())) {
+            (Err(error), false) => {
+                self.rt.log(Level::Warn, Line::new(COMMIT_FAILED).with_text("error", error))
+            }
+            (Ok(_), true) => self.rt.log(Level::Info, Line::new("member/snap/db is current again")),
+            _ => {}
+        }
+        if !commit.is_checkpoint {
+            return (committed.ok(), false);
+        }
+        let took = self.rt.now() - started_at;
+        self.meters.snap_db_save.observe(took);
+        self.meters.snap_db_fsync.observe(took);
+        let (committed, saved) = match committed {
+            Ok(committed) => (Some(committed), self.save_snap(&commit.view, &commit.position).await),
+            Err(error) => (None, Err(error)),
+        };
+        if let Err(error) = &saved {
+            self.rt.log(
+                Level::Warn,
+                Line::new("failed to save snapshot")
+                    .with("snapshot-index", commit.position.index)
+                    .with_text("error", error),
+            );
+        }
+        seeded!(
+            (),
+            self.config.bugs,
+            FailedCheckpointStays = if saved.is_err() {
+                self.rt.disk().open(&files::temp_path(&files::snap(0, commit.position.index))).await.ok();
+            }
+        );
+        (committed, saved.is_ok())
+    }
+
+    fn retire_current(&mut self) {
+        if let Some(current) = self.current.take().filter(|current| current.path == files::backend_path()) {
+            self.predecessor = Some(current.file);
+        }
+    }
+
+    async fn try_commit(&mut self, commit: &mut Commit) -> io::Result<Committed> {
+        let Commit { view, position, removed, upkeep, .. } = commit;
+        match &mut self.current {
+            Some(current) => current.removed.append(removed),
+            None => self.create(view, position).await?,
+        }
+        self.secure_name().await?;
+        let current = self.current.as_mut().expect("there is a backend");
+        let follow_up = current.commit(view, position, *upkeep, &self.config).await?;
+        let relocation = current.relocation(&view.keyspace, &self.config).await?;
+        Ok(Committed {
+            relocation,
+            follow_up,
+            pinned_bytes: current.pinned_bytes,
+            can_map: current.can_map(&view.keyspace),
+        })
+    }
+
+    async fn create(&mut self, view: &View, position: &LogPosition) -> io::Result<()> {
+        let (path, disk, config) = (files::temp_path(&files::backend_path()), self.rt.disk(), &self.config);
+        // Small values may be in the previous file, which they would keep alive.
+        let packs_small_values = self.predecessor.is_some();
+        let created = async {
+            let mut backend = LiveBackend::create(disk, &path, config, packs_small_values).await?;
+            backend.commit(view, position, Upkeep::default(), config).await.map(|_| backend)
+        }
+        .await;
+        if created.is_err() {
+            self.remove(&path).await;
+        }
+        self.current = Some(created?);
+        Ok(())
+    }
+
+    /// Makes sure that the current backend is `member/snap/db`, and stays so after a power loss.
+    async fn secure_name(&mut self) -> io::Result<()> {
+        let (disk, name, current) =
+            (self.rt.disk(), files::backend_path(), self.current.as_mut().expect("there is a backend"));
+        let is_named = current.path == name;
+        let is_ours = match if is_named { Some(&current.file) } else { self.predecessor.as_ref() } {
+            Some(file) => disk.is_at(file, &name)?,
+            None => false,
+        };
+        self.is_replaced |= match is_ours {
+            true => is_named && current.pages.is_overwritten().await?,
+            false => match disk.open_read_only(&name).await {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+                // Earlier releases leave an empty file.
+                opened => is_named || opened?.len().await? > 0,
+            },
+        };
+        if self.is_replaced {
+            return Err(replaced());
+        }
+        if is_named && !is_ours {
+            return Err(damaged("the file was deleted"));
+        }
+        if !is_named {
+            disk.rename(&current.path, &name).await.map_err(|error| {
+                if error.kind() == io::ErrorKind::NotFound { damaged(error) } else { error }
+            })?;
+            (current.path, self.predecessor, self.is_name_durable) = (name, None, false);
+        }
+        if !self.is_name_durable {
+            disk.sync_dir(files::SNAP_DIR).await?;
+            self.is_name_durable = true;
+        }
+        Ok(())
+    }
+
+    async fn save_snap(&mut self, view: &View, position: &LogPosition) -> io::Result<()> {
+        let (path, started_at) = (files::snap(position.term, position.index), self.rt.now());
+        let (bytes, encoded_at) = (files::encode_snap(view, position), self.rt.now());
+        self.meters.snap_marshalling.observe(encoded_at - started_at);
+        if let Err(error) = files::write_atomically(self.rt.disk(), &path, bytes).await {
+            self.remove(&files::temp_path(&path)).await;
+            return Err(error);
+        }
+        self.meters.snap_fsync.observe(self.rt.now() - encoded_at);
+        seeded!(self.rt.disk().sync_dir(files::SNAP_DIR).await?, self.config.bugs, SnapRenameNoDirsync = ());
+        self.meters.snap_save.observe(self.rt.now() - started_at);
+        Ok(())
+    }
+
+    async fn stage(
+        &mut self,
+        Staging { draft, path, checksums, position, memory, .. }: &Staging,
+    ) -> io::Result<Input> {
+        let (disk, draft) = (self.rt.disk(), *draft);
+        verify_image(&mut disk.open_read_only(path).await?, checksums).await?;
+        let OpenedBackend { mut backend, state: LoadedState { view, log_position, .. }, excess } =
+            LiveBackend::open(disk, path, &self.config, *memory).await?;
+        if (log_position.index, log_position.term) > (position.index, position.term) {
+            return Err(damaged(format!("it holds what led to index {} and more", position.index)));
+        }
+        match excess.zip(self.config.memory) {
+            Some((heap, budget)) if !fits_after_restart(heap, budget) || log_position != *position => {
+                return Err(io::Error::other(budget.over_limit_message(heap, &view)));
+            }
+            // This adds the checksums, and changes no row.
+            Some(_) => drop(backend.pages.begin(|_| false).await?.commit().await?),
+            // A snapshot from etcd may lack the matching log position or membership.
+            None => drop(backend.commit(&view, position, Upkeep::default(), &self.config).await?),
+        }
+        backend.path = files::image_path(position.index);
+        disk.rename(path, &backend.path).await?;
+        if let Err(error) = self.save_snap(&view, position).await {
+            self.remove(&backend.path).await;
+            return Err(error);
+        }
+        self.staged = Some(backend);
+        Ok(match excess {
+            Some(_) => Input::CheckpointTooLarge { draft, revision: view.keyspace.revision() },
+            None => Input::CheckpointStaged {
+                draft,
+                restored: Some(Box::new(RestoredState {
+                    bytes: state_bytes(&view),
+                    view,
+                    log_position: position.clone(),
+                })),
+            },
+        })
+    }
+
+    async fn purge_checkpoints(&mut self, below: u64) {
+        for name in self.list(files::SNAP_DIR).await {
+            let path = format!("{}/{name}", files::SNAP_DIR);
+            if let Some(FileKind::Checkpoint(index)) = FileKind::parse(&name)
+                && seeded!(index < below, self.config.bugs, OldSumsStay = false)
+            {
+                self.remove(&path).await;
+            }
+        }
+    }
+
+    /// Purges obsolete WAL segments, oldest first, so that the remaining segments are contiguous after a power loss.
+    async fn purge_wal(&mut self, upto: u64) {
+        let names = self.list(wal_writer::WAL_DIR).await;
+        let mut segments: Vec<SegmentName> =
+            names.iter().filter_map(|name| SegmentName::parse(name)).collect();
+        segments.sort();
+        for segment in obsolete_segments(&segments, upto) {
+            let name = segment_path(*segment);
+            if self.remove(&name).await {
+                self.rt.log(Level::Info, Line::new("purged").with("path", name));
+            }
+        }
+    }
+
+    async fn list(&mut self, dir: &str) -> Vec<String> {
+        self.rt.disk().list(dir).await.unwrap_or_else(|error| {
+            self.rt.log(Level::Warn, Line::formatted(format_args!("listing {dir}: {error}")));
+            Vec::new()
+        })
+    }
+
+    /// Removes a file, and returns whether it did. A failed removal is retried after the next checkpoint, or at the
+    /// next start.
+    async fn remove(&mut self, name: &str) -> bool {
+        match self.rt.disk().remove(name).await {
+            Ok(()) => true,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+            Err(error) => {
+                self.rt.log(Level::Warn, Line::formatted(format_args!("removing {name}: {error}")));
+                false
+            }
+        }
+    }
+}
+
+pub fn state_bytes(view: &View) -> u64 {
+    quota::image_bytes(view.keyspace.bytes_total()).unsigned_abs()
+}
+
+fn replaced() -> io::Error {
+    io::Error::other(
+        "member/snap/db was replaced while the member ran, and is left alone; the next start reads it",
+    )
+}
+
+/// Whether a new process can load a state of this size. Loading sorts the records, in at most two thirds of the memory of
+/// their trees.
+fn fits_after_restart(heap: HeapUsage, budget: MemoryBudget) -> bool {
+    let bytes = heap.index_bytes + heap.value_bytes;
+    bytes <= budget.state && bytes + heap.tree_bytes / 3 * 2 <= budget.loading_bytes_max()
+}
