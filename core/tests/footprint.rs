@@ -76,7 +76,12 @@ fn write_checkpoint(state: &mut State) -> Bytes {
     let mut file = file(image.len() as usize);
     let mut rows = self::file(image.len() as usize);
     while image.write_next(1 << 20, &mut file) {}
-    for record in state.store.keyspace().stored_changes_from((0, 0)) {
+    // A commit adds the new rows, and a sweep step moves a part of the others.
+    let keyspace = state.store.keyspace();
+    for record in keyspace
+        .stored_changes_from((0, 0))
+        .filter(|it| !it.is_cold() || it.mod_revision() < keyspace.revision() / 4)
+    {
         let start = rows.len();
         record.write_backend_value(&mut rows);
         packer.add(record, &rows[start..], start as u64);

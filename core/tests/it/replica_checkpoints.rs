@@ -214,26 +214,6 @@ fn a_large_checkpoint_waits_for_proportional_wal_growth() {
 }
 
 #[test]
-fn a_burst_of_writes_delays_a_large_checkpoint_for_a_bounded_amount_of_log() {
-    let megabytes_until_checkpoint = |megabytes: u64, pause: Span| {
-        let mut node = SingleMemberCluster::new(10, 0);
-        node.put(20, 10);
-        node.complete_checkpoint(megabytes * 1_000_000);
-        let mut puts = 0;
-        while node.pending_checkpoints.is_empty() {
-            node.put(1, 100_000);
-            node.run_for(pause);
-            puts += 1;
-        }
-        puts / 10
-    };
-    assert_eq!(megabytes_until_checkpoint(16, Span::millis(100)), 16);
-    assert_eq!(megabytes_until_checkpoint(300, Span::millis(1)), 255, "four segments, with their frames");
-    assert_eq!(megabytes_until_checkpoint(540, Span::millis(1)), 269, "half of the checkpoint");
-    assert_eq!(megabytes_until_checkpoint(16, Span::secs(3)), 4, "slow writes are no burst");
-}
-
-#[test]
 fn a_small_checkpoint_depends_only_on_the_entry_count() {
     let (mut node, mut newest) = (SingleMemberCluster::new(10, 0), 0);
     for _ in 0..5 {

@@ -220,7 +220,11 @@ impl TestNode {
                 // Reads hang here.
                 Effect::ReadWal(_) => {}
                 Effect::Send { message, .. } => self.outbox.push(*message),
-                Effect::SendCheckpoint { message, .. } => self.outgoing_snapshots.push(*message),
+                Effect::SendCheckpoint { message, view, .. } => {
+                    let metadata = message.snapshot.clone().unwrap_or_default().metadata;
+                    self.checkpoints.extend(view.map(|view| (metadata.index, (*view, metadata.into()))));
+                    self.outgoing_snapshots.push(*message);
+                }
                 Effect::StageCheckpoint { draft, snapshot } => {
                     self.snapshots_to_stage.push((draft, *snapshot))
                 }
@@ -400,10 +404,10 @@ fn an_unreadable_snapshot_changes_nothing() {
     assert_eq!(trio.nodes[2].snapshots_installed, 1);
 }
 
-/// If the checkpoint file is lost, the leader writes and sends a new one, even at the same index: it may be unable to
+/// If the driver has dropped the view, the leader sends a new one, even at the same index: it may be unable to
 /// commit further entries without the lagging member.
 #[test]
-fn a_checkpoint_that_cannot_be_read_is_written_again() {
+fn a_snapshot_that_is_gone_is_offered_again() {
     let mut trio = ThreeMemberCluster::new();
     let leader = trio.make_third_member_lag();
     let mut lost = Vec::new();
@@ -417,7 +421,7 @@ fn a_checkpoint_that_cannot_be_read_is_written_again() {
         trio.run_for(Span::secs(2));
         lost.push(index);
     }
-    assert!(lost[0] < lost[1] && lost[1] == lost[2], "{lost:?}");
+    assert!(lost[0] <= lost[1] && lost[1] == lost[2], "{lost:?}");
     let (draft, message) = trio.deliver_snapshot();
     assert_eq!(message.snapshot.as_ref().expect("a snapshot").metadata.index, lost[2]);
     trio.stage_snapshot(draft);
@@ -458,7 +462,13 @@ fn requests_survive_the_replacement_of_the_state_or_time_out() {
 /// A member loses its state after it may have acknowledged its whole log. It gets back a snapshot and one entry, then
 /// loses power. Returns whether it then votes for a candidate whose log is just as incomplete.
 fn grants_vote_with_partly_recovered_log(bugs: SeededBugs) -> bool {
-    let mut trio = ThreeMemberCluster::with_config(|config| Config { bugs, max_message_bytes: 1, ..config });
+    // A leader of an earlier release sends a checkpoint, which is older than its state.
+    let mut trio = ThreeMemberCluster::with_config(|config| Config {
+        bugs,
+        has_live_backend: false,
+        max_message_bytes: 1,
+        ..config
+    });
     if trio.leader() == 2 {
         let order = detcd_core::AdminRequest::TransferLeadership { to: Some(MemberId(1)) };
         trio.turn(2, Input::Admin { ticket: Ticket(9_999), order });

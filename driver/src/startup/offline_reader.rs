@@ -59,6 +59,11 @@ impl Files<'_> {
         }
     }
 
+    /// Whether a member has made the last commit to a backend file.
+    pub fn is_own_backend(self, path: &Path) -> bool {
+        self.origin(path) == Ok(Some(Origin::Own))
+    }
+
     pub fn load_unverified(self, path: &Path) -> Result<LoadedState, String> {
         let mut loader = self.walk_state(path, |len| Loader::new(len, SeededBugs::NONE))?;
         let (excess, loaded) =

@@ -156,7 +156,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         let is_lost = index > wal.last_index() && wal.committed_checkpoints().all(|mark| mark.index < index);
         // A hard state is written before any state.
         if is_lost && members_in_wal(wal) == [self.config.me.id]
-            || wal.hard_state.term == 0 && candidate.index < u64::MAX
+            || wal.hard_state.term == 0 && (candidate.index < u64::MAX || index > 0)
         {
             return Err(lost_tail_error(
                 wal,
@@ -225,10 +225,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         if let Some(mark) = mark.filter(|_| candidate.is_image && candidate.origin == Some(Origin::Foreign)) {
             (state.log_position.index, state.log_position.term) = (mark.index, mark.term);
         }
-        if candidate.origin == Some(Origin::Foreign)
-            || state.log_position.term == 0
-            || state.storage_version.is_none() && !candidate.is_image
-        {
+        if candidate.origin == Some(Origin::Foreign) || state.log_position.term == 0 {
             let snapshot = match self.snap_file_upto(candidate.index) {
                 Some((term, index)) => {
                     snap::decode(&files::read(self.rt.disk(), &files::snap(term, index)).await?).ok()
@@ -237,7 +234,10 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
             };
             let (completed, position) =
                 complete_etcd_state(state.clone(), wal, snapshot.as_ref()).map_err(damaged)?;
-            (state.view.members, state.log_position) = (completed.view().members, position);
+            state.view.members = completed.view().members;
+            if position.index <= wal.last_index() || state.log_position.term == 0 {
+                state.log_position = position;
+            }
         }
         if let Some(conf_state) = mark.and_then(|mark| mark.conf_state.clone()) {
             state.log_position.conf_state = conf_state;
@@ -329,7 +329,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         };
         // The previous process may have died before it made its names durable.
         sync_dir().await?;
-        for file_name in &self.names {
+        for file_name in &disk.list(files::SNAP_DIR).await.map_err(io_fault("listing", files::SNAP_DIR))? {
             let path = format!("{}/{file_name}", files::SNAP_DIR);
             let is_of =
                 |candidate: &Candidate| [candidate.path(), candidate.checksums_path()].contains(&path);
@@ -371,6 +371,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
             }
         }
         if candidate.is_image {
+            self.sync(&backend.path).await.map_err(io_fault("syncing", &backend.path))?;
             disk.rename(&backend.path, &name).await.map_err(io_fault("renaming", &backend.path))?;
             backend.path = name;
             sync_dir().await?;

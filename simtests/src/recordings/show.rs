@@ -62,7 +62,7 @@ pub fn input(input: &Input) -> String {
         Input::Lost { peer } => format!("lost the connection to {peer}"),
         Input::Expelled { by } => format!("{by} says that this member was removed"),
         Input::Persisted { upto } => format!("write {upto} is durable"),
-        Input::Spilled { cold: Some(cold) } => format!("a spill file has {} records", cold.len()),
+        Input::Spilled { cold: Some(cold) } => format!("a spill file has {} records", cold),
         Input::Spilled { cold: None } => "a spill file has failed".to_owned(),
         Input::Pressure(pressure) => format!("the governor decides {pressure:?}"),
         Input::CheckpointTooLarge { draft, .. } => {

@@ -3,7 +3,7 @@
 use crate::paced::PacedReplica;
 use detcd_core::{
     ClientError, ClusterId, Config, Effect, Effects, Input, Member, MemberId, Moment, Reply, SeededBugs,
-    Span, replica::RecoveredData,  wal,
+    Span, replica::RecoveredData, wal,
 };
 use detcd_proto::{
     Message as _,

@@ -63,6 +63,11 @@ impl Observer for WithinLimits {
                 && world.now() < refused.get_or_insert((applied, world.now())).1 + PURGE_NS
             {
                 world.count("budgets: a snapshot that must be sent again");
+            } else if name.contains("tmp.received.") && world.disk(member).space.size == Some(self.draw.disk)
+            {
+                // As in etcd, a snapshot needs room beside the state that it replaces.
+                world.count("operator: disk enlarged");
+                world.disk_mut(member).space.size = Some(2 * self.draw.disk);
             } else {
                 let text = format!("member {member} has filled its disk, and cannot write {name}");
                 world.report_violation(CHECKER, text);

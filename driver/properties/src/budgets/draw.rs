@@ -47,7 +47,7 @@ impl Draw {
         let (key, value, is_new) = (self.key_len as u64, self.value_len as u64, self.keys == u64::MAX);
         let (disk_per_put, memory_per_put) =
             if is_new { (2 * key + value + 80, 4 * key + 350) } else { (key + value + 40, 180) };
-        let puts = (self.disk / 3 / disk_per_put).min(self.memory.unwrap_or(u64::MAX) / memory_per_put);
+        let puts = (self.disk * 2 / 3 / disk_per_put).min(self.memory.unwrap_or(u64::MAX) / memory_per_put);
         self.members as u64 * (puts + 10 * puts / self.batch)
     }
 

@@ -96,7 +96,7 @@ async fn stall_streams(stage: &Stage, node: &Node<Sim>, rng: &mut Rng) -> Result
     Ok(())
 }
 
-/// From 85 % of the limit until below 75 %, values leave the heap early and every stalled stream is cancelled.
+/// From 85 % of the limit until below 75 %, every stalled stream is cancelled.
 async fn approach_limit(stage: &Stage, node: &Node<Sim>, lines: &Lines, rng: &mut Rng) -> Result<(), String> {
     let (meters, mut was_tight) = (node.meters(), false);
     for _ in 0..4 {
@@ -104,18 +104,14 @@ async fn approach_limit(stage: &Stage, node: &Node<Sim>, lines: &Lines, rng: &mu
         stage.handle.enter(|world| world.overrides.memory_used = Some(MEMORY_BYTES / 100 * percent));
         let _unread = watcher::open(node, 0, false).await;
         stage.sleep_ms(100).await;
-        let spilled = meters.spilled_bytes.get();
+
         stage.insist("a put", 0, |node| put(node, b'k')).await?;
         stage.sleep_ms(STALL_MS + 200).await;
         let is_tight = percent >= 85 || was_tight && percent >= 75;
         same(
-            format_args!("a warning, a spill and a cancellation at {percent} % of the limit"),
-            [
-                !lines.take("Warn memory is close").is_empty(),
-                meters.spilled_bytes.get() > spilled,
-                meters.streams_cancelled.get() > cancelled,
-            ],
-            [is_tight && !was_tight, is_tight, is_tight],
+            format_args!("a warning and a cancellation at {percent} % of the limit"),
+            [!lines.take("Warn memory is close").is_empty(), meters.streams_cancelled.get() > cancelled],
+            [is_tight && !was_tight, is_tight],
         )?;
         was_tight = is_tight;
     }

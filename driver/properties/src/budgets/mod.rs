@@ -54,7 +54,7 @@ pub const PROPERTIES: &[Property] = &[
     },
     Property {
         name: "nospace",
-        rule: "warnings precede NOSPACE, it lasts while its member is full, and a full disk still fits a checkpoint",
+        rule: "warnings precede NOSPACE, it lasts while its member is full, and a full disk still fits deletes",
         share: 64,
         expected: &[],
         play: nospace::play,

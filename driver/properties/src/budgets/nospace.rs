@@ -1,7 +1,7 @@
 //! The way to NOSPACE and back: warnings, the member that disarms the alarm and when, and the room that stays on disk.
 use super::{
     Lines,
-    story::{await_checkpoint_room, revision_at},
+    story::{await_deletion_room, revision_at},
 };
 use detcd_core::{ClientError, Config, DiskBudget, MemoryBudget, Span, quota::image_bytes};
 use detcd_proto::etcdserverpb::{
@@ -97,7 +97,7 @@ async fn await_disarm(stage: &Stage, cause: &str, earliest: u64, latest: u64) ->
     Err(format!("NOSPACE stays for {latest} election timeouts after {cause}"))
 }
 
-/// The heap may hold most of the values that fit the disk. Their spill file must leave room for a checkpoint.
+/// Most of the disk holds data before NOSPACE, and deletes still fit afterwards.
 async fn fill_disk(stage: &Stage, config: Config, rng: &mut Rng) -> Result<(), String> {
     let memory = Some(MemoryBudget {
         hot: DISK_BYTES / 100 * rng.between(34, 42),
@@ -114,13 +114,10 @@ async fn fill_disk(stage: &Stage, config: Config, rng: &mut Rng) -> Result<(), S
     });
     while put(stage, rng.between(2_000, 5_000)).await? {}
     stage.sleep_ms(ELECTION_MS).await;
-    await_checkpoint_room(stage, 0).await?;
+    await_deletion_room(stage, 0).await?;
 
-    // Another program takes that room. A checkpoint that falls due must leave the rest to the WAL.
-    stage
-        .handle
-        .enter(|world| world.disk_mut(0).space.foreign = world.disk(0).free_bytes().unwrap_or(0) / 4 * 3);
-    stage.sleep_ms(ELECTION_MS).await;
+    let data = stage.node(0).map_or(0, |node| node.latest().view.keyspace.bytes_total());
+    ensure!(data > DISK_BYTES / 2, "NOSPACE comes at {data} of {DISK_BYTES} bytes");
     for _ in 0..80 {
         let delete = || DeleteRangeRequest { key: "none".into(), ..Default::default() };
         stage.insist("a delete", 0, |node| async move { node.delete_range(delete()).await }).await?;

@@ -1,7 +1,7 @@
 //! The acts of the story, each with what must hold at its end.
 use super::{Cluster, draw::Pressure, watcher};
 use bytes::Bytes;
-use detcd_core::{ClientError, quota::image_bytes};
+use detcd_core::ClientError;
 use detcd_driver::Node;
 use detcd_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
@@ -42,7 +42,7 @@ pub async fn play(cluster: &Cluster, rng: &mut Rng) -> Result<(), String> {
         }
     }
     for slot in 0..cluster.draw.members {
-        await_checkpoint_room(cluster, slot).await?;
+        await_deletion_room(cluster, slot).await?;
     }
     get_out(cluster, rng).await
 }
@@ -51,17 +51,16 @@ fn value(cluster: &Cluster, number: u64) -> Bytes {
     vec![number as u8; cluster.draw.value_len].into()
 }
 
-/// Without room for a checkpoint, a member can neither free its WAL nor send a snapshot.
-pub async fn await_checkpoint_room(stage: &Stage, slot: Slot) -> Result<(), String> {
+/// Without room to commit deletes, a full member would have no way out.
+pub async fn await_deletion_room(stage: &Stage, slot: Slot) -> Result<(), String> {
     for _ in 0..50 {
-        let data = stage.node(slot).map_or(0, |node| node.latest().view.keyspace.bytes_total());
-        if stage.handle.enter(|world| world.disk(slot).free_bytes()) > Some(image_bytes(data).unsigned_abs())
-        {
+        let data = stage.node(slot).map_or(0, |node| node.latest().view.keyspace.deletion_bytes());
+        if stage.handle.enter(|world| world.disk(slot).free_bytes()) > Some(data + 4 * 4096) {
             return Ok(());
         }
         stage.sleep_ms(100).await;
     }
-    Err(format!("member {slot} has left no room for a checkpoint"))
+    Err(format!("member {slot} has left no room for deletes"))
 }
 
 pub async fn revision_at(stage: &Stage, slot: Slot) -> Result<i64, String> {

@@ -8,7 +8,6 @@ use detcd_core::{
     Config, Effect, Effects, MemoryBudget, Moment, Replica,
     checkpoint::{LoadedState, MemberFiles, SalvageOptions, salvage, voters_in_wal},
     replica::{RecoveredData, RestoredState},
-    store::{  },
     wal::{Reader, SegmentName, Writer},
 };
 use detcd_proto::{

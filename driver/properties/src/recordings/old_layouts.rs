@@ -14,8 +14,10 @@ macro_rules! fixtures {
 }
 
 /// A new layout does not compile without its fixture.
-const FIXTURES: [&[u8]; LAYOUT_VERSION as usize] =
-    fixtures!("format-1", "layout-2", "layout-3", "layout-4", "layout-5", "layout-6", "layout-7", "layout-8", "layout-9");
+const FIXTURES: [&[u8]; LAYOUT_VERSION as usize] = fixtures!(
+    "format-1", "layout-2", "layout-3", "layout-4", "layout-5", "layout-6", "layout-7", "layout-8",
+    "layout-9"
+);
 
 pub fn play(context: &mut Context) -> Result<(), String> {
     for (layout, bytes) in (1..).zip(FIXTURES) {

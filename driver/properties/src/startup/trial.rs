@@ -14,7 +14,7 @@ use super::{
     server::{self, Log, files},
 };
 use detcd_core::SeededBugs;
-use detcd_driver::startup::{self, FileType, Files, ForceMode, ResolvedIdentity, restored};
+use detcd_driver::startup::{FileType, Files, ForceMode, ResolvedIdentity, restored};
 use detcd_runtime_sim::{
     Rng,
     file_system::{CallError, Errno, Failure, MemoryFileSystem},
@@ -329,7 +329,7 @@ impl<'a> Trial<'a> {
         if is_probe {
             return Ok(());
         }
-        
+
         if host.run_until(forcing.persist_marker(fs, &host), || system.is_broken()).is_none() {
             return Err(Unserved::Failed("clients wait for the mark of the forced cluster".to_owned()));
         }

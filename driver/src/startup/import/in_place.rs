@@ -84,12 +84,18 @@ fn is_written_by_etcd(fs: Files, member: &Path) -> Result<bool, String> {
     let backend = snap_dir.join(snap::BACKEND_FILE);
     // Lock the backend file before reading it: a running etcd modifies it.
     let _lock = lock(fs, &backend)?;
-    match fs.origin(&backend)? {
-        Some(Origin::Own | Origin::Image) => return Ok(false),
-        None if has_run(fs, member) => return Ok(false),
-        Some(Origin::Foreign) | None => {}
-    }
     let located = fs.read_log_position(&backend);
+    // A restore or a tool has created such a file, and etcd has not run since.
+    let is_restored = || {
+        located
+            .as_ref()
+            .is_ok_and(|at| at.index == 0 || fs.exists(snap_dir.join(snap::file_name(at.term, at.index))))
+    };
+    match fs.origin(&backend)? {
+        Some(Origin::Own) => return Ok(false),
+        Some(Origin::Image) | None if has_run(fs, member) || is_restored() => return Ok(false),
+        _ => {}
+    }
     let backend_index = located.as_ref().map_or(0, |located| located.index);
     let Ok(wal) = fs.replay_wal(&wal_dir, backend_index) else { return Ok(false) };
     let has_newer_checkpoint = wal.committed_checkpoints().any(|start| {
@@ -137,7 +143,7 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
 
     if source.needs_conversion {
         check_movable(fs, data_dir, member).map_err(elsewhere)?;
-    } else if has_run(fs, member) || fs.exists(data_dir.join(BACKUP_DIR)) {
+    } else if has_run(fs, member) {
         return Ok(());
     } else if let Err(reason) = check_movable(fs, data_dir, member).and_then(|()| check_room(fs, member)) {
         fs.log(

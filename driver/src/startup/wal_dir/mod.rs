@@ -319,7 +319,7 @@ fn require_wal(fs: Files, data_dir: &Path, wal: &Path) -> Result<(), String> {
 fn check_wal_matches_restore(fs: Files, data_dir: &Path, wal: &Path) -> Result<(), String> {
     let snap_dir = data_dir.join(snap::SNAP_DIR);
     let backend = snap_dir.join(snap::BACKEND_FILE);
-    if !fs.has_independent_backend(&snap_dir) {
+    if !fs.has_independent_backend(&snap_dir) || fs.is_own_backend(&backend) {
         return Ok(());
     }
     // Recovery reports corrupt files later.

@@ -157,7 +157,8 @@ fn is_unused_copy(fs: Files, data_dir: &Path, wal: &Path) -> Option<bool> {
     let backend = snap_dir.join(snap::BACKEND_FILE);
     let mut names = fs.list_sorted(&snap_dir).ok()?;
     let (mut born, mut changed, mut has_image) = (0, 0, false);
-    if fs.is_shutdown_copy(&backend) {
+    let is_own = fs.is_own_backend(&backend);
+    if is_own || fs.is_shutdown_copy(&backend) {
         // Ignore the files written at shutdown: their timestamps would mask the evidence of the start.
         names.retain(|name| ![&backend, &Files::checksums_path(&backend)].contains(&&snap_dir.join(name)));
         born = created_at;
@@ -166,7 +167,7 @@ fn is_unused_copy(fs: Files, data_dir: &Path, wal: &Path) -> Option<bool> {
         let metadata = fs.lstat(&snap_dir.join(&name)).ok()?;
         born = born.max(metadata.birth_time?);
         changed = changed.max(metadata.ctime);
-        has_image |= snap::parse_image_name(&name).is_some();
+        has_image |= snap::parse_image_name(&name).is_some() || is_own && snap::parse_name(&name).is_some();
     }
     // Account for renames: a restore renames its files when they are complete, and so does a member with its
     // checkpoints.

@@ -18,7 +18,6 @@ use detcd_testkit::{
     origin::InitialData,
     reference::{Model, backend::Backend},
     shared::Shared,
-    wal::CHECKPOINTS,
 };
 use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, sync::Arc};

@@ -64,6 +64,7 @@ observer! {
         }
         Synced { .. } if world.is_calm => { self.views.clear() }
         Renamed { member, name } if name.ends_with("/db") => { self.views.remove(&member); }
+        Booting { member } => { self.views.remove(&member); }
         Died { member, .. } => { self.views.remove(&member); }
     }
 }

@@ -10,7 +10,7 @@ use detcd_runtime_sim::{
     disk::{DiskContents, SECTOR},
 };
 use detcd_testkit::wal::{CHECKPOINTS, FOLDER, backend, entry_data, position_of, read};
-use std::{collections::BTreeSet, ops::Range};
+use std::ops::Range;
 
 pub const BACKEND: &str = "member/snap/db";
 

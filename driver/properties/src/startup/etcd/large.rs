@@ -8,7 +8,7 @@ use bytes::Bytes;
 use detcd_core::{
     SeededBugs,
     checkpoint::{Image, LoadedState, Loader},
-    store::{ HeapUsage, Record},
+    store::{HeapUsage, Record},
 };
 use detcd_proto::{Message as _, authpb::Role, leasepb::Lease, mvccpb::KeyValue};
 use detcd_runtime_sim::{Rng, file_system::MemoryFileSystem};

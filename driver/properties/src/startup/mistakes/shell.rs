@@ -5,7 +5,7 @@ use super::super::{
     procedure::Setup,
     server::{self, files},
 };
-use detcd_driver::startup::{self, Flags, OpenFile, OpenMode, import, restored, wal_dir};
+use detcd_driver::startup::{Flags, OpenFile, OpenMode, import, restored, wal_dir};
 use detcd_runtime_sim::file_system::MemoryFileSystem;
 use detcd_testkit::property::same;
 use std::{io, path::Path};
