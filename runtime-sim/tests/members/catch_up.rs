@@ -2,6 +2,7 @@
 use crate::{
     cluster::{Cluster, configs, simulate},
     corruption::three,
+    files::Files,
     wal_reads::{assert_converges, join},
 };
 use detcd_core::{Config, DiskBudget, Limits, Span, checkpoint::snap::SNAP_DIR};
@@ -29,16 +30,12 @@ async fn until_logged(cluster: &Cluster, text: &str) {
 fn a_failed_installation_leaves_no_files() {
     simulate(async |cluster| {
         let config = &with_lagging_member(cluster, Limits::default()).await[2];
-        let images = || {
-            Vec::from_iter(cluster.files(config.me.id).into_keys().filter(|name| name.ends_with(".snap.db")))
-        };
         cluster.change_disk(config.me.id, |knobs| knobs.append = Latency::new(50_000, 0, 0, 0));
         cluster.start(config).await.unwrap();
         until_logged(cluster, "received and saved database snapshot").await;
-        let before = images();
         cluster.change_disk(config.me.id, |knobs| knobs.full_folder = Some(SNAP_DIR.into()));
         until_logged(cluster, "failed to apply snapshot").await;
-        assert_eq!(images(), before);
+        assert_eq!(Files(cluster.files(config.me.id)).images(), [""; 0]);
     });
 }
 
@@ -85,7 +82,7 @@ fn a_snapshot_continues_where_the_broken_stream_ended() {
 }
 
 #[test]
-fn a_leader_without_room_for_a_checkpoint_streams_its_state_and_resumes() {
+fn a_leader_without_room_for_a_copy_streams_its_state_and_resumes() {
     simulate(async |cluster| {
         cluster.set_disk_size(0, 1 << 30);
         let disk = Some(DiskBudget::default());
@@ -96,10 +93,6 @@ fn a_leader_without_room_for_a_checkpoint_streams_its_state_and_resumes() {
             cluster.put(&leader, &format!("key{at}"), &"x".repeat(500)).await.unwrap();
         }
         cluster.sleep(Span::secs(1)).await;
-        let images = || {
-            Vec::from_iter(cluster.files(config.me.id).into_keys().filter(|name| name.ends_with(".snap.db")))
-        };
-        let before = images();
         cluster.set_disk_size(
             0,
             cluster.files(config.me.id).values().map(|file| file.len() as u64).sum::<u64>() + 40_000,
@@ -109,6 +102,6 @@ fn a_leader_without_room_for_a_checkpoint_streams_its_state_and_resumes() {
         until_logged(cluster, &format!("skipped-bytes={}", 3 * PASSES)).await;
         cluster.change_links(|link| link.stream_bytes_max = u64::MAX);
         assert_converges(cluster, &leader, &learner).await;
-        assert_eq!(images(), before);
+        assert_eq!(Files(cluster.files(config.me.id)).images(), [""; 0]);
     });
 }

@@ -7,7 +7,7 @@ use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_sim::{
     Keep, Latency, Observer, Sender, Setup, Sim, Slot, World, WorldEvent, WorldHandle,
     clock::Clock,
-    disk::Knobs,
+    disk::{DiskContents, Knobs},
     links::{Link, Weather},
     oneshot, perform,
 };
@@ -273,6 +273,11 @@ impl Cluster {
     /// Replaces the files of a member that does not run.
     pub fn replace_files(&self, id: MemberId, files: BTreeMap<String, Vec<u8>>) {
         self.on(id, |world, slot| world.replace_files(slot, files));
+    }
+
+    /// Changes the files of a running member, as another program does.
+    pub fn change_files(&self, id: MemberId, change: impl FnOnce(&mut DiskContents)) {
+        self.on(id, |world, slot| change(world.disk_mut(slot)));
     }
 
     /// Edits a file of a member that does not run.

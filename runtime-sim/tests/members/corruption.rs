@@ -2,8 +2,8 @@
 //! `UPDATE=1` rewrites it.
 use crate::{
     cluster::{Cluster, TestNode, configs, simulate},
-    damage::{value, write_all},
-    files::{self, Files},
+    damage::{flip_backend, value, write_all},
+    files::{self, BACKEND, Files},
 };
 use detcd_core::{ClientError, Config, MemberId, Span};
 use detcd_proto::etcdserverpb::{AlarmMember, AlarmType};
@@ -50,29 +50,25 @@ fn cases() -> Vec<Case> {
             Refuses,
         ),
         case(
-            "a bit of its newest image",
-            |disk| disk.newest_image()[5000] ^= 1,
-            "snapshot instead",
+            "a bit of the newest meta page of its `db`",
+            Files::flip_newest_meta_page,
+            "recovered store from snapshot",
             Recovers,
         ),
         case(
-            "a bit of each image",
-            |disk| {
-                for image in disk.images() {
-                    disk.file(&image)[5000] ^= 1;
-                }
-            },
+            "a bit of a value in its `db`",
+            flip_backend,
             "getting everything from the leader instead",
             Recovers,
         ),
         case(
-            "all images are gone",
+            "all of `member/snap` is gone",
             |disk| disk.0.retain(|name, _| !name.starts_with("member/snap")),
             "getting everything from the leader instead",
             Recovers,
         ),
         case(
-            "its newest image has another value, and right sums",
+            "its `db` has another value, and no checksum shows it",
             |disk| disk.change_silently(&value(100)),
             "found data inconsistency with peers",
             Ends,
@@ -186,14 +182,12 @@ fn a_member_that_is_forced_to_go_on_alone_keeps_its_data() {
         configs.iter().for_each(|config| cluster.kill(config.me.id));
         let alone = Config { force_new_cluster: true, ..configs[2].clone() };
         let mut disk = Files(cluster.files(alone.me.id));
-        let images = disk.images();
-        for image in &images {
-            disk.file(image)[5000] ^= 1;
-        }
+        flip_backend(&mut disk);
+        let damaged = disk.file(BACKEND).clone();
         cluster.replace_files(alone.me.id, disk.0);
         let why = cluster.start(&alone).await.err().unwrap();
         assert!(why.contains("no snapshot to start from"), "{why}");
-        assert_eq!(Files(cluster.files(alone.me.id)).images(), images, "and all is where it was");
+        assert!(cluster.files(alone.me.id)[BACKEND] == damaged, "and all is where it was");
     });
 }
 

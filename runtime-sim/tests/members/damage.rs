@@ -5,19 +5,22 @@
 //! revision.
 use crate::{
     cluster::{Cluster, TestNode, configs, simulate},
-    files::{self, Files, Frame},
+    files::{self, BACKEND, Files, Frame},
 };
 use detcd_core::{
     Config, Span,
     checkpoint::{LoadedState, SalvageOptions, SalvagedState, salvage},
 };
 use detcd_proto::etcdserverpb as pb;
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, ops::Range};
 
 const KEYS: usize = 40;
 const WRITES: usize = 150;
 /// The revision of the last write.
 const LAST: i64 = WRITES as i64 + 1;
+/// Copies of the backend that a member ignores: from two checkpoints ago, and with the last write.
+const OLDER: &str = "older";
+const NEWER: &str = "newer";
 
 fn key(write: usize) -> String {
     format!("k{:02}", write % KEYS)
@@ -95,26 +98,15 @@ fn flip(bytes: &mut [u8], at: usize) {
     bytes[at] ^= 0x10;
 }
 
-fn flip_images(disk: &mut Files) {
-    for image in disk.images() {
-        let bytes = disk.file(&image);
-        let middle = bytes.len() / 2;
-        flip(bytes, middle);
-    }
+pub fn flip_backend(disk: &mut Files) {
+    disk.flip_value(&value(100));
 }
 
-fn flip_newest(disk: &mut Files) {
-    let image = disk.newest_image();
-    let middle = image.len() / 2;
-    flip(image, middle);
+fn use_backend(disk: &mut Files, copy: &str) {
+    *disk.file(BACKEND) = disk.file(copy).clone();
 }
 
-fn lose_newest(disk: &mut Files) {
-    let newest = disk.images().pop().unwrap();
-    disk.0.remove(&newest);
-}
-
-/// One segment from the first entry on, and two checkpoints.
+/// One segment from the first entry on.
 fn whole_log() -> Vec<Case> {
     use Does::*;
     use Saves::*;
@@ -276,68 +268,66 @@ fn whole_log() -> Vec<Case> {
             All,
         ),
         case("the log is empty", |disk| disk.log(|log, _| log.clear()), frame, Refuses, Part),
-        case("a bit of the newest image", flip_newest, "wrong checksum of the block", ServesAll, All),
         case(
-            "a bit of the newest image's first page",
-            |disk| flip(disk.newest_image(), 30),
-            "wrong checksum of the block",
-            ServesAll,
-            All,
-        ),
-        case(
-            "the end of the newest image is gone",
+            "the log ends in the middle of its last entry, which `db` has",
             |disk| {
-                let image = disk.newest_image();
-                image.truncate(image.len() - 4096);
+                use_backend(disk, NEWER);
+                disk.log(|log, frames| log.truncate(files::entries(frames).last().unwrap().data.end - 9));
             },
-            "recovered store from snapshot instead",
+            "continuing from member/snap/db",
             ServesAll,
             All,
         ),
-        case("the newest image is gone", lose_newest, "is missing", ServesAll, All),
+        case("a bit of a value in `db`", flip_backend, "wrong checksum", ServesAll, All),
         case(
-            "the older image in the place of the newest",
+            "a bit of the newest meta page of `db`",
+            Files::flip_newest_meta_page,
+            "recovered store from snapshot",
+            ServesAll,
+            All,
+        ),
+        case(
+            "a bit of both meta pages of `db`",
+            |disk| [30, 4096 + 30].into_iter().for_each(|at| flip(disk.file(BACKEND), at)),
+            "no sound page of metadata",
+            ServesAll,
+            All,
+        ),
+        case(
+            "the end of `db` is gone",
             |disk| {
-                let older = disk.file(&disk.images()[0]).clone();
-                *disk.newest_image() = older;
+                let backend = disk.file(BACKEND);
+                backend.truncate(backend.len() - 4096);
             },
-            "recovered store from snapshot instead",
+            "reading the log from its beginning instead",
+            ServesAll,
+            All,
+        ),
+        case("`db` is empty", |disk| disk.file(BACKEND).clear(), "booted", ServesAll, All),
+        case("`db` is gone", Files::remove_backend, "booted", ServesAll, All),
+        case(
+            "an older `db` in its place",
+            |disk| use_backend(disk, OLDER),
+            "recovered store from snapshot",
             ServesAll,
             All,
         ),
         case(
-            "a bit of the newest image's sums",
-            |disk| flip(disk.newest_sums(), 25),
-            "its sums are damaged",
-            ServesAll,
-            All,
-        ),
-        case(
-            "the newest image's sums are gone",
-            |disk| {
-                let newest = disk.images().pop().unwrap();
-                disk.0.remove(&format!("{newest}.sums"));
-            },
-            "is missing",
-            ServesAll,
-            All,
-        ),
-        case(
-            "all images are gone",
+            "all of `member/snap` is gone",
             |disk| disk.0.retain(|name, _| !name.starts_with("member/snap")),
             "booted",
             ServesAll,
             All,
         ),
         case(
-            "the small files beside the images are gone",
+            "the `.snap` files are gone",
             |disk| disk.0.retain(|name, _| !name.ends_with(".snap")),
             "recovered store from snapshot",
             ServesAll,
             All,
         ),
         case(
-            "a bit of each small file beside the images",
+            "a bit of each `.snap` file",
             |disk| {
                 let small = disk.0.iter_mut().filter(|(name, _)| name.ends_with(".snap"));
                 small.for_each(|(_, file)| flip(file, 9));
@@ -347,19 +337,12 @@ fn whole_log() -> Vec<Case> {
             All,
         ),
         case(
-            "a draft of an image was left",
+            "a draft of a snapshot was left",
             |disk| {
-                let part = disk.newest_image()[..9000].to_vec();
+                let part = disk.file(BACKEND)[..9000].to_vec();
                 disk.0.insert("member/snap/tmp.00000000000000ff.snap.db".to_string(), part);
             },
             "recovered store from snapshot",
-            ServesAll,
-            All,
-        ),
-        case(
-            "a bit of each image",
-            flip_images,
-            "reading the log from its beginning instead",
             ServesAll,
             All,
         ),
@@ -407,9 +390,22 @@ fn shortened_log() -> Vec<Case> {
             Refuses,
             All,
         ),
-        case("a bit of the newest image", flip_newest, "wrong checksum of the block", ServesAll, All),
-        case("the newest image is gone", lose_newest, "is missing", ServesAll, All),
-        case("a bit of each image", flip_images, "no snapshot to start from", Refuses, Rest),
+        case(
+            "a bit of the newest meta page of `db`",
+            Files::flip_newest_meta_page,
+            "recovered store from snapshot",
+            ServesAll,
+            All,
+        ),
+        case("a bit of a value in `db`", flip_backend, "wrong checksum", Refuses, Rest),
+        case("`db` is gone", Files::remove_backend, "member/snap/db is missing", Refuses, Rest),
+        case(
+            "an older `db` in its place",
+            |disk| use_backend(disk, OLDER),
+            "no snapshot to start from",
+            Refuses,
+            Rest,
+        ),
     ]
 }
 
@@ -422,10 +418,14 @@ async fn everything(node: &TestNode) -> (i64, State) {
     (reply.header.unwrap().revision, pairs.collect())
 }
 
-pub async fn write_all(cluster: &Cluster, node: &TestNode) {
-    for write in 0..WRITES {
+async fn write_some(cluster: &Cluster, node: &TestNode, writes: Range<usize>) {
+    for write in writes {
         cluster.put(node, &key(write), &value(write)).await.unwrap();
     }
+}
+
+pub async fn write_all(cluster: &Cluster, node: &TestNode) {
+    write_some(cluster, node, 0..WRITES).await;
     // Wait for the checkpoint that the last writes cause.
     cluster.sleep(Span::secs(1)).await;
 }
@@ -451,18 +451,20 @@ async fn start_on(cluster: &Cluster, config: &Config, disk: Files) -> (Does, Str
 
 /// `writes`: the index of each write's entry in the log. The first entries may have been removed.
 fn saved(disk: &Files, writes: &BTreeMap<usize, u64>) -> Saves {
-    let (image, wal) = (|| disk.newest_sound_image(), disk.wal());
+    let (backend, wal) = (|| disk.sound_backend(), disk.wal());
     let options = |stop_at_first_loss| SalvageOptions { stop_at_first_loss, ..SalvageOptions::default() };
     let load = |salvaged: SalvagedState| {
         let SalvagedState { view, log_position, report, .. } = salvaged;
         let (revision, found) = files::contents(&LoadedState { view, log_position, storage_version: None });
         (revision, found, report.lost_ranges)
     };
-    let Some((revision, found, lost)) = salvage(image(), &wal, options(false)).unwrap().map(load) else {
+    let Some((revision, found, lost)) = salvage(backend(), &wal, options(false)).unwrap().map(load) else {
         return Saves::Nothing;
     };
     let is_lost = |write: &usize| {
-        let index = writes.get(write).copied().unwrap_or(1);
+        // The removed entries precede the first one that is left.
+        let (first, first_index) = writes.first_key_value().unwrap();
+        let index = writes.get(write).copied().unwrap_or_else(|| first_index - (first - write) as u64);
         lost.iter().any(|lost| lost.contains(&index))
     };
     if !(0..WRITES).any(|write| is_lost(&write)) {
@@ -472,7 +474,7 @@ fn saved(disk: &Files, writes: &BTreeMap<usize, u64>) -> Saves {
     let left = (0..WRITES).filter(|write| !is_lost(write));
     let left: State = left.map(|write| (key(write), value(write))).collect();
     assert_eq!(found, left, "only {lost:?} is missing");
-    if let Some((revision, found, _)) = salvage(image(), &wal, options(true)).unwrap().map(load) {
+    if let Some((revision, found, _)) = salvage(backend(), &wal, options(true)).unwrap().map(load) {
         assert_eq!(found, state_at(revision), "revision {revision} is as it was");
     }
     Saves::Rest
@@ -483,11 +485,20 @@ fn lone_member(title: &str, cases: Vec<Case>, segment_bytes: u64) {
         Config { snapshot_count: 40, snapshot_catchup_entries: 5, segment_bytes, ..configs(1).remove(0) };
     let written = config.clone();
     let sound = simulate(async move |cluster| {
-        write_all(cluster, &cluster.ready(&written).await).await;
+        let node = cluster.ready(&written).await;
+        let backend = || cluster.files(written.me.id).remove(BACKEND).unwrap();
+        write_some(cluster, &node, 0..WRITES / 2).await;
+        let older = backend();
+        write_some(cluster, &node, WRITES / 2..WRITES).await;
+        let lagging = backend();
+        cluster.sleep(Span::secs(2)).await;
         cluster.kill(written.me.id);
-        Files(cluster.files(written.me.id))
+        let mut files = cluster.files(written.me.id);
+        // A backend with the last writes would hide their loss from the log.
+        files.extend([(OLDER.into(), older), (BACKEND.into(), lagging), (NEWER.into(), backend())]);
+        Files(files)
     });
-    assert_eq!(sound.images().len(), 2);
+    assert!(sound.sound_backend().unwrap().view.keyspace.revision() < LAST - 5);
 
     let writes = sound.writes("written as ");
     let (mut rows, mut wrong) = (Vec::new(), Vec::new());

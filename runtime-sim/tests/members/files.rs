@@ -2,11 +2,17 @@
 use bytes::Bytes;
 use detcd_core::{
     KeyRange, SeededBugs,
-    checkpoint::{Checksummer, Checksums, LoadedState, Loader},
+    checkpoint::{
+        Image, LoadedState,
+        page::{Meta, PAGE_BYTES},
+    },
     wal::{SalvageBase, SegmentName, salvage_analysis},
 };
+use detcd_driver::startup;
+use detcd_runtime_sim::file_system::{Features, MemoryFileSystem};
 use std::{collections::BTreeMap, fs, ops::Range, path::Path};
 
+pub const BACKEND: &str = "member/snap/db";
 const PAGE: &str = "../docs/operating/damage.md";
 
 #[derive(Clone)]
@@ -65,7 +71,7 @@ impl Files {
         self.ending(".wal")
     }
 
-    /// Images of checkpoints, oldest first.
+    /// Copies of the state beside the backend.
     pub fn images(&self) -> Vec<String> {
         self.ending(".snap.db")
     }
@@ -74,14 +80,25 @@ impl Files {
         self.0.get_mut(name).unwrap()
     }
 
-    pub fn newest_image(&mut self) -> &mut Vec<u8> {
-        let newest = self.images().pop().unwrap();
-        self.file(&newest)
+    pub fn remove_backend(&mut self) {
+        self.0.remove(BACKEND).unwrap();
     }
 
-    pub fn newest_sums(&mut self) -> &mut Vec<u8> {
-        let newest = self.images().pop().unwrap();
-        self.file(&format!("{newest}.sums"))
+    /// Flips a bit of this value in the backend. Free pages can hold further copies, so all of them change.
+    pub fn flip_value(&mut self, value: &str) {
+        let backend = self.file(BACKEND);
+        let ends =
+            Vec::from_iter((0..backend.len()).filter(|end| backend[..=*end].ends_with(value.as_bytes())));
+        assert!(!ends.is_empty(), "the backend has the value");
+        ends.into_iter().for_each(|end| backend[end] ^= 1);
+    }
+
+    /// Damages the meta page of the backend's last commit.
+    pub fn flip_newest_meta_page(&mut self) {
+        let backend = self.file(BACKEND);
+        let transaction_id = |page: &usize| Meta::read(&backend[*page..]).unwrap().transaction_id;
+        let newest = [0, PAGE_BYTES].into_iter().max_by_key(transaction_id).unwrap();
+        backend[newest + 30] ^= 1;
     }
 
     /// Edits the last segment.
@@ -99,30 +116,21 @@ impl Files {
         self.0.remove(&self.segments()[number]);
     }
 
-    /// Changes the last letter of this value in the newest checkpoint and recomputes the checksums, so that the member
-    /// cannot notice.
+    /// Changes this value in a backend without checksums, as a restore writes it, so that the member cannot notice.
     pub fn change_silently(&mut self, value: &str) {
-        let image = self.newest_image();
-        let at = image.windows(value.len()).rposition(|found| found == value.as_bytes()).unwrap();
-        image[at + value.len() - 1] ^= 1;
-        let mut sums = Checksummer::default();
-        sums.feed(image);
-        *self.newest_sums() = sums.finish().encode();
+        let LoadedState { view, log_position, .. } = self.sound_backend().unwrap();
+        *self.file(BACKEND) = image_bytes(Image::new(view, &log_position));
+        self.flip_value(value);
     }
 
-    /// The input of `etcdutl salvage`: the newest undamaged image.
-    pub fn newest_sound_image(&self) -> Option<LoadedState> {
-        self.images().iter().rev().find_map(|name| {
-            let (image, sums) = (&self.0[name], Checksums::decode(self.0.get(&format!("{name}.sums"))?)?);
-            let is_sound = |block| {
-                let (offset, len) = sums.block_extent(block);
-                image
-                    .get(offset as usize..offset as usize + len)
-                    .is_some_and(|bytes| sums.is_block_valid(block, bytes))
-            };
-            let is_whole = sums.image_len() == image.len() as u64 && (0..sums.blocks()).all(is_sound);
-            is_whole.then(|| load(image))
-        })
+    /// The input of `etcdutl salvage`: the state in the backend, unless that is damaged.
+    pub fn sound_backend(&self) -> Option<LoadedState> {
+        let file_system = &MemoryFileSystem::new(Features { exchange: true, flock: true, birth_times: true });
+        let files =
+            startup::Files { file_system, log: &|_, _| {}, bugs: SeededBugs::NONE, memory_budget: &|| None };
+        let path = Path::new("/db");
+        files.write(path, self.0.get(BACKEND)?).unwrap();
+        files.load(path).ok()
     }
 
     /// The index of the entry that has each number behind `mark` in its data.
@@ -145,16 +153,13 @@ impl Files {
     }
 }
 
-fn load(image: &[u8]) -> LoadedState {
-    let mut loader = Loader::new(image.len() as u64, SeededBugs::NONE);
-    while let Some((offset, len)) = loader.next_read() {
-        let rest = &image[(offset as usize).min(image.len())..];
-        loader.feed(&rest[..len.min(rest.len())]).unwrap();
-    }
-    loader.finish().unwrap()
+pub fn image_bytes(mut image: Image) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while image.write_next(1 << 20, &mut bytes) {}
+    bytes
 }
 
-/// The revision and the pairs in an image.
+/// The revision and the pairs of a state.
 pub fn contents(loaded: &LoadedState) -> (i64, BTreeMap<String, String>) {
     let keyspace = &loaded.view.keyspace;
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();

@@ -18,7 +18,10 @@ fn a_new_member_leads_publishes_itself_and_serves() {
         assert_eq!(update.view.members[0], config.me);
         assert_eq!(update.view.cluster_version.as_deref().map(String::as_str), Some("3.7.0"));
         let files: Vec<String> = cluster.files(config.me.id).into_keys().collect();
-        assert_eq!(files, ["member/incarnations", "member/wal/0000000000000000-0000000000000000.wal"]);
+        assert_eq!(
+            files,
+            ["member/incarnations", "member/snap/db", "member/wal/0000000000000000-0000000000000000.wal"]
+        );
     });
 }
 

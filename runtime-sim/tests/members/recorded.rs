@@ -167,13 +167,12 @@ fn a_recording_with_budgets_is_read() {
     }
 }
 
-/// A simulated leader wrote it. It compacts twice, and sends a follower entries from its WAL.
+/// Simulated leaders wrote them. Each compacts twice, and sends a follower entries from its WAL.
 #[test]
 fn a_recording_with_reads_of_the_wal_is_read() {
-    assert_eq!(
-        replayed(include_bytes!("layout-8.recording")).replica().view().keyspace.compact_revision(),
-        13
-    );
+    for file in [&include_bytes!("layout-8.recording")[..], include_bytes!("layout-9.recording")] {
+        assert_eq!(replayed(file).replica().view().keyspace.compact_revision(), 13);
+    }
 }
 
 fn replayed(file: &[u8]) -> Replayer {

@@ -1,9 +1,9 @@
-//! Clusters that started from a restored snapshot. Their log does not lead to the state, which is in an image alone.
+//! Clusters that started from a restored snapshot. Their log does not lead to the state, which is in the backend alone.
 //! This matters for members that join, lose their disk, or start on a damaged one.
 use crate::{
     cluster::{Cluster, TestNode, configs, peer_url, simulate},
     corruption::comes_to_lead,
-    files::Files,
+    files::{BACKEND, Files, image_bytes},
 };
 use detcd_core::{
     Config, Member, MemberId, Span, View,
@@ -15,7 +15,6 @@ use std::collections::BTreeMap;
 const KEYS: usize = 20;
 /// The revisions that `snapshot restore` skips and compacts.
 const SKIP: i64 = 1_000_000_000;
-const BACKEND: &str = "member/snap/db";
 
 /// The state of an old cluster.
 fn old_state() -> View {
@@ -33,8 +32,7 @@ fn restored(view: &View, config: &Config, skip: Option<i64>) -> BTreeMap<String,
     let loaded =
         LoadedState { view: view.clone(), log_position: LogPosition::default(), storage_version: None };
     let founding = new_cluster(loaded, config.bootstrap.clone(), config.me.id, skip).unwrap();
-    let (mut image, mut backend) = (Image::new(founding.view, &founding.log_position), Vec::new());
-    while image.write_next(1 << 20, &mut backend) {}
+    let backend = image_bytes(Image::new(founding.view, &founding.log_position));
     let (segment, log) = founding.segment;
     BTreeMap::from([
         (BACKEND.to_string(), backend),
@@ -115,7 +113,7 @@ fn a_joining_member_gets_the_restored_state() {
     }
 }
 
-/// A member copies its restored state to send it, and a crash can leave the copy without its sums.
+/// Earlier releases copied the restored state to send it, and a crash could leave the copy without its sums.
 #[test]
 fn an_unfinished_copy_of_the_restored_state_does_not_prevent_a_start() {
     let view = old_state();
@@ -137,7 +135,7 @@ fn an_unfinished_copy_of_the_restored_state_does_not_prevent_a_start() {
 
 /// Also after newer checkpoints have replaced the restored one.
 #[test]
-fn a_member_without_checkpoints_gets_the_state_from_the_leader() {
+fn a_member_without_its_backend_gets_the_state_from_the_leader() {
     for is_outdated in [false, true] {
         let view = old_state();
         simulate(async move |cluster| {
@@ -155,8 +153,7 @@ fn a_member_without_checkpoints_gets_the_state_from_the_leader() {
             let third = configs[2].me.id;
             cluster.kill(third);
             let mut disk = Files(cluster.files(third));
-            // The restored image is never removed.
-            disk.0.retain(|name, _| !name.ends_with(".snap.db") && (is_outdated || name != BACKEND));
+            disk.remove_backend();
             cluster.replace_files(third, disk.0);
             let node = cluster.ready(&configs[2]).await;
             assert!(has_all(cluster, &node).await, "{}", cluster.lines().join("\n"));
@@ -196,7 +193,7 @@ fn a_log_without_the_restored_state_does_not_replace_a_damaged_image() {
     }
 }
 
-/// The member's only own checkpoint is damaged, but the log since the restored one is complete.
+/// The backend is damaged, but the log since the restore is complete, and an operator has kept the restored file.
 #[test]
 fn the_restored_image_and_the_log_after_it_lead_to_the_state() {
     let view = old_state();
@@ -206,9 +203,13 @@ fn the_restored_image_and_the_log_after_it_lead_to_the_state() {
         write_on(cluster, &node).await;
         cluster.kill(config.me.id);
         let mut disk = Files(cluster.files(config.me.id));
-        let [_restored, own] = &disk.images()[..] else { panic!("{:?}", disk.images()) };
-        disk.file(own)[5000] ^= 1;
+        disk.flip_value("old7");
         cluster.replace_files(config.me.id, disk.0);
+        let why = cluster.start(&config).await.err().expect("the log alone lacks the restored keys");
+        assert!(why.contains("only a snapshot holds the state at entry 1"), "{why}");
+        cluster.sleep(Span::secs(1)).await;
+        let kept = restored(&view, &config, Some(SKIP)).remove(BACKEND).unwrap();
+        cluster.edit(config.me.id, BACKEND, |backend| *backend = kept);
         let node = cluster.ready(&config).await;
         assert!(has_all(cluster, &node).await);
         assert!(cluster.get(&node, "new").await.unwrap().unwrap().starts_with("99y"));

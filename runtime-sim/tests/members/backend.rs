@@ -1,0 +1,77 @@
+//! `member/snap/db` while its member runs.
+use crate::{
+    cluster::{configs, simulate},
+    damage::write_all,
+    files::{BACKEND, Files, contents},
+};
+use detcd_core::Span;
+use detcd_proto::etcdserverpb as pb;
+
+/// An operator restores a backup too early: with `mv`, or with `cp`, which keeps the inode.
+#[test]
+fn a_member_halts_and_leaves_a_replaced_backend_alone() {
+    for keeps_inode in [false, true] {
+        simulate(async move |cluster| {
+            let config = configs(1).remove(0);
+            let (id, node) = (config.me.id, cluster.ready(&config).await);
+            cluster.sleep(Span::secs(5)).await;
+            let backup = cluster.files(id).remove(BACKEND).unwrap();
+            write_all(cluster, &node).await;
+            cluster.sleep(Span::secs(5)).await;
+            cluster.change_files(id, |disk| {
+                if !keeps_inode {
+                    disk.remove(BACKEND);
+                }
+                let file = disk.open(BACKEND);
+                disk.truncate(file, 0);
+                disk.write_at(file, 0, backup.clone().into());
+                disk.sync(file);
+            });
+            cluster.put(&node, "later", "v").await.ok();
+            cluster.until(async || !cluster.halted().is_empty()).await;
+            let (_, why) = cluster.halted().remove(0);
+            assert!(why.contains("member/snap/db was replaced"), "{why}");
+            assert!(cluster.files(id)[BACKEND] == backup);
+        });
+    }
+}
+
+#[test]
+fn a_deleted_backend_is_written_anew() {
+    simulate(async |cluster| {
+        let config = configs(1).remove(0);
+        let (id, node) = (config.me.id, cluster.ready(&config).await);
+        let stored = || contents(&Files(cluster.files(id)).sound_backend().unwrap());
+        write_all(cluster, &node).await;
+        cluster.sleep(Span::secs(5)).await;
+        let (_, mut pairs) = stored();
+        cluster.change_files(id, |disk| assert!(disk.remove(BACKEND)));
+        let revision = cluster.put(&node, "later", "v").await.unwrap();
+        pairs.insert("later".into(), "v".into());
+        cluster.sleep(Span::secs(5)).await;
+        assert_eq!(cluster.halted(), []);
+        cluster.cut_power(id);
+        assert_eq!(stored(), (revision, pairs));
+    });
+}
+
+#[test]
+fn the_backend_shrinks_after_a_compaction_without_a_defragmentation() {
+    simulate(async |cluster| {
+        let config = configs(1).remove(0);
+        let (id, node) = (config.me.id, cluster.ready(&config).await);
+        let (size, value) = (|| cluster.files(id)[BACKEND].len(), "x".repeat(10_000));
+        for key in 0..100 {
+            cluster.put(&node, &format!("k{key:02}"), &value).await.unwrap();
+        }
+        cluster.until(async || size() > 1_000_000).await;
+        // The key that stays is at the end of the file, so it has to move.
+        let most = pb::DeleteRangeRequest { key: "k00".into(), range_end: "k99".into(), prev_kv: false };
+        let revision = node.delete_range(most).await.unwrap().header.unwrap().revision;
+        node.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+        cluster.until(async || size() < 200_000).await;
+        cluster.cut_power(id);
+        let stored = contents(&Files(cluster.files(id)).sound_backend().unwrap());
+        assert_eq!(stored, (revision, [("k99".into(), value)].into()));
+    });
+}
