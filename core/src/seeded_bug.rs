@@ -169,9 +169,9 @@ bugs! {
     SnapRenameNoDirsync = "snap_rename_no_dirsync", "own", "":
         "checkpoint files are renamed without an fsync of their directory";
     ImageSumsIgnored = "image_sums_ignored", "own", "":
-        "a checkpoint's checksums are not verified";
+        "the backend's checksums are not verified";
     ForgetsTooMuch = "forgets_too_much", "own", "":
-        "the WAL is purged when only one checkpoint exists";
+        "the WAL is purged beyond the checkpoint";
     PutsAnotherValue = "puts_another_value", "own", "":
         "one member applies a put with the wrong value";
     HashBoundIgnored = "hash_bound_ignored", "own", "":
@@ -195,7 +195,7 @@ bugs! {
     LearnerLimitAtPropose = "learner_limit_at_propose", "own", "":
         "concurrent additions exceed the learner limit";
     ValuesMovedInOrder = "values_moved_in_order", "own", "":
-        "large values move to a checkpoint in order, whatever was compacted since";
+        "values that outlive a compaction move to the backend without checksums";
     ReadWithoutReadIndex = "read_without_read_index", "own", "":
         "a linearizable read skips ReadIndex";
     HeldProposedTwice = "held_proposed_twice", "own", "":
@@ -267,9 +267,9 @@ bugs! {
     RecordTypeTrusted = "record_type_trusted", "own", "":
         "a record's corrupt type field is trusted";
     MovedValuesUnverified = "moved_values_unverified", "own", "":
-        "a value moved to an mmapped checkpoint is served although its page has changed";
+        "a value moved to the mmapped backend is served although its page has changed";
     LoadedValuesUnverified = "loaded_values_unverified", "own", "":
-        "an mmapped checkpoint is verified only at startup, and its pages change later";
+        "the mmapped backend is verified only at startup, and its pages change later";
     ClosedStreamStaysIndexed = "closed_stream_stays_indexed", "own", "":
         "a closed stream's watchers stay in the key index";
     TimedOutRequestStays = "timed_out_request_stays", "own", "":
@@ -279,7 +279,7 @@ bugs! {
     FailedCheckpointStays = "failed_checkpoint_stays", "own", "":
         "a failed checkpoint's temporary file is not removed";
     OldSumsStay = "old_sums_stay", "own", "":
-        "an old checkpoint is removed without its checksum file";
+        "the file of an old checkpoint is not removed";
     BacksOffOneEntry = "backs_off_one_entry", "own", "":
         "a leader ignores the rejection hint and backs off one entry at a time";
     ElectionTimeoutDrawnOnce = "election_timeout_drawn_once", "own", "":
@@ -299,7 +299,7 @@ bugs! {
     ArchiveRestoresNoLeases = "archive_restores_no_leases", "own", "":
         "a restore skips lease grants, like a restore from watch events";
     ColdPlacesKept = "cold_places_kept", "own", "":
-        "records moved to the next checkpoint keep their offsets, although its page boundaries differ";
+        "rows that move within the backend are read at their old offsets";
     MemoryAlarmStays = "memory_alarm_stays", "own", "":
         "under a memory limit, NOSPACE stays although a compaction has made room";
     LearnerReadsLocally = "learner_reads_locally", "own", "":
@@ -345,7 +345,7 @@ bugs! {
     StrangersStayUnknown = "strangers_stay_unknown", "own", "":
         "a member does not respond to a leader that its log does not name yet";
     WalTakesCheckpointRoom = "wal_takes_checkpoint_room", "own", "":
-        "writes use up the disk space that the next checkpoint needs";
+        "writes use up the disk space that the next commit needs";
     DeletionNotAdmitted = "deletion_not_admitted", "own", "":
         "admission counts the memory that keys use, but not the memory needed to delete them";
     UnreadWithoutBound = "unread_without_bound", "own", "":

@@ -142,9 +142,9 @@ pub const FLAGS: &[Flag] = flags! {
     "max-wals" Unsigned "5" "no effect: the log is kept from the oldest checkpoint on";
     "max-snapshots" Unsigned "5" "no effect: at most two checkpoints are kept";
     "initial-election-tick-advance" Switch "true" "hold the first election soon after the peers connect, not after a full election timeout";
-    "backend-bbolt-freelist-type" Text "map" "no effect: there is no bbolt database";
-    "backend-batch-interval" Duration "0s" "no effect: there is no bbolt database";
-    "backend-batch-limit" Signed "0" "no effect: there is no bbolt database";
+    "backend-bbolt-freelist-type" Text "map" "no effect: the backend tunes itself";
+    "backend-batch-interval" Duration "0s" "no effect: the backend tunes itself";
+    "backend-batch-limit" Signed "0" "no effect: the backend tunes itself";
     "bootstrap-defrag-threshold-megabytes" Unsigned "0" "no effect: compaction alone frees the space";
     "v2-deprecation" SomeOf(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]) "write-only" "no effect: there is no v2 store";
     "cluster-active-size" Ignored "" "";

@@ -1,5 +1,6 @@
 //! The machine's files for the offline tool, and what only it does: snapshots with their digests, and rewriting a backend file.
 
+use super::pages::add_page_checksums;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
@@ -100,18 +101,23 @@ pub fn unknown_data(path: &Path) -> String {
     format!("{} has data in it that this tool does not know", path.display())
 }
 
-/// Replaces a backend file by one with this state and storage version. A stop copy stays one: detcd would import any other.
+/// Replaces a backend file by one with this state and storage version. It gets checksums if it had some.
 pub fn write_backend(path: &Path, loaded: LoadedState, storage_version: Option<&str>) -> Result<(), String> {
     let mut planning =
         ImagePlanner::new(loaded.view, &loaded.log_position).with_storage_version(storage_version);
     while planning.step(usize::MAX) {}
     let (is_stop_copy, sums) = (FILES.is_shutdown_copy(path), Files::checksums_path(path));
+    let is_own = FILES.is_own_backend(path);
     // The first block of the new file could match them.
     FILES.remove_file(&sums)?;
     if is_stop_copy {
         FILES.write_image_with_checksums(path, &sums, planning.finish())
     } else {
-        FILES.write_image(path, planning.finish())
+        FILES.write_image(path, planning.finish())?;
+        if is_own {
+            add_page_checksums(path).map_err(|error| format_path_error("write", path, &error))?;
+        }
+        Ok(())
     }
 }
 

@@ -6,16 +6,12 @@ use crate::support::{
     started_cluster,
 };
 use detcd_proto::etcdserverpb as pb;
-use std::{fs, time::Duration};
+use std::fs;
 
 fn eager(name: &str, count: usize) -> (TempDir, Vec<Member>) {
     let folder = TempDir::new(name);
     let members = started_cluster(&folder, count, &["--snapshot-count=40"]);
     (folder, members)
-}
-
-fn images(member: &Member) -> Vec<String> {
-    member.files("member/snap").into_iter().filter(|name| name.ends_with(".snap.db")).collect()
 }
 
 async fn die_under_load(members: &mut [Member], rounds: usize) {
@@ -35,10 +31,10 @@ async fn die_under_load(members: &mut [Member], rounds: usize) {
     for member in members {
         assert!(member.log_text().contains("recovered store from snapshot"), "{}", member.log_text());
         let files = member.files("member/snap");
-        assert!(images(member).len() <= 3, "two complete ones and a new one: {files:?}");
-        for image in images(member) {
-            assert!(files.contains(&format!("{image}.sums")), "{files:?}");
-        }
+        assert!(
+            files.iter().filter(|name| name.ends_with(".snap")).count() <= 3,
+            "two complete ones and a new one: {files:?}"
+        );
     }
 }
 
@@ -54,70 +50,48 @@ async fn three_members_lose_nothing() {
     die_under_load(&mut members, 2).await;
 }
 
-/// Waits until no checkpoint is in progress and the log refers to the newest, which takes another write.
-async fn rest(members: &[Member]) {
-    let count = |what: &str| members[0].log_text().matches(what).count();
-    loop {
-        let begun = count("triggering snapshot");
-        if count("saved snapshot to disk") == begun {
-            let load = Load::start(members, &format!("rest{begun}"));
-            load.until_acked(1).await;
-            load.end().await;
-            tokio::time::sleep(Duration::from_millis(300)).await;
-            if count("triggering snapshot") == begun {
-                return;
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_starts_from_the_previous_checkpoint_if_the_newest_is_damaged() {
+async fn a_member_starts_from_its_wal_if_its_backend_is_damaged() {
     let (folder, mut members) = eager("checkpoints-rot", 1);
     let load = Load::start(&members, "rot");
     load.until_acked(400).await;
     let acked = load.end().await;
-    rest(&members).await;
     members[0].terminate();
-    let newest = images(&members[0]).pop().unwrap();
-    let path = folder.path().join("m0.etcd/member/snap").join(&newest);
+    let path = folder.path().join("m0.etcd/member/snap/db");
     let mut bytes = fs::read(&path).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 4;
+    for at in 0..bytes.len() {
+        bytes[at] ^= u8::from(bytes[at..].starts_with(b"rot"));
+    }
     fs::write(&path, bytes).unwrap();
     start(&mut members);
     check(&members, &acked).await;
     let log = members[0].log_text();
-    assert!(log.contains("wrong checksum of the block"), "{log}");
-    assert!(log.contains("recovered store from snapshot instead"), "{log}");
-    assert!(members[0].files("member/snap").contains(&format!("{newest}.broken")));
+    assert!(log.contains("checksum"), "{log}");
+    assert!(log.contains("reading the log from its beginning instead"), "{log}");
+    assert!(members[0].files("member/snap").contains(&"db.broken".into()));
 }
 
-/// Large values are parts of the newest checkpoint's file.
+/// Large values are parts of the backend file.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_cannot_read_a_value_ends_and_starts_from_the_previous_checkpoint() {
+async fn a_member_that_cannot_read_a_value_ends_and_starts_from_its_wal() {
     let (folder, mut members) = eager("checkpoints-cut", 1);
     let all = pb::RangeRequest { key: "large".into(), range_end: "largf".into(), ..Default::default() };
     for number in 0..100_u8 {
         let (key, value) = (format!("large{number:03}").into(), vec![number; 9000].into());
         members[0].kv().put(pb::PutRequest { key, value, ..Default::default() }).await.unwrap();
     }
-    rest(&members).await;
-    members[0].kill();
-    // The entries of a start must not trigger a checkpoint, which would race with the damage.
-    members[0].set("snapshot-count", "10000");
+    members[0].terminate();
     start(&mut members);
     let before = members[0].kv().range(all.clone()).await.unwrap().into_inner().kvs;
     assert_eq!(before.len(), 100);
 
-    let newest = images(&members[0]).pop().unwrap();
-    let path = folder.path().join("m0.etcd/member/snap").join(&newest);
+    let path = folder.path().join("m0.etcd/member/snap/db");
     fs::File::options().write(true).open(path).unwrap().set_len(4096).unwrap();
     members[0].kv().range(all.clone()).await.unwrap_err();
     assert_eq!(members[0].wait_ended().code(), Some(1), "{}", members[0].log_text());
     let log = members[0].log_text();
-    assert!(log.contains(&format!("{newest}: a part of the file is gone")), "{log}");
+    // A commit can notice it before the read does.
+    assert!(log.contains("db: a part of the file is gone") || log.contains("db was replaced"), "{log}");
 
     start(&mut members);
     let after = members[0].kv().range(all).await.unwrap().into_inner().kvs;

@@ -47,30 +47,28 @@ fn a_stop_leaves_a_restore_in_place_of_its_directory_intact() {
 }
 
 #[test]
-fn the_backend_file_is_current_after_a_stop_and_empty_otherwise() {
+fn the_backend_file_is_a_verified_backup() {
     let [first, second, third] = ["db-first", "db-second", "db-third"].map(TempDir::new);
     let (mut member, copy) = (started(&first, &[]), first.path().join("copy.db"));
     retry(&member, &["put", "a", "1"]);
-    assert_eq!(fs::metadata(backend(&member)).unwrap().len(), 0);
     member.terminate();
-    fs::hard_link(backend(&member), &copy).unwrap();
-    member.start_healthy();
-    member.terminate();
-    // A damaged copy is neither restored nor taken for etcd's file.
+    fs::copy(backend(&member), &copy).unwrap();
+    assert!(etcdutl(&["defrag", "--data-dir", member.setting("data-dir")]).status.success());
+    // Even after a defragmentation, a damaged file is neither restored nor taken for etcd's file.
     let mut damaged = fs::read(backend(&member)).unwrap();
-    *damaged.last_mut().unwrap() ^= 1;
+    for at in 0..damaged.len() {
+        damaged[at] ^= u8::from(damaged[at..].starts_with(b"127.0.0.1"));
+    }
     fs::write(backend(&member), damaged).unwrap();
     assert!(!etcdutl(&["snapshot", "status", backend(&member).to_str().unwrap()]).status.success());
     member.start_healthy();
-    assert_eq!(fs::metadata(backend(&member)).unwrap().len(), 0);
     assert!(!member.log_text().contains("importing etcd data"));
 
-    // The restored state is in no WAL entry, so it must survive the emptying of its file.
+    // The restored state is in no WAL entry.
     let mut member = restored(&second, &copy);
     let stale = fs::read(backend(&member)).unwrap();
     member.flag("--snapshot-count=5");
     member.start_healthy();
-    assert_eq!(fs::metadata(backend(&member)).unwrap().len(), 0);
     member.kill();
     member.start_healthy();
     assert_eq!(keys(&member), ["a"]);
@@ -80,7 +78,6 @@ fn the_backend_file_is_current_after_a_stop_and_empty_otherwise() {
     member.kill();
     fs::write(backend(&member), stale).unwrap();
     member.start_healthy();
-    assert_eq!(fs::metadata(backend(&member)).unwrap().len(), 0);
     retry(&member, &["put", "c", "3"]);
     member.terminate();
     let mut member = restored(&third, &backend(&member));
@@ -89,7 +86,7 @@ fn the_backend_file_is_current_after_a_stop_and_empty_otherwise() {
 }
 
 #[test]
-fn a_wal_that_ends_before_the_stop_copy_is_refused() {
+fn a_wal_that_ends_before_the_backend_loses_nothing() {
     let folder = TempDir::new("db-ahead");
     let mut member = started(&folder, &[]);
     let wal = Path::new(member.setting("data-dir")).join("member/wal/0000000000000000-0000000000000000.wal");
@@ -98,8 +95,8 @@ fn a_wal_that_ends_before_the_stop_copy_is_refused() {
     retry(&member, &["put", "b", "2"]);
     member.terminate();
     fs::write(&wal, earlier).unwrap();
-    member.start();
-    assert_eq!(member.wait_ended().code(), Some(1));
+    member.start_healthy();
+    assert_eq!(keys(&member), ["a", "b"]);
     assert!(member.log_text().contains("the end of the log is lost"), "{}", member.log_text());
 }
 

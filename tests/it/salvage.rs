@@ -16,6 +16,7 @@ fn killed(folder: &TempDir, keys: usize) -> (PathBuf, Vec<u8>) {
     stdout_of(member.etcdctl(&["get", "k"]));
     member.kill();
     let directory = PathBuf::from(member.setting("data-dir"));
+    fs::remove_file(directory.join("member/snap/db")).unwrap();
     let mut wal = fs::read(directory.join(SEGMENT)).unwrap();
     wal.resize((wal.iter().rposition(|byte| *byte != 0).unwrap() + 16).next_multiple_of(BLOCK), 0);
     (directory, wal)

@@ -77,10 +77,10 @@ fn a_directory_without_snap_files_is_imported() {
 }
 
 #[test]
-fn the_backend_file_of_a_running_member_is_refused_with_the_commands_that_work() {
+fn the_empty_backend_file_of_an_earlier_release_is_refused_with_the_commands_that_work() {
     let folder = TempDir::new("empty-backend");
-    let member = started(&folder, &[]);
-    let (db, new) = (format!("{}/member/snap/db", member.setting("data-dir")), folder.path().join("new"));
+    let (db, new) = (format!("{}/db", folder.path().display()), folder.path().join("new"));
+    std::fs::write(&db, "").unwrap();
     let restore = ["snapshot", "restore", &db, "--skip-hash-check", "--data-dir", new.to_str().unwrap()];
     for words in [&restore[..], &["snapshot", "status", &db], &["hashkv", &db]] {
         let (code, why) = error_of(etcdutl(words));

@@ -132,6 +132,8 @@ fn migrate_works_before_the_first_checkpoint() {
     let db = dir.join("member/snap/db");
     stdout_of(member.etcdctl(&["put", "k", "v"]));
     member.kill();
+    // Earlier releases leave it so.
+    std::fs::write(&db, "").unwrap();
     let log = migrate(&dir, "3.7");
     assert!(log.ends_with("storage version up-to-date\t{\"storage-version\": \"3.7\"}"), "{log}");
     assert_eq!(std::fs::metadata(&db).unwrap().len(), 0, "nothing is written");
@@ -153,7 +155,7 @@ fn migrate_prepares_detcds_files_for_an_older_etcd() {
     let dir = PathBuf::from(member.setting("data-dir"));
     // The second begins after the first counts.
     let has_checkpoint = |member: &Member| {
-        member.files("member/snap").iter().filter(|name| name.ends_with(".sums")).count() >= 2
+        member.files("member/snap").iter().filter(|name| name.ends_with(".snap")).count() >= 2
     };
     let mut number = 0;
     while !has_checkpoint(&member) {

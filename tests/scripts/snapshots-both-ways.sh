@@ -75,7 +75,4 @@ join "$ours/etcd" --snapshot-count 50
 for key in $(seq 200); do "${ctl[@]}" put "k$((key % 90))" "both $key" >/dev/null; done
 expected=$(hash) client=$joined && both "a detcd member in a cluster with etcd"
 stop joined
-images=(joined/member/snap/*.snap.db)
-[[ -e ${images[-1]} ]] || die "the detcd member has written no snapshot"
-cp "${images[-1]}" joined/member/snap/db
 join "$real/etcd" && both "data directory of detcd, served by etcd"

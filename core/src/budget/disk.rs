@@ -128,7 +128,10 @@ impl DiskBudget {
         let expects_free_space = is_freeing
             || usage.wal_older > 0
             || !backend.has_failed
-                && (wants_checkpoint || demand.is_checkpointing || backend.can_shrink || uncommitted > 0);
+                && (wants_checkpoint
+                    || demand.is_checkpointing
+                    || backend.can_shrink && backend_allowance <= wal_allowance
+                    || uncommitted > 0);
 
         // The second reserve is the room in which the WAL works.
         let compact_backend = quota::image_bytes(page_bytes(demand.data)).unsigned_abs();

@@ -1,4 +1,4 @@
-//! Checkpoints: encodes a [`View`] as an image, a bbolt file in the format of etcd's backend, and decodes it. The
+//! Snapshots: encodes a [`View`] as an image, a bbolt file in the format of etcd's backend, and decodes it. The
 //! driver does the I/O.
 //!
 //! - `image` writes the file sequentially; `contents` lists its rows.

@@ -228,8 +228,9 @@ impl Committer {
             }
         );
         let removed = replica.take_removed(&view.keyspace);
-        let is_forced =
-            self.budgets.defragments.swap(false, Relaxed) || self.budgets.is_disk_low.load(Relaxed);
+        let is_forced = self.budgets.defragments.swap(false, Relaxed)
+            || self.budgets.is_disk_starved.load(Relaxed)
+            || self.budgets.is_disk_low.load(Relaxed);
         self.fruitless_commits =
             if is_forced && removed.is_empty() { self.fruitless_commits.saturating_add(1) } else { 0 };
         // A sweep keeps up with the writes if it may rewrite a multiple of them. But the pages of three commits are in

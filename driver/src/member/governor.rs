@@ -172,7 +172,10 @@ impl<R: Runtime> Governor<R> {
     ) -> u64 {
         seeded!((), self.config.bugs, DeletionNotAdmitted = return heap.index_bytes);
         let hot = self.config.memory.map_or(0, |budget| budget.hot);
-        let held_bytes = if backend.holds_values { heap.value_bytes.saturating_sub(hot) } else { 0 };
+        // Even compacted records stay until a commit has them.
+        let value_bytes =
+            heap.value_bytes.max(if backend.has_failed { backend.uncommitted_bytes } else { 0 });
+        let held_bytes = if backend.holds_values { value_bytes.saturating_sub(hot) } else { 0 };
         MemoryBudget::peak_state_bytes(*heap, *has_peers) + held_bytes * (1 + u64::from(*has_peers))
     }
 

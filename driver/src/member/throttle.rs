@@ -1,4 +1,4 @@
-//! Backpressure: holds back inputs that append log entries while a checkpoint or spill frees space for them.
+//! Backpressure: holds back inputs that append log entries while a checkpoint or commit frees space for them.
 //!
 //! To the core this looks like a slow network. Heartbeats, votes, reads and deletes from this member's clients are
 //! never held.

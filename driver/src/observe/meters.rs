@@ -210,7 +210,7 @@ pub struct Meters {
     pub recording: Count,
     /// Recordings that failed while the member kept running.
     pub recordings_failed: Count,
-    /// Bytes written to spill files.
+    /// Bytes that moved from the heap to the backend.
     pub spilled_bytes: Count,
     /// Requests that did not fit into the memory limit.
     pub memory_refusals: Count,

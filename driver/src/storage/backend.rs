@@ -51,6 +51,8 @@ pub struct LiveBackend<F> {
     stored: StoredRows,
     sweep: Sweep,
     is_shrinking: bool,
+    /// The commits for which forced upkeep lasts after its sweep: the swept pages are free only then.
+    forced_commits: u8,
     rows: RowMap,
     /// The committed changes that `rows` lacks.
     moves: Vec<RowMove>,
@@ -88,6 +90,7 @@ impl<F: File> LiveBackend<F> {
             stored: StoredRows::default(),
             sweep: Sweep::new(-1),
             is_shrinking: false,
+            forced_commits: 0,
             rows: RowMap::default(),
             moves: Vec::new(),
             packs_small_values,
@@ -177,7 +180,12 @@ impl<F: File> LiveBackend<F> {
         }
         // New rows fill a moderate surplus at no cost.
         let is_idle = keyspace.revision() == self.stored.revision && !self.sweep.has_work();
-        let tolerated = if upkeep.is_forced {
+        self.forced_commits = if upkeep.is_forced {
+            4
+        } else {
+            self.forced_commits.saturating_sub(u8::from(!self.sweep.has_work()))
+        };
+        let tolerated = if self.forced_commits > 0 {
             0
         } else if is_idle {
             self.pages.used_bytes() / 8
@@ -196,7 +204,10 @@ impl<F: File> LiveBackend<F> {
     ) -> io::Result<FollowUp> {
         let (is_pinned, is_map_behind) = (self.rows.pinned_rows(), !self.moves.is_empty());
         let (id, finished) = (self.pages.transaction_id(), self.sweep.finished_revision());
-        let mut pinned_bytes = 0;
+        // Shrinking fills holes, so it needs no free space on the disk.
+        let shrink_bytes =
+            (self.pages.surplus_bytes() / 8).min(4 * config.limits.checkpoint_read_bytes as u64);
+        let (used_bytes, mut pinned_bytes) = (self.pages.used_bytes(), 0);
         let mut transaction = self
             .pages
             .begin(|range| {
@@ -215,7 +226,7 @@ impl<F: File> LiveBackend<F> {
         let step = self.sweep.step(&mut transaction, upkeep_bytes).await?;
         let written_bytes = transaction.written_bytes();
         if self.is_shrinking && upkeep_bytes > 0 {
-            transaction.shrink(upkeep_bytes).await?;
+            transaction.shrink(upkeep_bytes.max(shrink_bytes)).await?;
             self.is_shrinking = transaction.written_bytes() > written_bytes;
         }
         let placed = transaction.commit().await?;
@@ -230,6 +241,7 @@ impl<F: File> LiveBackend<F> {
             FollowUp::Now
         } else if self.pages.transaction_id() > id
             || pinned_bytes > 0
+            || self.pages.used_bytes() < used_bytes
             || self.sweep.finished_revision() > finished
         {
             FollowUp::Later

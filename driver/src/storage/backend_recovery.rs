@@ -168,7 +168,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
 
     async fn load(&self, candidate: Candidate, wal: &ReplayedWal) -> io::Result<OpenedBackend<FileOf<R>>> {
         let (disk, config) = (self.rt.disk(), self.config);
-        if candidate.origin == Some(Origin::Image) {
+        if matches!(candidate.origin, Some(Origin::Image | Origin::Foreign)) {
             seeded!(self.verify(candidate).await?, config.bugs, ImageSumsIgnored = ());
         }
         let mut opened = LiveBackend::open(
@@ -197,6 +197,13 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
     /// Verifies a file against the checksums that an earlier release has put beside it.
     async fn verify(&self, candidate: Candidate) -> io::Result<()> {
         let (disk, path) = (self.rt.disk(), candidate.checksums_path());
+        // etcd keeps none, not even for a snapshot from this server, and its commits outdate those of `db`.
+        let is_foreign = |it: &Candidate| it.origin == Some(Origin::Foreign);
+        if is_foreign(&candidate) && !candidate.is_image
+            || !self.has(&path) && self.candidates.iter().any(is_foreign)
+        {
+            return Ok(());
+        }
         let checksums = match self.has(&path) {
             true => Checksums::decode(&files::read(disk, &path).await?)
                 .ok_or_else(|| damaged("its sums are damaged")),
@@ -264,10 +271,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
             );
             self.rt
                 .log(Level::Error, line.with("last-index", wal.last_index()).with("consistent-index", index));
-            let path = files::snap(term, index);
-            files::write_atomically(self.rt.disk(), &path, files::encode_snap(view, log_position))
-                .await
-                .map_err(io_fault("writing", &path))?;
+
             // The mark must not outlive a commit that is only in the page cache.
             self.sync(&opened.backend.path).await.map_err(io_fault("syncing", &opened.backend.path))?;
             wal_files.skip_to(self.rt, wal, log_position.clone(), self.config).await?;
@@ -329,7 +333,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         };
         // The previous process may have died before it made its names durable.
         sync_dir().await?;
-        for file_name in &disk.list(files::SNAP_DIR).await.map_err(io_fault("listing", files::SNAP_DIR))? {
+        for file_name in &self.names {
             let path = format!("{}/{file_name}", files::SNAP_DIR);
             let is_of =
                 |candidate: &Candidate| [candidate.path(), candidate.checksums_path()].contains(&path);
@@ -358,12 +362,22 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         else {
             return Ok(None);
         };
-        if candidate.origin != Some(Origin::Own) {
-            match backend.commit(&view, &log_position, Upkeep::default(), self.config).await {
-                // A full disk must not keep the member from starting. But the position of etcd's image is in its name.
+        let checksums = candidate.checksums_path();
+        let (mut has_checksums, mut is_own) = (self.has(&checksums), candidate.origin == Some(Origin::Own));
+        if has_checksums && candidate.origin == Some(Origin::Foreign) {
+            // The commit changes free pages, which they cover.
+            remove(self.rt, &checksums).await?;
+            sync_dir().await?;
+            has_checksums = false;
+        }
+        if !is_own {
+            let committed = backend.commit(&view, &log_position, Upkeep::default(), self.config).await;
+            is_own = committed.is_ok();
+            match committed {
+                // A full disk must not keep the member from starting, unless only the file's name has its position.
                 Err(error)
                     if is_disk_full(&error)
-                        && !(candidate.is_image && candidate.origin == Some(Origin::Foreign)) =>
+                        && read_index(&mut backend.file).await.ok() == Some(log_position.index) =>
                 {
                     self.rt.log(Level::Warn, Line::new(COMMIT_FAILED).with_text("error", error))
                 }
@@ -376,8 +390,20 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
             backend.path = name;
             sync_dir().await?;
         }
-        if self.has(&candidate.checksums_path()) {
-            remove(self.rt, &candidate.checksums_path()).await?;
+        if has_checksums && is_own {
+            remove(self.rt, &checksums).await?;
+        } else if has_checksums && candidate.is_image {
+            disk.rename(&checksums, &files::backend_checksums_path())
+                .await
+                .map_err(io_fault("renaming", &checksums))?;
+        }
+        // etcd needs this file to skip a lost tail. Without its mark, it would suggest misplaced segments.
+        let path = files::snap(log_position.term, log_position.index);
+        if !self.has(&path) && wal.committed_checkpoints().any(|mark| mark.index == log_position.index) {
+            match files::write_atomically(disk, &path, files::encode_snap(&view, &log_position)).await {
+                Err(error) if !is_disk_full(&error) => return Err(io_fault("writing", &path)(error)),
+                _ => sync_dir().await?,
+            }
         }
         Ok(Some((RestoredState { bytes: state_bytes(&view), view, log_position }, backend)))
     }
@@ -387,15 +413,19 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
 async fn probe(disk: &impl Disk, candidate: &mut Candidate, config: &Config) -> io::Result<()> {
     let mut file = disk.open_read_only(&candidate.path()).await?;
     if !candidate.is_image {
-        let mut reader = PositionReader::new(file.len().await?);
-        while let Some((offset, len)) = reader.next_read()
-            && reader.feed(&file.read_at(offset, len).await?).is_ok()
-        {}
-        candidate.index = reader.finish().map_or(u64::MAX, |position| position.index);
+        candidate.index = read_index(&mut file).await?;
     }
     candidate.origin = match read_origin(&mut PacedFile::new(file, &config.limits)).await {
         Err(error) if is_damage(&error) => None,
         origin => Some(origin?),
     };
     Ok(())
+}
+
+async fn read_index(file: &mut impl File) -> io::Result<u64> {
+    let mut reader = PositionReader::new(file.len().await?);
+    while let Some((offset, len)) = reader.next_read()
+        && reader.feed(&file.read_at(offset, len).await?).is_ok()
+    {}
+    Ok(reader.finish().map_or(u64::MAX, |position| position.index))
 }

@@ -59,6 +59,7 @@ impl StoredRows {
             let (old, new) = (self.buckets.get(&bucket), buckets.entry(bucket).or_insert_with(BTreeMap::new));
             let mut edits = match bucket {
                 Bucket::Key => continue,
+                Bucket::Lease if self.leases.ptr_eq(&view.leases) => Vec::new(),
                 Bucket::Lease => lease_edits(&self.leases, &view.leases),
                 _ => {
                     let mut edits = encode(contents.rows(bucket, 0).map(|(_, row)| row), usize::MAX);

@@ -233,6 +233,12 @@ impl<R: Runtime> BackendWriter<R> {
 
     async fn create(&mut self, view: &View, position: &LogPosition) -> io::Result<()> {
         let (path, disk, config) = (files::temp_path(&files::backend_path()), self.rt.disk(), &self.config);
+        // Each hopeless attempt would take the WAL's reserve.
+        if self.predecessor.is_some()
+            && disk.usage(files::SNAP_DIR).is_ok_and(|usage| usage.free < state_bytes(view))
+        {
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left to write the file anew"));
+        }
         // Small values may be in the previous file, which they would keep alive.
         let packs_small_values = self.predecessor.is_some();
         let created = async {

@@ -1,7 +1,7 @@
 //! `migrate`: changes the storage version of a stopped member, which decides what versions of etcd open its files.
 //!
-//! etcd changes one row in its backend file; this writes the file anew, as `defrag` does. detcd's own checkpoints stay as they
-//! are: the result goes into the backend file, which an etcd reads first and detcd only if it has no checkpoint.
+//! etcd changes one row in its backend file; this writes the file anew, as `defrag` does. The images of earlier
+//! releases stay as they are: the result goes into the backend file.
 
 use std::ffi::OsString;
 use std::fs;

@@ -125,8 +125,9 @@ impl SalvageArgs {
             if !path.metadata().is_ok_and(|metadata| metadata.len() > 0) {
                 continue;
             }
-            // If its index is unreadable, it is tried last.
-            let index = FILES.read_log_position(&path).map_or(0, |it| it.index);
+            // It is tried last if its index is unreadable, or if a member has rejected it: it can be of another history.
+            let index =
+                FILES.read_log_position(&path).ok().filter(|_| suffix.is_empty()).map_or(0, |it| it.index);
             images.push((index, path, sums.exists().then_some(sums)));
         }
         images.sort_by_key(|(index, path, sums)| (Reverse(*index), sums.is_none(), path.clone()));
@@ -141,6 +142,8 @@ impl SalvageArgs {
                 loaded.map_err(|why| log_problem("warn", "cannot read a checkpoint", &path, &why)).ok()?;
             if let Err(why) = &checked {
                 log_problem("warn", "using a damaged checkpoint", &path, why);
+            } else if path.extension().is_some_and(|it| it == "broken") {
+                log_problem("warn", "using a rejected checkpoint", &path, "no other is usable");
             }
             Some(Checkpoint { loaded, is_suspect: checked.is_err() })
         })

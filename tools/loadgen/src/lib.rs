@@ -45,6 +45,8 @@ pub struct Load {
     pub value_bytes: usize,
     /// Time between a response and the next request on the same connection.
     pub pause: Duration,
+    /// The maximum of requests per second, on average since the start.
+    pub rate: Option<std::num::NonZero<u32>>,
     pub amount: Amount,
     /// The processes whose CPU time is measured.
     pub processes: Vec<u32>,

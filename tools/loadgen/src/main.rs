@@ -23,6 +23,7 @@ share-puts, share-lists, quiet (no heavy client)
   value=256        value size in bytes
   seconds=2        time to measure
   fill=FROM..TO    instead of a time, one request for each of these keys
+  rate=0           maximum requests per second; 0 means no limit
   pause-us=0       time between a response and the next request
   processes=ID,…   measure the CPU time of these servers
   disturbed=PATH   count requests separately while a file with this path prefix exists, then exit
@@ -139,6 +140,7 @@ fn parse(args: &[String]) -> Result<(Load, Option<Heavy>), String> {
         amount: Amount::For(Duration::from_secs(2)),
         processes: Vec::new(),
         disturbed_by: None,
+        rate: None,
     };
     for setting in settings {
         let (name, value) = setting.split_once('=').ok_or_else(|| format!("{setting} is not NAME=VALUE"))?;
@@ -157,6 +159,7 @@ fn parse(args: &[String]) -> Result<(Load, Option<Heavy>), String> {
                 let (from, to) = value.split_once("..").ok_or_else(|| format!("{setting}: not FROM..TO"))?;
                 load.amount = Amount::Keys(number(from)?, number(to)?);
             }
+            "rate" => load.rate = std::num::NonZero::new(number(value)?),
             "pause-us" => load.pause = Duration::from_micros(number(value)?.into()),
             "processes" => load.processes = value.split(',').map(number).collect::<Result<_, _>>()?,
             "disturbed" => load.disturbed_by = Some(value.into()),

@@ -22,8 +22,13 @@ pub fn run(load: &Load, request: Request, shared: &Shared, number: u32) -> Resul
     let clients = load.clients / load.connections + u32::from(number < load.clients % load.connections);
     let least = request.response_bytes(load.value_bytes);
     let (mut calls, mut body, mut latencies) = (Vec::new(), Vec::new(), Latencies::default());
-    let mut idle = clients;
+    let (mut idle, mut next_at) = (clients, Instant::now());
+    let interval = load.rate.map(|rate| std::time::Duration::from_secs(load.connections.into()) / rate.get());
     loop {
+        if let Some(interval) = interval {
+            std::thread::sleep(next_at.saturating_duration_since(Instant::now()));
+            next_at += interval * idle;
+        }
         for _ in 0..std::mem::take(&mut idle) {
             let phase = shared.phase.load(Relaxed);
             let Some(key) = next_key(load, request, shared, &mut random).filter(|_| phase != DONE) else {

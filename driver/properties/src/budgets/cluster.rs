@@ -57,14 +57,17 @@ impl Observer for WithinLimits {
             // A snapshot does not announce its size, and can arrive before a purge. A resend after it must fit.
             let applied =
                 self.nodes.running(world, member).map_or(0, |node| node.latest().raft_status.applied);
+            let is_receiving = name.contains("tmp.received.")
+                || name.ends_with("/db")
+                    && world
+                        .disk(member)
+                        .cached("member/snap")
+                        .any(|(name, _)| name.contains("tmp.received."));
             let refused = &mut self.refused_snapshot_at[member];
             refused.take_if(|(index, _)| *index < applied);
-            if name.contains("tmp.received.")
-                && world.now() < refused.get_or_insert((applied, world.now())).1 + PURGE_NS
-            {
+            if is_receiving && world.now() < refused.get_or_insert((applied, world.now())).1 + PURGE_NS {
                 world.count("budgets: a snapshot that must be sent again");
-            } else if name.contains("tmp.received.") && world.disk(member).space.size == Some(self.draw.disk)
-            {
+            } else if is_receiving && world.disk(member).space.size == Some(self.draw.disk) {
                 // As in etcd, a snapshot needs room beside the state that it replaces.
                 world.count("operator: disk enlarged");
                 world.disk_mut(member).space.size = Some(2 * self.draw.disk);

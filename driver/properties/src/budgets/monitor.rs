@@ -43,7 +43,7 @@ async fn run(stage: &Stage, config: Config, rng: &mut Rng) -> Result<(), Box<dyn
     }
     stage.sleep_ms(ELECTION_MS).await;
 
-    let bytes = sim.disk().usage("member/snap")?.free - rng.between(RESERVE_BYTES / 2, RESERVE_BYTES);
+    let bytes = sim.disk().usage("member/snap")?.free - rng.between(RESERVE_BYTES / 4, RESERVE_BYTES / 2);
     let (mut file, stream) = (sim.disk().open(PINNED_FILE).await?, node.unread_budget().open_account());
     file.append(vec![0; bytes as usize].into()).await?;
     sim.disk().remove(PINNED_FILE).await?;

@@ -167,7 +167,8 @@ impl Case {
         }));
         let (start, before) = (self.start(history), &directory.files);
         if let Err(why) = bench.boot().await {
-            let is_explained = start.is_some() || self.are_images_unreadable || why.contains(".wal");
+            let is_explained =
+                start.is_some() || self.are_images_unreadable || self.has_stray || why.contains(".wal");
             ensure!(self.must_refuse(history, start) && is_explained, "{why}");
             ensure!(bench.directory().files == *before, "a member that refuses to start changes its files");
             bench.stage.count("boot-files: refused");
@@ -249,7 +250,7 @@ impl Case {
             same(
                 format!("the snap file of {index} stays"),
                 after.contains_key(&snap_path(history, index)),
-                kind != Absent,
+                kind != Absent || start == Some(index),
             )?;
         }
         let is_unique = self.backend == Garbage || self.backend_index() > start;

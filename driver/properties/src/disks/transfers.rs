@@ -290,12 +290,13 @@ async fn resume_at_block(bench: &mut Bench, restored: &Directory, rng: &mut Rng)
         same(format!("checksums rewind to byte {len}"), checksummer.rewind_to(len as u64), can_rewind)?;
     }
     same("rewound checksums", checksummer.finish(), data::checksums(&[]))?;
+    let (mut partial, is_other_state) = (snapshot.image[..cut].to_vec(), rng.coin());
+    partial[0] ^= u8::from(is_other_state);
     same(
-        "the bytes that the member skips for a part of another state",
-        fetch(bench, &snapshot.image[..]).await?,
-        0,
-    )?;
-    Ok(())
+        "the bytes that the member skips",
+        fetch(bench, &partial).await?,
+        if is_other_state { 0 } else { cut },
+    )
 }
 
 /// Raises the memory limit step by step: the member refuses to start, refuses the snapshot, restarts for it, installs it.

@@ -57,7 +57,7 @@ pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
     );
     families.counter(
         "etcd_server_memory_spilled_bytes_total",
-        "Bytes that moved from memory to spill files.",
+        "Bytes that moved from memory to the backend.",
         meters.spilled_bytes.get(),
     );
 }

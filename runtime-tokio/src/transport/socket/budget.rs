@@ -1,6 +1,6 @@
 //! Divides the process's file descriptors, so that connections cannot starve files and peers of descriptors.
 //!
-//! Only connections are counted. The rest of the limit is left for the WAL, checkpoints, spill files, the archive, DNS
+//! Only connections are counted. The rest of the limit is left for the WAL, the backend, snapshots, the archive, DNS
 //! lookups, and Raft's streams and outgoing links.
 use super::limiter::{ConnectionLimiter, PortKind};
 use rustix::process::{Resource, getrlimit};

@@ -33,7 +33,6 @@ observer! {
         Appending { member, name, bytes } if is_log(name) => {
             self.disk.appending(member, name, bytes, world);
         }
-        Appending { name, .. } if name.ends_with(".spill") => { world.count("seen: values go to a spill file") }
         SyncIssued { member } => { self.disk.syncs(member, true) }
         Synced { member, .. } => { self.disk.syncs(member, false) }
         SyncFailed { member } => {

@@ -2,7 +2,7 @@
 use detcd_runtime_sim::World;
 
 /// The beginning of a log line, after its level, and the event that it shows.
-const NOTES: [(&str, &str); 33] = [
+const NOTES: [(&str, &str); 32] = [
     ("became pre-candidate", "seen: a member asks whether it could win"),
     ("became candidate", "seen: a member stands for election"),
     ("became leader", "seen: a member wins an election"),
@@ -15,7 +15,6 @@ const NOTES: [(&str, &str); 33] = [
     ("lease expired", "seen: a lease runs out"),
     ("repairing", "seen: a torn log is repaired"),
     ("cluster version", "seen: the cluster agrees on a version"),
-    ("recovered store from snapshot instead", "seen: a start from the checkpoint before"),
     ("recovered store from snapshot", "seen: a start from a checkpoint"),
     ("reading the log from its beginning", "seen: a start from the log, the checkpoint is damaged"),
     ("getting everything from the leader", "rare: a start from nothing, all checkpoints are damaged"),

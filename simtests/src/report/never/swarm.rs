@@ -115,7 +115,7 @@ pub const FAULTS: [&str; 110] = [
 ];
 
 /// Counters of probes that any thousand seeds must reach.
-pub const SEEN: [&str; 132] = [
+pub const SEEN: [&str; 131] = [
     "seen: a boot finds a checkpoint that was never finished",
     "seen: a boot finds a segment that was never finished",
     "seen: a boot finds what nobody synced",
@@ -176,7 +176,6 @@ pub const SEEN: [&str; 132] = [
     "seen: a segment begins",
     "seen: a segment is forgotten",
     "seen: a start from a checkpoint",
-    "seen: a start from the checkpoint before",
     "seen: a start from the log, the checkpoint is damaged",
     "seen: a state without entries is written",
     "seen: a term without a leader",

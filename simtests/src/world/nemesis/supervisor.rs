@@ -19,8 +19,11 @@ impl Supervisor {
         if flips::names_flip(world, member, why) {
             return flips::correct_and_start(world, member);
         }
-        // A running member that finds damage can start from another checkpoint.
-        if names_damage(world, member, why) && !why.starts_with("values in memory") {
+        // A read error passes, and a running member that finds damage can recover at its next start.
+        if names_damage(world, member, why)
+            && !why.ends_with("input/output error")
+            && !why.starts_with("values in memory")
+        {
             // After a restart, the member would halt again.
             world.count("process: gave up a damaged log");
             return world.fail_permanently(member);

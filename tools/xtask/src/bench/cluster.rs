@@ -130,7 +130,7 @@ impl Cluster {
         self.members.iter_mut().try_for_each(Server::check_running)
     }
 
-    fn wait_healthy(&mut self) -> Result<(), String> {
+    pub fn wait_healthy(&mut self) -> Result<(), String> {
         let is_healthy = |member: &Server| {
             self.stop.check()?;
             Ok(http(&self.stop, &member.client, "GET", "/health?exclude=NOSPACE", "")
@@ -149,10 +149,12 @@ impl Cluster {
 
     /// Starts members that have ended, with their data, and waits until they are healthy.
     pub fn start_again(&mut self) -> Result<(), String> {
-        for member in &mut self.members {
-            member.start()?;
-        }
+        self.spawn_all()?;
         self.wait_healthy()
+    }
+
+    pub fn spawn_all(&mut self) -> Result<(), String> {
+        self.members.iter_mut().try_for_each(Server::start)
     }
 
     /// Like [`Cluster::start_again`], with another program, and without the further flags.
@@ -304,15 +306,20 @@ impl Cluster {
 
     /// Resident memory, and the part of it that the system cannot take back, in MB.
     pub fn memory(&self) -> Result<(f64, f64), String> {
-        let status = read(&format!("/proc/{}/status", self.members[0].pid().ok_or("the member is down")?))?;
-        let kib = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-            let number = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-            number.ok_or_else(|| format!("/proc has no {name}"))
-        };
-        let megabytes = |kib: f64| kib * 1024.0 / 1e6;
-        Ok((megabytes(kib("VmRSS")?), megabytes(kib("RssAnon")? + kib("RssShmem")?)))
+        memory_of(self.members[0].pid().ok_or("the member is down")?)
     }
+}
+
+/// See [`Cluster::memory`].
+pub fn memory_of(process: u32) -> Result<(f64, f64), String> {
+    let status = read(&format!("/proc/{process}/status"))?;
+    let kib = |name: &str| {
+        let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        let number = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
+        number.ok_or_else(|| format!("/proc has no {name}"))
+    };
+    let megabytes = |kib: f64| kib * 1024.0 / 1e6;
+    Ok((megabytes(kib("VmRSS")?), megabytes(kib("RssAnon")? + kib("RssShmem")?)))
 }
 
 /// Returns the body of a response with the code 200 or 201.

@@ -1,7 +1,7 @@
 //! The measurements, by the servers and data that they share.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use super::Stop;
@@ -19,11 +19,9 @@ const LARGE_FROM: u32 = 1_000_000;
 const LARGE_BYTES: u32 = 100 << 10;
 /// Maximum duration of a load that runs beside other work. It is stopped when that work ends.
 const WORK_MAX: &str = "seconds=600";
-/// The temporary files of a checkpoint begin like this, and a spill file does not.
-const DRAFT: &str = "tmp.0";
+
 /// Time under load before a server gets other work.
 const QUIET: Duration = Duration::from_secs(2);
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 pub struct Bench {
     /// This etcd, and the other one.
@@ -54,6 +52,12 @@ impl Bench {
             Group::Values => pair(self, 1).and_then(|mut pair| self.values(&mut pair, rows)),
             Group::Learners => self.learners(&folder).and_then(|values| self.add_named(rows, values)),
             Group::Kubernetes => self.kubernetes(&folder).and_then(|values| self.add_named(rows, values)),
+            Group::Storage(megabytes) => self.storage(&folder, megabytes).and_then(|mut values| {
+                rows.iter().try_for_each(|row| {
+                    let measure = row.name.split_once('-').and_then(|(_, measure)| values.remove(measure));
+                    self.add(row, Ok(measure.unwrap_or_default()))
+                })
+            }),
             Group::Stalls => rows.iter().try_for_each(|row| self.add(row, self.stall(&folder, row))),
             Group::Limited => self.limited(&folder).and_then(|values| self.add_named(rows, values)),
             Group::Full => rows.iter().try_for_each(|row| self.add(row, self.full(&folder, row))),
@@ -99,8 +103,7 @@ impl Bench {
 
     fn keys(&mut self, pair: &mut [Cluster; 2], rows: &[&'static Row]) -> Result<(), String> {
         let keys = if self.is_quick { 100_000 } else { 1_000_000 };
-        let is_ours_only =
-            |row: &&Row| ["compaction-1000", "checkpoint", "checkpoint-1000"].contains(&row.name);
+        let is_ours_only = |row: &&Row| row.name == "compaction-1000";
         for cluster in &pair[..if rows.iter().all(is_ours_only) { 1 } else { 2 }] {
             self.generator.run(cluster, &format!("{FILL} fill=0..{keys}"))?;
         }
@@ -111,8 +114,6 @@ impl Bench {
                 }),
                 "compaction" => self.rounds(pair, |cluster| self.during_compaction(cluster, BESIDE, keys)),
                 "compaction-1000" => self.own_rounds(|| self.during_compaction(&pair[0], BESIDE_1000, keys)),
-                "checkpoint" => self.own_rounds(|| self.during_checkpoint(&pair[0], BESIDE, keys)),
-                "checkpoint-1000" => self.own_rounds(|| self.during_checkpoint(&pair[0], BESIDE_1000, keys)),
                 _ => self.at_rest(pair, row),
             };
             self.add(row, values)?;
@@ -170,25 +171,6 @@ impl Bench {
         Ok(output.number("disturbed-p99")? / output.number("p99")?)
     }
 
-    /// The 99th percentile of puts during a checkpoint, divided by that before it. Only detcd writes checkpoints.
-    fn during_checkpoint(&self, cluster: &Cluster, load: &str, keys: u32) -> Result<f64, String> {
-        let (folder, generator) = (cluster.data().join("member/snap"), &self.generator);
-        cluster.compact()?;
-        cluster.wait_idle()?;
-        let quiet = generator.run(cluster, &format!("{load} keys={keys} seconds=2"))?.number("p99")?;
-        // Temporary files exist while a checkpoint is written. Other puts make one due, and end when it begins.
-        let disturbed = format!("{load} keys={keys} {WORK_MAX} disturbed={}", folder.join(DRAFT).display());
-        let beside = generator.begin(cluster, &disturbed)?;
-        let others =
-            (load == BESIDE).then(|| generator.begin(cluster, &format!("{FILL} keys={keys} {WORK_MAX}")));
-        let others = others.transpose()?;
-        while !has_temporary_file(&folder) {
-            self.stop.sleep(POLL_INTERVAL)?;
-        }
-        drop(others);
-        Ok(generator.end(beside)?.number("disturbed-p99")? / quiet)
-    }
-
     /// Measures only our server.
     fn own_rounds(&self, measure: impl Fn() -> Result<f64, String>) -> Result<Values, String> {
         Ok(Values {
@@ -229,10 +211,4 @@ impl Bench {
         worked?;
         self.generator.end(load)
     }
-}
-
-fn has_temporary_file(folder: &Path) -> bool {
-    std::fs::read_dir(folder).is_ok_and(|entries| {
-        entries.flatten().any(|it| it.file_name().as_encoded_bytes().starts_with(DRAFT.as_bytes()))
-    })
 }

@@ -8,6 +8,7 @@ mod kubernetes;
 mod learners;
 pub mod limits;
 mod stalls;
+mod storage;
 pub mod table;
 
 use std::path::{Path, PathBuf};
@@ -183,6 +184,7 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     if options.quick {
         println!("--quick: 100,000 keys where the table says 1 M, and 200 MiB of values where it says 2 GiB");
         println!("--quick: heavy clients have a tenth of their keys, watchers and leases");
+        println!("--quick: the rows of 0.4 and 4 GB have a tenth of that");
     }
     let stop = Stop::by_signal()?;
     let folder = Folder(parent.join(format!("bench-{}", std::process::id())));
@@ -216,7 +218,7 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
 /// Fails unless there is enough free disk space and memory for both servers.
 fn check_resources(folder: &Path, rows: &[&Row], is_quick: bool) -> Result<(), Failure> {
     let needed = |group| match group {
-        Group::Values => (16, 10),
+        Group::Values | Group::Storage(_) => (16, 10),
         Group::Limited => (12, 10),
         Group::Full => (12, 4),
         Group::Keys => (8, 4),

@@ -24,15 +24,22 @@ pub enum Group {
     Learners,
     /// Three members with a heavy client and a probe.
     Stalls,
+    /// One member with this many MB, under writes at a fixed rate.
+    Storage(u32),
 }
 
+const SMALL: Group = Group::Storage(400);
+const LARGE: Group = Group::Storage(4000);
+
 impl Group {
-    pub const ALL: [Group; 9] = [
+    pub const ALL: [Group; 11] = [
         Group::Requests,
         Group::ThreeMembers,
         Group::Kubernetes,
         Group::Keys,
         Group::Values,
+        SMALL,
+        LARGE,
         Group::Learners,
         Group::Stalls,
         Group::Limited,
@@ -88,13 +95,37 @@ pub const ROWS: &[Row] = &[
     row("keys-range", "1 M keys: range of 1,000 from files", "µs CPU", Goal::None, Group::Keys),
     row("compaction", "put p99 in a compaction / quiet", "×", Goal::Own(1.2), Group::Keys),
     row("compaction-1000", "the same with 1,000 clients", "×", Goal::Own(1.2), Group::Keys),
-    row("checkpoint", "put p99 in a checkpoint / quiet", "×", Goal::Own(1.2), Group::Keys),
-    row("checkpoint-1000", "the same with 1,000 clients", "×", Goal::Own(1.2), Group::Keys),
     row("bulk-p50", "small put beside a bulk load, p50", "µs", Goal::Ratio(1.0), Group::Values),
     row("bulk-p99", "small put beside a bulk load, p99", "µs", Goal::Ratio(1.0), Group::Values),
     row("values-resident", "2 GiB of values: resident", "MB", Goal::Ratio(1.0), Group::Values),
     row("values-held", "2 GiB of values: not reclaimable", "MB", Goal::None, Group::Values),
     row("values-start", "2 GiB of values: start after kill -9", "ms", Goal::Ratio(0.5), Group::Values),
+    row("400mb-hot-written", "0.4 GB, hot: written per byte", "×", Goal::Ratio(1.0), SMALL),
+    row("400mb-hot-disk", "0.4 GB, hot: peak disk", "MB", Goal::Ratio(1.0), SMALL),
+    row("400mb-hot-heap", "0.4 GB, hot: peak heap", "MB", Goal::Ratio(0.5), SMALL),
+    row("400mb-hot-p99", "0.4 GB, hot: put p99", "ms", Goal::Ratio(1.0), SMALL),
+    row("400mb-uniform-written", "0.4 GB, uniform: written per byte", "×", Goal::Ratio(1.0), SMALL),
+    row("400mb-uniform-disk", "0.4 GB, uniform: peak disk", "MB", Goal::Ratio(1.0), SMALL),
+    row("400mb-uniform-heap", "0.4 GB, uniform: peak heap", "MB", Goal::Ratio(0.5), SMALL),
+    row("400mb-uniform-p99", "0.4 GB, uniform: put p99", "ms", Goal::Ratio(1.0), SMALL),
+    row("400mb-start", "0.4 GB: start after kill -9", "ms", Goal::Ratio(0.25), SMALL),
+    row("400mb-start-heap", "0.4 GB: peak heap in that start", "MB", Goal::Ratio(0.5), SMALL),
+    row("400mb-snapshot", "0.4 GB: snapshot save", "ms", Goal::Ratio(1.0), SMALL),
+    row("400mb-stop", "0.4 GB: clean stop", "ms", Goal::Ratio(1.0), SMALL),
+    row("400mb-join", "0.4 GB: a learner joins", "ms", Goal::Ratio(1.0), SMALL),
+    row("4gb-hot-written", "4 GB, hot: written per byte", "×", Goal::Ratio(1.0), LARGE),
+    row("4gb-hot-disk", "4 GB, hot: peak disk", "MB", Goal::Ratio(1.0), LARGE),
+    row("4gb-hot-heap", "4 GB, hot: peak heap", "MB", Goal::Ratio(0.5), LARGE),
+    row("4gb-hot-p99", "4 GB, hot: put p99", "ms", Goal::Ratio(1.0), LARGE),
+    row("4gb-uniform-written", "4 GB, uniform: written per byte", "×", Goal::Ratio(1.0), LARGE),
+    row("4gb-uniform-disk", "4 GB, uniform: peak disk", "MB", Goal::Ratio(1.0), LARGE),
+    row("4gb-uniform-heap", "4 GB, uniform: peak heap", "MB", Goal::Ratio(0.5), LARGE),
+    row("4gb-uniform-p99", "4 GB, uniform: put p99", "ms", Goal::Ratio(1.0), LARGE),
+    row("4gb-start", "4 GB: start after kill -9", "ms", Goal::Ratio(0.25), LARGE),
+    row("4gb-start-heap", "4 GB: peak heap in that start", "MB", Goal::Ratio(0.5), LARGE),
+    row("4gb-snapshot", "4 GB: snapshot save", "ms", Goal::Ratio(1.0), LARGE),
+    row("4gb-stop", "4 GB: clean stop", "ms", Goal::Ratio(1.0), LARGE),
+    row("4gb-join", "4 GB: a learner joins", "ms", Goal::Ratio(1.0), LARGE),
     row("learners-reads", "with / without learners: reads", "1/s", Goal::None, Group::Learners),
     row("learners-leader", "with / without: the leader's CPU", "%", Goal::None, Group::Learners),
     row("learners-per-read", "with / without: that for each read", "µs CPU", Goal::None, Group::Learners),
@@ -119,7 +150,7 @@ pub const ROWS: &[Row] = &[
 
 pub fn list() -> String {
     ROWS.iter().fold(String::new(), |mut text, row| {
-        writeln!(text, "{:17} {}{}", row.name, row.title, row.goal.text()).expect("a String grows");
+        writeln!(text, "{:21} {}{}", row.name, row.title, row.goal.text()).expect("a String grows");
         text
     })
 }

@@ -1,0 +1,140 @@
+//! The cost of storing data, with both servers under the same write rate.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::time::{Duration, Instant};
+
+use detcd_test_cluster::Process;
+
+use super::Folder;
+use super::cluster::{Cluster, memory_of};
+use super::groups::Bench;
+use super::kubernetes::device_written_bytes;
+use super::table::Values;
+
+const VALUE_BYTES: u32 = 6000;
+/// Puts per second, which etcd sustains on two cores.
+const RATE: u32 = 1000;
+const HOT_KEYS: u32 = 1000;
+const COMPACTION_SECONDS: u32 = 10;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Bench {
+    /// Returns the values by the row's name without its size. There is one round, because it takes minutes.
+    pub fn storage(&self, directory: &Path, megabytes: u32) -> Result<BTreeMap<String, Values>, String> {
+        let keys = megabytes * if self.is_quick { 100_000 } else { 1_000_000 } / VALUE_BYTES;
+        let ours = self.storage_of(&self.programs[0], directory, keys)?;
+        let theirs = self.storage_of(&self.programs[1], directory, keys)?;
+        let pairs = ours.into_iter().zip(theirs);
+        Ok(pairs
+            .map(|((name, ours), (_, theirs))| (name, Values { ours: vec![ours], theirs: vec![theirs] }))
+            .collect())
+    }
+
+    fn storage_of(&self, etcd: &Path, parent: &Path, keys: u32) -> Result<Vec<(String, f64)>, String> {
+        let directory = Folder::create(parent.join("round"))?;
+        let mut cluster = Cluster::start(etcd, &directory.0, 1, &self.stop)?;
+        self.generator
+            .run(&cluster, &format!("put connections=4 clients=100 value={VALUE_BYTES} fill=0..{keys}"))?;
+        cluster.wait_idle()?;
+        let mut values = Vec::new();
+        for (load, keys) in [("hot", HOT_KEYS), ("uniform", keys)] {
+            let ((written, p99), heap, disk) =
+                with_peaks(&mut cluster, |cluster| self.overwrite(cluster, keys))?;
+            let measures = [("written", written), ("p99", p99), ("heap", heap), ("disk", disk)];
+            values.extend(measures.map(|(name, value)| (format!("{load}-{name}"), value)));
+        }
+        cluster.kill_all();
+        cluster.spawn_all()?;
+        let (start, heap, _) = with_peaks(&mut cluster, |cluster| milliseconds(|| cluster.wait_healthy()))?;
+        cluster.wait_idle()?;
+        let snapshot = self.save_snapshot(&cluster, &directory.0)?;
+        let stop = milliseconds(|| cluster.terminate())?;
+        cluster.start_again()?;
+        cluster.wait_idle()?;
+        let join = milliseconds(|| cluster.add_learner())?;
+        let measures =
+            [("start", start), ("start-heap", heap), ("snapshot", snapshot), ("stop", stop), ("join", join)];
+        values.extend(measures.map(|(name, value)| (name.to_owned(), value)));
+        Ok(values)
+    }
+
+    /// Puts and compacts. Returns the bytes written per byte of values, and the p99 in ms.
+    fn overwrite(&self, cluster: &Cluster, keys: u32) -> Result<(f64, f64), String> {
+        let written = || device_written_bytes(cluster.data()).map_or_else(|| cluster.dirtied_bytes(), Ok);
+        let (periods, before, start) = (if self.is_quick { 2 } else { 4 }, written()?, Instant::now());
+        let seconds = periods * COMPACTION_SECONDS;
+        let load = format!(
+            "put connections=20 clients=20 value={VALUE_BYTES} keys={keys} rate={RATE} seconds={seconds}"
+        );
+        let load = self.generator.begin(cluster, &load)?;
+        let revision = || {
+            let response = cluster.call(cluster.leader()?, "kv/range", r#"{"key":"AA=="}"#)?;
+            let revision = response["header"]["revision"].as_str().and_then(|text| text.parse::<f64>().ok());
+            revision.ok_or_else(|| "a response has no revision".to_owned())
+        };
+        let first = revision()?;
+        for period in 1..periods {
+            self.stop.sleep(
+                Duration::from_secs((period * COMPACTION_SECONDS).into()).saturating_sub(start.elapsed()),
+            )?;
+            cluster.compact()?;
+        }
+        let output = self.generator.end(load)?;
+        let rate = output.number("count")? / output.number("seconds")?;
+        if rate < 0.9 * f64::from(RATE) {
+            return Err(format!("a server took only {rate:.0} of {RATE} puts per second"));
+        }
+        Ok((
+            (written()? - before) / (revision()? - first) / f64::from(VALUE_BYTES),
+            output.number("p99")? / 1e3,
+        ))
+    }
+
+    /// Both servers have the same client: the `etcdctl` beside the other etcd.
+    fn save_snapshot(&self, cluster: &Cluster, parent: &Path) -> Result<f64, String> {
+        let directory = Folder::create(parent.join("snapshot"))?;
+        let mut command = Command::new(self.programs[1].with_file_name("etcdctl"));
+        command.args(["--endpoints", &cluster.endpoints(), "snapshot", "save"]).arg(directory.0.join("db"));
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        milliseconds(|| {
+            let status = self.stop.wait_for(&mut Process::start(&mut command)?)?;
+            status.success().then_some(()).ok_or_else(|| format!("etcdctl snapshot save: {status}"))
+        })
+    }
+}
+
+fn milliseconds<T>(work: impl FnOnce() -> Result<T, String>) -> Result<f64, String> {
+    let start = Instant::now();
+    work().map(|_| start.elapsed().as_secs_f64() * 1e3)
+}
+
+/// Also returns the peak heap and the peak disk usage of the first member during `work`, in MB.
+fn with_peaks<T>(
+    cluster: &mut Cluster,
+    work: impl FnOnce(&mut Cluster) -> Result<T, String>,
+) -> Result<(T, f64, f64), String> {
+    let (process, data, (working, done)) =
+        (cluster.processes()[0], cluster.data().to_owned(), channel::<()>());
+    let sampler = std::thread::spawn(move || {
+        let (mut heap, mut disk, mut is_last) = (0.0, 0, false);
+        while !is_last {
+            is_last = done.recv_timeout(SAMPLE_INTERVAL) != Err(RecvTimeoutError::Timeout);
+            (heap, disk) = (memory_of(process)?.1.max(heap), allocated_bytes(&data).max(disk));
+        }
+        Ok::<_, String>((heap, disk as f64 / 1e6))
+    });
+    let result = work(cluster)?;
+    drop(working);
+    let (heap, disk) = sampler.join().expect("the sampler does not panic")?;
+    Ok((result, heap, disk))
+}
+
+fn allocated_bytes(path: &Path) -> u64 {
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    path.metadata().map_or(0, |metadata| metadata.blocks() * 512)
+        + entries.map(|entry| allocated_bytes(&entry.path())).sum::<u64>()
+}
