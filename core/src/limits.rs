@@ -147,6 +147,10 @@ limits! {
     /// The maximum number of single lease renewals in flight to a leader that does not support batches.
     lease_renewal_calls: 256, at least 4;
 
+    /// These three have no effect. The plans of released simulator tokens have them.
+    spill_files: 64, at least 2;
+    burst_wal_segments: 4, at least 1;
+    burst_sample_timeouts: 5, at least 1;
     /// How often the backoff after failed checkpoints doubles.
     checkpoint_backoff_doublings: 6, at least 1;
     /// The longest backoff after failed commits to the backend, in commit intervals.

@@ -5,6 +5,8 @@ use crate::{checkpoint::PADDING_DIVISOR, quota};
 /// A WAL segment is cut once it exceeds 1/`SEGMENT_SHARE_DIVISOR` of the disk, because only closed segments can be
 /// deleted. This matters on small disks.
 const SEGMENT_SHARE_DIVISOR: u64 = 64;
+/// The pages that even a compact backend has beyond an image: the small buckets, and the copies of the last commits.
+const COPIED_BYTES: u64 = 80 << 10;
 
 /// Limits on a member's disk usage, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,7 +136,7 @@ impl DiskBudget {
                     || uncommitted > 0);
 
         // The second reserve is the room in which the WAL works.
-        let compact_backend = quota::image_bytes(page_bytes(demand.data)).unsigned_abs();
+        let compact_backend = quota::image_bytes(page_bytes(demand.data)).unsigned_abs() + COPIED_BYTES;
         let required_capacity = compact_backend.min(usage.backend + uncommitted) + deletion + 2 * reserve;
         // Fragmentation or a reader keeps the backend larger than its data.
         let is_stuck = backend_allowance == 0 && !expects_free_space;

@@ -262,7 +262,8 @@ impl<R: Runtime> Governor<R> {
             wal_bytes_written: sample.wal_bytes_written,
             is_shared,
         });
-        self.budgets.disk_free.store(usage.free, Relaxed);
+        // A running commit takes its share before the next one begins.
+        self.budgets.disk_free.store(usage.free.saturating_sub(backend.uncommitted_bytes / 4 * 5), Relaxed);
         self.budgets.is_disk_low.store(plan.is_urgent, Relaxed);
         let is_busy = self.has_grown || self.intake.oldest_arrival().is_some();
         self.budgets.is_disk_tight.store(is_busy && plan.growth_allowance < budget.floor, Relaxed);

@@ -101,6 +101,14 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         wal: &mut ReplayedWal,
         wal_files: &mut WalFiles<'_, FileOf<R>>,
     ) -> Result<Choice<FileOf<R>>, Fault> {
+        // A hard state is written before any state.
+        let indexes = self.candidates.iter().map(|it| it.index).filter(|index| *index < u64::MAX);
+        if wal.hard_state.term == 0
+            && let Some(index @ 1..) =
+                indexes.chain(self.snap_file_upto(u64::MAX).map(|(_, index)| index)).max()
+        {
+            return Err(lost_tail_error(wal, index));
+        }
         let (mut rejected, mut reasons) = (Vec::new(), Vec::new());
         for &candidate in &self.candidates {
             let (path, is_marked) =
@@ -154,14 +162,8 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
             self.snap_file_upto(candidate.index).map_or(0, |(_, index)| index)
         };
         let is_lost = index > wal.last_index() && wal.committed_checkpoints().all(|mark| mark.index < index);
-        // A hard state is written before any state.
-        if is_lost && members_in_wal(wal) == [self.config.me.id]
-            || wal.hard_state.term == 0 && (candidate.index < u64::MAX || index > 0)
-        {
-            return Err(lost_tail_error(
-                wal,
-                if candidate.index < u64::MAX { candidate.index } else { index },
-            ));
+        if is_lost && members_in_wal(wal) == [self.config.me.id] {
+            return Err(lost_tail_error(wal, index));
         }
         Ok(())
     }

@@ -1,4 +1,3 @@
-
 use super::*;
 use detcd_test_cluster::TempDir;
 use std::os::unix::fs::PermissionsExt as _;

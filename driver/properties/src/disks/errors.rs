@@ -163,6 +163,8 @@ impl Sweep {
         let trace = bench.inject(None);
         let has_halted = bench.halt().is_some();
         result.or_else(|why| if has_halted && !trace.failed.is_empty() { Ok(()) } else { Err(why) })?;
+        // A commit in the background may have failed just now.
+        bench.stage.sleep_ms(2).await;
         self.check_reaction(bench, &trace)?;
         if has_halted && rng.below(4) == 0 {
             // The next process finds data in the page cache that is not durable.

@@ -216,7 +216,7 @@ impl Setup {
             ("kept the original log", imports && has_flag),
             ("linked the dedicated WAL", has_flag && links),
             ("restored this member", self.archive.is_some()),
-            ("cannot lock this file", !self.features.flock),
+            ("cannot lock this file", !self.features.flock && self.procedure != Procedure::FirstStart),
         ]
     }
 
