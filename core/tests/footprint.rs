@@ -88,8 +88,7 @@ fn write_checkpoint(state: &mut State) -> Bytes {
     }
     // Freeing the rows would count, although their allocation did not.
     state.store.relocate(&mut packer.finish(Bytes::from_static(rows.leak()).into()), usize::MAX, false);
-    let file = Bytes::from(file);
-    file
+    Bytes::from(file)
 }
 
 fn apply(state: &mut State, request: InternalRaftRequest) -> Vec<Change> {

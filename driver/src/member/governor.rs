@@ -65,6 +65,11 @@ struct DiskState {
     is_shared: bool,
 }
 
+/// Even compacted records stay on the heap until a commit has them.
+fn heap_value_bytes(state_bytes: u64, backend: &BackendLoad) -> u64 {
+    state_bytes.max(if backend.has_failed { backend.uncommitted_bytes } else { 0 })
+}
+
 impl<R: Runtime> Governor<R> {
     /// Returns `None` if the member has neither a memory nor a disk budget.
     pub fn new(
@@ -172,10 +177,11 @@ impl<R: Runtime> Governor<R> {
     ) -> u64 {
         seeded!((), self.config.bugs, DeletionNotAdmitted = return heap.index_bytes);
         let hot = self.config.memory.map_or(0, |budget| budget.hot);
-        // Even compacted records stay until a commit has them.
-        let value_bytes =
-            heap.value_bytes.max(if backend.has_failed { backend.uncommitted_bytes } else { 0 });
-        let held_bytes = if backend.holds_values { value_bytes.saturating_sub(hot) } else { 0 };
+        let held_bytes = if backend.holds_values {
+            heap_value_bytes(heap.value_bytes, backend).saturating_sub(hot)
+        } else {
+            0
+        };
         MemoryBudget::peak_state_bytes(*heap, *has_peers) + held_bytes * (1 + u64::from(*has_peers))
     }
 
@@ -196,9 +202,12 @@ impl<R: Runtime> Governor<R> {
             return (FillLevel::HasRoom, if is_far_ahead { 0 } else { u64::MAX });
         };
         let heap = demand.heap;
-        self.meters
-            .memory_accounted
-            .set(heap.index_bytes + heap.value_bytes + demand.log_bytes + self.intake.message_bytes());
+        self.meters.memory_accounted.set(
+            heap.index_bytes
+                + heap_value_bytes(heap.value_bytes, backend)
+                + demand.log_bytes
+                + self.intake.message_bytes(),
+        );
 
         let spare = budget.state.saturating_sub(memory_needed + self.budgets.tmpfs_bytes.load(Relaxed));
 

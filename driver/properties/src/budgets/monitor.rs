@@ -41,7 +41,8 @@ async fn run(stage: &Stage, config: Config, rng: &mut Rng) -> Result<(), Box<dyn
     for _ in 0..rng.between(5, 9) {
         put().await?;
     }
-    stage.sleep_ms(ELECTION_MS).await;
+    // The backend returns its free pages first.
+    stage.sleep_ms(8 * ELECTION_MS).await;
 
     let bytes = sim.disk().usage("member/snap")?.free - rng.between(RESERVE_BYTES / 4, RESERVE_BYTES / 2);
     let (mut file, stream) = (sim.disk().open(PINNED_FILE).await?, node.unread_budget().open_account());

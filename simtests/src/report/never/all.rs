@@ -155,7 +155,6 @@ pub const OF_ALL: &[&str] = &[
     "seen: a learner answers a linearizable read",
     "seen: a learner serves a watch",
     "seen: a lease is there already",
-    "seen: values go to a spill file",
     "seen: a log begins anew behind a leader's checkpoint",
     "seen: a member boots again and has no log yet",
     "seen: a member ends though nobody took its lead",

@@ -32,7 +32,7 @@ below 1 means that this etcd needs less. Servers under load are compared by CPU 
 depends less on the machine and its other work than throughput does. docs/operating/performance.md describes the method.
 
 Examples:
-  cargo xtask bench --against /usr/bin/etcd                      everything, in about 90 minutes
+  cargo xtask bench --against /usr/bin/etcd                      everything, in about 100 minutes
   cargo xtask bench --against /usr/bin/etcd --quick              less data and fewer rounds, in about 10 minutes
   cargo xtask bench --against /usr/bin/etcd --only put,range     some rows; --list prints their names
   cargo xtask bench --instructions                               instructions per request in the simulator
