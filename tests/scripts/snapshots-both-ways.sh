@@ -5,7 +5,7 @@
 #
 # Steps: detcd restores a snapshot of etcd, for itself and for etcd; etcd restores it for detcd; detcd imports the data
 # directory of etcd; etcd restores a snapshot of detcd. Then a detcd member joins an etcd member, and an etcd continues with
-# the joined member's data directory, after its newest snapshot is copied to etcd's database file.
+# the joined member's data directory.
 # Leases and users must be preserved. Uses a temporary directory and free loopback ports. Downloads etcd 3.5.1.
 
 # shellcheck source=tests/scripts/common.sh

@@ -75,6 +75,7 @@ const SCRIPTS: &[(&str, &[&str])] = &[
     ("public_software.py", &[]),
     ("mixed-tls.sh", &["OURS/etcd", "REAL/etcd"]),
     ("directories-both-ways.sh", &["REAL/.", "OURS/."]),
+    ("killed-backend.sh", &["REAL/.", "OURS/."]),
     ("monitoring.sh", &["OURS/etcd", "REAL/etcd"]),
     ("compare-gateway.sh", &["OURS/etcd", "REAL/etcd"]),
     ("compare-etcdctl.sh", &["OURS/etcdctl", "REAL/etcdctl", "REAL/etcd"]),
