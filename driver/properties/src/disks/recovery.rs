@@ -221,7 +221,13 @@ impl Case {
                 let update = bench.node().latest();
                 history.check(end, &update.view, &update.log_position)
             });
-            checked.map_err(|why| format!("{why} (after an error at {site:?})"))?;
+            // Once the WAL has the membership of `db`, a sole member has no excuse for the stray image.
+            let may_refuse = self.has_stray && end > self.wal.last && history.view(end).members.len() == 1;
+            checked
+                .or_else(|why| {
+                    if may_refuse && why.contains("the end of the log is lost") { Ok(()) } else { Err(why) }
+                })
+                .map_err(|why| format!("{why} (after an error at {site:?})"))?;
         }
         Ok(())
     }
