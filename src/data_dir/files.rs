@@ -8,7 +8,7 @@ use std::path::Path;
 use detcd_core::checkpoint::{Image, ImagePlanner, LoadedState};
 use detcd_core::{Line, MemoryBudget, SeededBugs};
 use detcd_driver::Level;
-use detcd_driver::startup::{Files, Scratch};
+use detcd_driver::startup::{Files, Scratch, temp_path_of};
 use detcd_runtime_tokio::disk::{OsFileSystem, release_mapped_pages};
 use sha2::{Digest as _, Sha256};
 
@@ -113,11 +113,10 @@ pub fn write_backend(path: &Path, loaded: LoadedState, storage_version: Option<&
     if is_stop_copy {
         FILES.write_image_with_checksums(path, &sums, planning.finish())
     } else {
-        FILES.write_image(path, planning.finish())?;
-        if is_own {
-            add_page_checksums(path).map_err(|error| format_path_error("write", path, &error))?;
-        }
-        Ok(())
+        FILES.write_with(path, |file| {
+            Files::append_image(file, planning.finish(), |_| {})?;
+            if is_own { add_page_checksums(&temp_path_of(path)) } else { Ok(()) }
+        })
     }
 }
 

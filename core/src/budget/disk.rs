@@ -49,7 +49,6 @@ pub struct DiskDemand {
     /// The size of the rows. Deleting every key would add `deletion_bytes` to it.
     pub data: u64,
     pub deletion_bytes: u64,
-
     pub is_checkpointing: bool,
     /// Whether a checkpoint could start now.
     pub may_checkpoint: bool,
@@ -115,7 +114,10 @@ impl DiskBudget {
         let reserve = self.reserve.min(usage.capacity / 8);
         let (uncommitted, deletion) =
             (page_bytes(backend.uncommitted_bytes), page_bytes(demand.deletion_bytes));
-        let backend_allowance = usage.free.saturating_sub(uncommitted + deletion + reserve);
+        let compact_backend = quota::image_bytes(page_bytes(demand.data)).unsigned_abs() + COPIED_BYTES;
+        // On a very small disk, the copies of a commit exceed the reserve.
+        let kept_free = reserve.max(COPIED_BYTES);
+        let backend_allowance = usage.free.saturating_sub(uncommitted + deletion + kept_free);
         let wal_capacity = usage.wal_free.map_or(usage.capacity, |free| free + usage.wal);
         let wal_allowance = usage
             .wal_free
@@ -135,9 +137,9 @@ impl DiskBudget {
                     || backend.can_shrink && backend_allowance <= wal_allowance
                     || uncommitted > 0);
 
-        // The second reserve is the room in which the WAL works.
-        let compact_backend = quota::image_bytes(page_bytes(demand.data)).unsigned_abs() + COPIED_BYTES;
-        let required_capacity = compact_backend.min(usage.backend + uncommitted) + deletion + 2 * reserve;
+        // A second reserve is the room in which the WAL works.
+        let required_capacity =
+            compact_backend.min(usage.backend + uncommitted) + deletion + kept_free + reserve;
         // Fragmentation or a reader keeps the backend larger than its data.
         let is_stuck = backend_allowance == 0 && !expects_free_space;
         DiskPlan {

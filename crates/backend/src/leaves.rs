@@ -25,7 +25,6 @@ pub struct Edit {
 pub struct Pass<'a> {
     /// The edits that are not applied yet.
     pub edits: &'a [Edit],
-
     /// Nodes beyond this page move to lower holes.
     pub end: u32,
     /// The pass stops once the transaction has written this much.
@@ -139,7 +138,7 @@ impl Transaction<'_> {
         if is_kept && !is_merged && rows.starts_with(&old) {
             // The key of a bucket's root is known only now.
             let key = old.first().map_or(&leaf.0, |(key, _)| key);
-            self.keep((key.clone(), link), out, pass).await?;
+            self.keep((Bytes::copy_from_slice(key), link), out, pass).await?;
             rows.drain(..old.len());
         } else {
             self.replaced.push(link.extent);
@@ -182,7 +181,8 @@ impl Transaction<'_> {
     async fn write_leaf(&mut self, rows: &[Row], out: &mut Output, pass: &mut Pass<'_>) -> io::Result<()> {
         let Some((first_key, _)) = rows.first() else { return Ok(()) };
         let link = self.write(Content::Leaf(rows)).await?;
-        out.nodes.push(Node::Stored((first_key.clone(), link)));
+        // A slice would keep the whole old leaf on the heap until the pass ends.
+        out.nodes.push(Node::Stored((Bytes::copy_from_slice(first_key), link)));
         let mut end =
             self.backend.offset(link.extent.first) + (PAGE_HEADER_BYTES + rows.len() * ELEMENT_BYTES) as u64;
         for (key, value) in rows {

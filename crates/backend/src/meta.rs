@@ -91,7 +91,9 @@ impl Backend {
         // The ID is lower if the newest meta page is damaged, and higher after a write that seemed to fail.
         Ok(match fields.transaction_id.abs_diff(self.transaction_id) {
             0 => root != self.root,
-            distance => distance > 1,
+            1 => decode(&self.file.read_at(self.offset((self.transaction_id % 2) as u32), STAMP_END).await?)
+                .is_some_and(|own| self.doubtful_meta_pages == 0 || own.fields.root != self.root_page),
+            _ => true,
         })
     }
 

@@ -113,14 +113,24 @@ impl Sweep {
     pub async fn step(&self, transaction: &mut Transaction<'_>, bytes_max: u64) -> io::Result<SweepStep> {
         let (budget, before) = (self.budget().min(bytes_max), transaction.written_bytes);
         let mut rows = Vec::from_iter(self.ahead().take(if budget > 0 { STEP_ROWS_MAX } else { 0 }));
-        let edits = Vec::from_iter(rows.iter().map(|row| Edit { key: row.key(), value: None }));
-        let mut pass = Pass {
-            read_bytes_left: bytes_max.saturating_mul(4),
-            ..Pass::new(&edits, before.saturating_add(budget))
-        };
-        transaction.rewrite(KEY_BUCKET, &mut pass).await?;
-        rows.truncate(edits.len() - pass.edits.len());
+        let removed = remove(transaction, &rows, bytes_max.saturating_mul(4), budget).await?;
+        rows.truncate(removed);
         Ok(SweepStep { rows, written_bytes: transaction.written_bytes - before })
+    }
+
+    /// A step that removes all reported rows. No gap can remain, so the transaction need not add any of them.
+    pub async fn complete(
+        &self,
+        transaction: &mut Transaction<'_>,
+        read_bytes_max: u64,
+    ) -> io::Result<SweepStep> {
+        let rows = Vec::from_iter(self.dead.iter().copied());
+        for mut rest in rows.chunks(STEP_ROWS_MAX) {
+            while !rest.is_empty() {
+                rest = &rest[remove(transaction, rest, read_bytes_max, u64::MAX).await?..];
+            }
+        }
+        Ok(SweepStep { rows, written_bytes: 0 })
     }
 
     /// Call this after the step's commit, and before any other method.
@@ -156,4 +166,20 @@ impl Sweep {
             (self.finished, self.horizon, self.cursor) = (self.horizon, self.compacted, RowId::default());
         }
     }
+}
+
+/// Returns how many of the rows it has removed within the limits.
+async fn remove(
+    transaction: &mut Transaction<'_>,
+    rows: &[RowId],
+    read_bytes_max: u64,
+    written_bytes_max: u64,
+) -> io::Result<usize> {
+    let edits = Vec::from_iter(rows.iter().map(|row| Edit { key: row.key(), value: None }));
+    let mut pass = Pass {
+        read_bytes_left: read_bytes_max,
+        ..Pass::new(&edits, transaction.written_bytes.saturating_add(written_bytes_max))
+    };
+    transaction.rewrite(KEY_BUCKET, &mut pass).await?;
+    Ok(edits.len() - pass.edits.len())
 }

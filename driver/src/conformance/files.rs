@@ -6,6 +6,8 @@
 //!   are an exception: see [`Disk::open`](crate::Disk::open).
 //! - `read_at` returns up to `len` bytes: fewer only at the end, and none beyond it. A `len` far beyond the end costs
 //!   nothing.
+//! - `write_at`, on a handle from `open_for_update`, overwrites or extends. A gap reads as zeros.
+//! - `is_at` follows the file, not the name under which it was opened.
 //! - `truncate` never makes a file longer.
 //! - `sync` works at any time.
 //! - A handle stays valid when its file is renamed or unlinked.
@@ -23,6 +25,7 @@ pub async fn files<R: Runtime>(rt: &R) {
     handles_share_one_file(rt).await;
     handles_survive_rename_and_unlink(rt).await;
     mapped_files_outlive_handles(rt).await;
+    updates_stay_in_their_file(rt).await;
 }
 
 async fn open<R: Runtime>(rt: &R, name: &str) -> impl File {
@@ -173,4 +176,22 @@ async fn mapped_files_outlive_handles<R: Runtime>(rt: &R) {
     assert!(first == pattern, "the whole file is mapped");
     drop(first);
     assert_eq!(second, pattern[100_000..], "each mapping lives as long as a part of it is used");
+}
+
+async fn updates_stay_in_their_file<R: Runtime>(rt: &R) {
+    let (disk, name, moved) = (rt.disk(), "conformance/files/updated", "conformance/files/moved");
+    let mut file = disk.open_for_update(name).await.expect("a file can be created");
+    let mut reader = disk.open_read_only(name).await.expect("the file exists");
+    for (offset, bytes, expected) in [(0, "abcd", "abcd"), (1, "X", "aXcd"), (6, "e", "aXcd\0\0e")] {
+        file.write_at(offset, bytes.into()).await.expect("a write");
+        assert_eq!(read_all(&mut reader).await, expected);
+        assert!(reader.mmap().await.ok().is_none_or(|mapped| mapped == expected), "a new mapping is current");
+    }
+    let places = || [name, moved].map(|name| disk.is_at(&reader, name).expect("a comparison"));
+    assert_eq!(places(), [true, false]);
+    disk.rename(name, moved).await.expect("a rename");
+    let mut successor = open(rt, "updated").await;
+    assert_eq!(places(), [false, true]);
+    file.write_at(0, "late".into()).await.expect("a write");
+    assert!(read_all(&mut successor).await.is_empty(), "a new file under the old name is left alone");
 }

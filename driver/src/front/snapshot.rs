@@ -66,9 +66,9 @@ impl<R: Runtime> SnapshotResponses<R> {
     pub fn next_piece(&mut self) -> Option<SnapshotResponse> {
         let digest = self.digest.as_mut()?;
         if self.buffer.is_empty() {
-            let mut pages = Vec::new();
-            self.image
-                .write_next(self.node.config().limits.backup_buffered_blobs * BLOB_BYTES_MAX, &mut pages);
+            let bytes = self.node.config().limits.backup_buffered_blobs * BLOB_BYTES_MAX;
+            let mut pages = Vec::with_capacity(bytes + BLOB_BYTES_MAX);
+            self.image.write_next(bytes, &mut pages);
             self.buffer = pages.into();
         }
         let piece = |blob, remaining_bytes, version: &str| {

@@ -43,13 +43,11 @@ pub struct Governor<R> {
     last_lease_count: usize,
     /// The state has grown since the last sample of the disk.
     has_grown: bool,
-
     /// When writes began to wait for space that readers pin.
     files_pinned_since: Option<Moment>,
     /// A commit has failed since the last checkpoint began. Its end also ends the backoff.
     has_commit_failed: bool,
     next_alarm_at: Moment,
-
     last_transfer_at: Option<Moment>,
     was_full: bool,
     was_leader: bool,
@@ -90,11 +88,9 @@ impl<R: Runtime> Governor<R> {
             last_put_count: 0,
             last_lease_count: usize::MAX,
             has_grown: false,
-
             files_pinned_since: None,
             has_commit_failed: false,
             next_alarm_at: Moment(0),
-
             last_transfer_at: None,
             was_full: false,
             was_leader: false,
@@ -160,7 +156,6 @@ impl<R: Runtime> Governor<R> {
         if pressure != self.last_pressure {
             self.last_pressure = Pressure {
                 lacks_room: pressure.lacks_room,
-
                 log_bytes: pressure.log_bytes,
                 ..Pressure::default()
             };

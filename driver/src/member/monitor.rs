@@ -8,7 +8,7 @@ use crate::{
     },
 };
 use detcd_core::{
-    Line, Span,
+    DiskBudget, Line, Span,
     budget::DiskUsage,
     checkpoint::snap::BACKEND_FILE,
     wal::{SegmentName, obsolete_segments},
@@ -18,6 +18,9 @@ use std::sync::atomic::Ordering::Relaxed;
 const SAMPLE_INTERVAL: Span = Span::millis(50);
 /// The sampling interval while writes could fill the disk within a few normal intervals.
 const LOW_SPACE_SAMPLE_INTERVAL: Span = Span::millis(10);
+
+/// A disk with ample room is sampled only once in this many intervals, after as many without a write.
+const IDLE_INTERVALS: u64 = 20;
 
 fn total_file_bytes(usage: &DirUsage, is_included: impl Fn(&str) -> bool) -> u64 {
     usage.files.iter().filter(|(name, _)| is_included(name)).map(|(_, bytes)| bytes).sum()
@@ -63,10 +66,17 @@ impl DiskSample {
 /// Samples the disk usage periodically. It is a separate task, so that a hung disk stalls nothing else.
 pub async fn monitor_disk<R: Runtime>(node: Node<R>) {
     let (rt, budgets) = (&node.inner.rt, &node.inner.budgets);
+    // The position of the WAL at the last sample, if that found ample room.
+    let (mut roomy_at, mut idle_intervals) = (None, 0);
     loop {
         let wal_bytes_written = node.inner.meters.wal_durable_bytes.get();
-        if let (Ok(snap), Ok(wal)) = (rt.disk().usage(files::SNAP_DIR), rt.disk().usage(wal_writer::WAL_DIR))
+        idle_intervals = if roomy_at == Some(wal_bytes_written) { idle_intervals + 1 } else { 0 };
+        if (idle_intervals < IDLE_INTERVALS || idle_intervals.is_multiple_of(IDLE_INTERVALS))
+            && let (Ok(snap), Ok(wal)) =
+                (rt.disk().usage(files::SNAP_DIR), rt.disk().usage(wal_writer::WAL_DIR))
         {
+            let is_roomy = |dir: &DirUsage| !dir.is_in_memory && dir.free > DiskBudget::default().floor;
+            roomy_at = (is_roomy(&snap) && is_roomy(&wal)).then_some(wal_bytes_written);
             let sample = DiskSample { snap, wal, wal_bytes_written };
             budgets.tmpfs_bytes.store(sample.tmpfs_bytes(), Relaxed);
             *lock(&budgets.disk_sample) = Some(sample);

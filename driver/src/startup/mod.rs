@@ -17,7 +17,7 @@ mod traits;
 pub mod wal_dir;
 
 pub use detcd_archive::Scratch;
-pub use files::Files;
+pub use files::{Files, temp_path_of};
 pub use force_new_cluster::{ForceMode, ForceNewCluster};
 pub use join::{JoinConfig, LATE_RESPONSE_WAIT};
 pub use self_restore::ArchiveRestore;

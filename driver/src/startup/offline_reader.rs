@@ -1,7 +1,7 @@
 //! Reads the checkpoints and the WAL of a stopped member.
 use super::{Files, OpenFile, OpenMode, text::format_path_error};
 use bytes::Bytes;
-use detcd_backend::{Backend, Origin, PageFile, read_origin};
+use detcd_backend::{Backend, Origin, PageFile, is_damage, read_origin};
 use detcd_core::{
     SeededBugs, View,
     checkpoint::{
@@ -54,7 +54,7 @@ impl Files<'_> {
             .now_or_never()
             .expect("no read waits")
         {
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(None),
+            Err(error) if is_damage(&error) => Ok(None),
             origin => origin.map(Some).map_err(|error| format_path_error("read", path, &error)),
         }
     }

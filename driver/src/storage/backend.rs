@@ -3,6 +3,7 @@
 use super::{
     backend_rows::{LoadingSink, StoredRows},
     page_file::PacedFile,
+    wal_writer::is_disk_full,
 };
 use crate::{Disk, File};
 use detcd_backend::{Backend, PlacedRow, RowId, Sweep, damaged};
@@ -154,7 +155,13 @@ impl<F: File> LiveBackend<F> {
         config: &Config,
     ) -> io::Result<FollowUp> {
         self.plan_upkeep(&view.keyspace, upkeep, config);
-        let committed = self.write(view, position, upkeep.bytes_max, config).await;
+        let mut committed = self.write(view, position, Some(upkeep.bytes_max), config).await;
+        // Otherwise no delete would make the commit smaller.
+        if committed.as_ref().is_err_and(is_disk_full)
+            && self.removed.iter().any(|record| record.mod_revision() > self.stored.revision)
+        {
+            committed = self.write(view, position, None, config).await;
+        }
         self.pages.trim().await;
         committed
     }
@@ -195,11 +202,12 @@ impl<F: File> LiveBackend<F> {
         self.is_shrinking |= self.pages.surplus_bytes() > tolerated;
     }
 
+    /// Without a limit of `upkeep_bytes`, this completes the sweep, and so can leave out new rows that are compacted already.
     async fn write(
         &mut self,
         view: &View,
         position: &LogPosition,
-        upkeep_bytes: u64,
+        upkeep_bytes: Option<u64>,
         config: &Config,
     ) -> io::Result<FollowUp> {
         let (is_pinned, is_map_behind) = (self.rows.pinned_rows(), !self.moves.is_empty());
@@ -217,15 +225,22 @@ impl<F: File> LiveBackend<F> {
             })
             .await?;
         self.pinned_bytes = pinned_bytes;
-        self.stored
-            .write_keys(&mut transaction, view, &self.removed, config.limits.checkpoint_read_bytes)
-            .await?;
+        let (removed, read_bytes) = (
+            if upkeep_bytes.is_some() { &self.removed[..] } else { &[] },
+            config.limits.checkpoint_read_bytes,
+        );
+        self.stored.write_keys(&mut transaction, view, removed, read_bytes).await?;
         let mut contents = BackendContents::new(view.clone(), position);
         contents.set_finished_compaction(finished);
         let stored = self.stored.write_rest(&mut transaction, view, &contents).await?;
-        let step = self.sweep.step(&mut transaction, upkeep_bytes).await?;
+        let step = match upkeep_bytes {
+            Some(bytes) => self.sweep.step(&mut transaction, bytes).await?,
+            None => self.sweep.complete(&mut transaction, 16 * read_bytes as u64).await?,
+        };
         let written_bytes = transaction.written_bytes();
-        if self.is_shrinking && upkeep_bytes > 0 {
+        if self.is_shrinking
+            && let Some(upkeep_bytes @ 1..) = upkeep_bytes
+        {
             transaction.shrink(upkeep_bytes.max(shrink_bytes)).await?;
             self.is_shrinking = transaction.written_bytes() > written_bytes;
         }

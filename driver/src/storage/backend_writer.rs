@@ -166,7 +166,7 @@ impl<R: Runtime> BackendWriter<R> {
         let started_at = self.rt.now();
         let mut committed = self.try_commit(&mut commit).await;
         if let Err(error) = &committed
-            && (is_damage(error) || wal_writer::is_disk_full(error) && self.fits_only_anew(&commit.view))
+            && is_damage(error)
         {
             self.rt.log(Level::Error, Line::new("writing member/snap/db anew").with_text("error", error));
             self.retire_current();
@@ -205,18 +205,6 @@ impl<R: Runtime> BackendWriter<R> {
             }
         );
         (committed, saved.is_ok())
-    }
-
-    /// A commit includes the rows that were compacted since the last one, so deletes do not make it fit. A new file lacks them.
-    fn fits_only_anew(&self, view: &View) -> bool {
-        let removed = self.current.iter().flat_map(|current| &current.removed);
-        let (dead, live) = (removed.map(|record| record.stored_len()).sum::<u64>(), state_bytes(view));
-        dead > live
-            && self
-                .rt
-                .disk()
-                .usage(files::SNAP_DIR)
-                .is_ok_and(|usage| (2 * live..2 * dead).contains(&usage.free))
     }
 
     fn retire_current(&mut self) {

@@ -75,3 +75,29 @@ fn the_backend_shrinks_after_a_compaction_without_a_defragmentation() {
         assert_eq!(stored, (revision, [("k99".into(), value)].into()));
     });
 }
+
+/// Neither the new revisions fit, nor a second copy of the data.
+#[test]
+fn a_compaction_lets_a_commit_fit_on_a_full_disk() {
+    simulate(async |cluster| {
+        let config = configs(1).remove(0);
+        let (id, node, value) = (config.me.id, cluster.ready(&config).await, "x".repeat(100_000));
+        let stored = || contents(&Files(cluster.files(id)).sound_backend().unwrap());
+        for key in 0..20 {
+            cluster.put(&node, &format!("k{key}"), &value).await.unwrap();
+        }
+        cluster.sleep(Span::secs(5)).await;
+        let used: usize = cluster.files(id).values().map(Vec::len).sum();
+        cluster.change_files(id, |disk| disk.space.size = Some(used as u64 + 1_400_000));
+        let mut revision = 0;
+        for _ in 0..10 {
+            revision = cluster.put(&node, "k7", &value).await.unwrap();
+        }
+        cluster.sleep(Span::secs(5)).await;
+        let (stuck_at, pairs) = stored();
+        assert!(stuck_at < revision);
+        node.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
+        cluster.until(async || stored().0 == revision).await;
+        assert!(stored().1 == pairs);
+    });
+}

@@ -31,6 +31,8 @@ pub use stalls::{Heavy, Stall};
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Time under load before the measurement.
 const WARM_UP: Duration = Duration::from_millis(300);
+/// A file counts as being written for this long after its mtime, which is coarse and precedes the fsync.
+const WRITE_TIME: Duration = Duration::from_millis(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub struct Load {
@@ -52,6 +54,8 @@ pub struct Load {
     pub processes: Vec<u32>,
     /// While a file exists whose path begins like this, requests count as disturbed. The load ends afterwards.
     pub disturbed_by: Option<PathBuf>,
+    /// Requests count as disturbed whenever this file is being written.
+    pub written_file: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -180,6 +184,15 @@ fn measure(load: &Load, shared: &Shared, threads: u32) -> Report {
                 if shared.phase.swap(phase, Relaxed) > phase {
                     return;
                 }
+            }
+            if let Some(file) =
+                load.written_file.as_ref().filter(|_| shared.phase.load(Relaxed) != WARMING_UP)
+            {
+                let is_written = file
+                    .metadata()
+                    .and_then(|file| file.modified())
+                    .is_ok_and(|at| at.elapsed().unwrap_or_default() < WRITE_TIME);
+                shared.phase.store(if is_written { DISTURBED } else { MEASURED }, Relaxed);
             }
             std::thread::sleep(POLL_INTERVAL.min(time));
         }

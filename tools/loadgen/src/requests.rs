@@ -24,6 +24,8 @@ pub fn run(load: &Load, request: Request, shared: &Shared, number: u32) -> Resul
     let (mut calls, mut body, mut latencies) = (Vec::new(), Vec::new(), Latencies::default());
     let (mut idle, mut next_at) = (clients, Instant::now());
     let interval = load.rate.map(|rate| std::time::Duration::from_secs(load.connections.into()) / rate.get());
+    // The connections take turns. In step, their requests would share each fsync.
+    next_at += interval.unwrap_or_default() * number / load.connections;
     loop {
         if let Some(interval) = interval {
             std::thread::sleep(next_at.saturating_duration_since(Instant::now()));

@@ -1,7 +1,7 @@
 //! Generates settings, requests and faults. Each run stresses one area, so that it reaches that area's limits.
 use super::{
     cluster::{Cluster, Condition},
-    machine::Machine,
+    machine::{Machine, request_of},
     requests,
 };
 use detcd_core::{
@@ -58,6 +58,12 @@ pub fn play(context: &mut Context) -> Checked {
             cluster.calm_since = None;
             cluster.update_links(rng)?;
         }
+        if let Some(leader) = leader
+            && let Some(lease) = lease_in_checkpoint(&cluster.hosts[leader].machine)
+        {
+            ticket += 1;
+            cluster.turn(leader, vec![Input::KeepAlive { ticket: Ticket(ticket), lease }], rng)?;
+        }
         let kind = rng.weighted(&weights);
         for _ in 0..*rng.pick(&[1, 1, 2, 5]) {
             ticket += 1;
@@ -68,6 +74,14 @@ pub fn play(context: &mut Context) -> Checked {
         cluster.run_for(Span::micros(rng.below(pause_us)), rng)?;
     }
     cluster.hosts.into_iter().try_for_each(|host| requests::check_capacity(host.machine))
+}
+
+/// A lease whose checkpoint is not applied yet. Random renewals rarely hit that window.
+fn lease_in_checkpoint(machine: &Machine) -> Option<i64> {
+    let unapplied =
+        machine.replica.entries().filter(|entry| entry.index > machine.state.update.raft_status.applied);
+    let last = unapplied.filter_map(|entry| request_of(entry)?.lease_checkpoint).next_back()?;
+    last.checkpoints.iter().find(|lease| lease.remaining_ttl > 0).map(|lease| lease.id)
 }
 
 fn config(rng: &mut Rng, founders: usize) -> Config {

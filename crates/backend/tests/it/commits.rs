@@ -221,3 +221,23 @@ fn keys_that_bbolt_refuses_and_unsorted_edits_change_nothing() {
     }
     assert!(now(Backend::create(Box::new(disk.clone()))).is_err() && disk.file() == file);
 }
+
+#[test]
+fn a_copy_of_a_neighbouring_commit_counts_as_an_overwrite_and_damage_does_not() {
+    let commit = |backend: &mut Backend, bucket: &[u8]| {
+        let mut transaction = now(backend.begin(|_| false)).unwrap();
+        now(transaction.edit(bucket, &[])).unwrap();
+        now(transaction.commit()).unwrap();
+    };
+    let ((disk, mut backend), (other_disk, mut other)) = (Disk::create(), Disk::create());
+    commit(&mut backend, b"own");
+    let mut damaged = disk.file();
+    damaged[backend.transaction_id() as usize % 2 * 4096 + 40] ^= 1;
+    disk.state().cached = damaged;
+    assert!(!now(backend.is_overwritten()).unwrap());
+    for bucket in [b"a", b"b", b"c", b"d"] {
+        disk.state().cached = other_disk.file();
+        assert!(now(backend.is_overwritten()).unwrap(), "transaction {}", other.transaction_id());
+        commit(&mut other, bucket);
+    }
+}

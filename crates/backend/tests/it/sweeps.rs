@@ -62,6 +62,15 @@ impl Store {
         Ok(())
     }
 
+    fn commit_without_dead_rows(&mut self, read_bytes: u64) -> io::Result<()> {
+        let dead = self.histories.values().flatten().filter(|version| version.compacted_at.is_some());
+        dead.for_each(|version| self.uncommitted.retain(|edit| edit.key != version.row.key()));
+        let mut transaction = now(self.backend.begin(|_| false))?;
+        now(transaction.edit(KEY_BUCKET, &std::mem::take(&mut self.uncommitted)))?;
+        let step = now(self.sweep.complete(&mut transaction, read_bytes))?;
+        now(transaction.commit()).map(|_| self.sweep.confirm(step))
+    }
+
     fn sweep(&mut self, step_bytes: u64) {
         while self.sweep.has_work() {
             self.commit(step_bytes).expect("the disk has room");
@@ -102,8 +111,10 @@ fn the_rows_of_a_key_go_oldest_first() {
                 compacted = revision;
                 store.compact(revision);
             }
-            if rng.below(8) == 0 {
-                store.sweep.force();
+            match rng.below(16) {
+                0 | 1 => store.sweep.force(),
+                2 => store.commit_without_dead_rows(pick(rng, &[1, 100_000])).unwrap(),
+                _ => {}
             }
             store.commit(0).unwrap();
             store.disk.state().calls_left = (rng.below(3) == 0).then(|| rng.below(12));

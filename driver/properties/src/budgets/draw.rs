@@ -57,7 +57,7 @@ impl Draw {
         let disk = if memory.is_some() && rng.permille(650) {
             4_000_000
         } else {
-            *rng.pick(&[800_000, 900_000, 1_000_000])
+            *rng.pick(&[500_000, 700_000, 900_000])
         };
         let pressure = *rng.pick(&[
             Pressure::UnreadWatches,
@@ -104,8 +104,7 @@ impl Draw {
             watch_fragment_bytes: Some(3 * slice),
             cold_from_bytes: Some(20_000),
             memory,
-            // The reserve, which is at most an eighth of the disk, holds the pages that one commit copies.
-            disk: Some(DiskBudget { floor: 200_000, reserve: 100_000 }),
+            disk: Some(DiskBudget { floor: 200_000, reserve: 48_000 }),
             limits: Limits {
                 watch_slice_bytes: slice,
                 range_slice_bytes: slice,

@@ -57,7 +57,10 @@ async fn run(stage: &Stage, config: Config, rng: &mut Rng) -> Result<(), Box<dyn
 
     let (waited_ms, busy_samples) = join(put(), count_samples(stage)).await;
     same("the election timeouts that a write waits for a stalled stream", waited_ms? / ELECTION_MS, 1)?;
-    Ok(same("whether a filling disk is sampled more often", busy_samples > 2 * idle_samples, true)?)
+    same("whether a filling disk is sampled more often", busy_samples > 2 * idle_samples, true)?;
+    stage.handle.enter(|world| world.disk_mut(0).space.size = Some(1 << 30));
+    stage.sleep_ms(4 * ELECTION_MS).await;
+    Ok(same("whether an idle disk with room is left alone", count_samples(stage).await <= 2, !is_tmpfs)?)
 }
 
 async fn count_samples(stage: &Stage) -> usize {

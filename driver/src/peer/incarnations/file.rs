@@ -39,10 +39,13 @@ impl KnownIncarnations {
             // is inherited.
             if replayed_wal.restored_snapshot.is_none() || replayed_wal.hard_state.term > wal::BOOTSTRAP_TERM
             {
-                return Ok(KnownIncarnations {
-                    own_incarnation: Incarnation::INHERITED,
-                    peers: BTreeMap::new(),
-                });
+                let known =
+                    KnownIncarnations { own_incarnation: Incarnation::INHERITED, peers: BTreeMap::new() };
+                // The file also tells later starts that this directory needs no import.
+                return match known.save(rt.disk(), me).await {
+                    Err(error) if !wal_writer::is_disk_full(&error) => Err(fault(error)),
+                    _ => Ok(known),
+                };
             }
         }
         let known =

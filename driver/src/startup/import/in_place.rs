@@ -141,13 +141,14 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
         ));
     }
 
-    let can_copy = check_movable(fs, data_dir, member).and_then(|()| check_room(fs, member));
+    let can_move = check_movable(fs, data_dir, member);
+    let can_copy = can_move.clone().and_then(|()| check_room(fs, member));
     // A WAL that stays also serves lagging peers with the entries before its last snapshot.
     let keeps_wal = has_run(fs, member) || can_copy.is_err();
     if source.needs_conversion
         || keeps_wal && fs.replay_wal(&old_wal_dir, 0)?.entries.iter().any(super::is_v2_write)
     {
-        check_movable(fs, data_dir, member).map_err(elsewhere)?;
+        can_move.map_err(elsewhere)?;
     } else if has_run(fs, member) {
         return Ok(());
     } else if let Err(reason) = can_copy {

@@ -24,7 +24,7 @@ pub async fn defragment(
 ) -> Result<DefragmentResponse, Status> {
     tracing::info!("starting defragment");
     let response = api.node_for(&request).defragment().await.map_err(super::status)?;
-    // Scripts wait for these log lines of etcd, so emit them although detcd has no backend file to rewrite.
+    // Scripts wait for these log lines of etcd. The file shrinks in the background.
     tracing::info!("finished defragmenting directory");
     tracing::info!("finished defragment");
     Ok(response)

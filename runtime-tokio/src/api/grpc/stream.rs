@@ -57,11 +57,13 @@ pub fn stream_chunks<T: Send + 'static>(
 ) -> ReplyStream<T> {
     let producer = |sender: ReplySender<T>| {
         crate::process::workers::run(async move {
-            while let Some(piece) = next() {
-                sender.send(Ok(piece)).await.ok()?;
+            loop {
+                // Waiting for single slots would cost two wake-ups for each chunk.
+                for slot in sender.reserve_many(buffered_max.div_ceil(2)).await.ok()? {
+                    slot.send(Ok(next()?));
+                }
                 tokio::task::yield_now().await;
             }
-            None
         })
     };
     spawn_stream(buffered_max, producer, interrupted)

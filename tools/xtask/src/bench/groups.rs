@@ -52,12 +52,15 @@ impl Bench {
             Group::Values => pair(self, 1).and_then(|mut pair| self.values(&mut pair, rows)),
             Group::Learners => self.learners(&folder).and_then(|values| self.add_named(rows, values)),
             Group::Kubernetes => self.kubernetes(&folder).and_then(|values| self.add_named(rows, values)),
-            Group::Storage(megabytes) => self.storage(&folder, megabytes).and_then(|mut values| {
-                rows.iter().try_for_each(|row| {
-                    let measure = row.name.split_once('-').and_then(|(_, measure)| values.remove(measure));
-                    self.add(row, Ok(measure.unwrap_or_default()))
-                })
-            }),
+            Group::Storage(megabytes) => self
+                .storage(&folder, megabytes, rows.iter().any(|row| row.name.ends_with("-volume")))
+                .and_then(|mut values| {
+                    rows.iter().try_for_each(|row| {
+                        let measure =
+                            row.name.split_once('-').and_then(|(_, measure)| values.remove(measure));
+                        self.add(row, Ok(measure.unwrap_or_default()))
+                    })
+                }),
             Group::Stalls => rows.iter().try_for_each(|row| self.add(row, self.stall(&folder, row))),
             Group::Limited => self.limited(&folder).and_then(|values| self.add_named(rows, values)),
             Group::Full => rows.iter().try_for_each(|row| self.add(row, self.full(&folder, row))),

@@ -44,11 +44,8 @@ impl Limited {
 
     /// Makes the launcher start this server.
     fn launch(&self, etcd: &Path) -> Result<(), String> {
-        let quoted = |path: &Path| format!("'{}'", path.display().to_string().replace('\'', r"'\''"));
-        let (members, etcd) = (quoted(&self.group.join("cgroup.procs")), quoted(etcd));
-        fs::write(&self.launcher, format!("#!/bin/sh\necho $$ > {members} && exec {etcd} \"$@\"\n"))
-            .and_then(|()| fs::set_permissions(&self.launcher, fs::Permissions::from_mode(0o700)))
-            .map_err(|error| format!("{}: {error}", self.launcher.display()))
+        let members = quoted(&self.group.join("cgroup.procs"));
+        write_script(&self.launcher, &format!("echo $$ > {members} && exec {} \"$@\"", quoted(etcd)))
     }
 
     pub fn set(&self, bytes: u64) -> Result<(), String> {
@@ -57,6 +54,16 @@ impl Limited {
         let file = file.ok_or_else(|| format!("{} has no memory controller", self.group.display()))?;
         fs::write(file, bytes.to_string()).map_err(|error| format!("{}: {error}", file.display()))
     }
+}
+
+pub fn quoted(path: &Path) -> String {
+    format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
+}
+
+pub fn write_script(path: &Path, command: &str) -> Result<(), String> {
+    fs::write(path, format!("#!/bin/sh\n{command}\n"))
+        .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o700)))
+        .map_err(|error| format!("{}: {error}", path.display()))
 }
 
 impl Drop for Limited {

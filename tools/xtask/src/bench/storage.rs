@@ -13,6 +13,7 @@ use super::Folder;
 use super::cluster::{Cluster, memory_of};
 use super::groups::Bench;
 use super::kubernetes::device_written_bytes;
+use super::limits::{quoted, write_script};
 use super::table::Values;
 
 const VALUE_BYTES: u32 = 6000;
@@ -24,27 +25,62 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Bench {
     /// Returns the values by the row's name without its size. There is one round, because it takes minutes.
-    pub fn storage(&self, directory: &Path, megabytes: u32) -> Result<BTreeMap<String, Values>, String> {
+    pub fn storage(
+        &self,
+        directory: &Path,
+        megabytes: u32,
+        has_volume_row: bool,
+    ) -> Result<BTreeMap<String, Values>, String> {
         let keys = megabytes * if self.is_quick { 100_000 } else { 1_000_000 } / VALUE_BYTES;
-        let ours = self.storage_of(&self.programs[0], directory, keys)?;
-        let theirs = self.storage_of(&self.programs[1], directory, keys)?;
+        let mut ours = self.storage_of(&self.programs[0], directory, keys)?;
+        let mut theirs = self.storage_of(&self.programs[1], directory, keys)?;
+        if has_volume_row {
+            // etcd does not adapt to its disk, so it needs its peak.
+            let peaks = theirs.iter().filter(|(name, _)| name.ends_with("-disk"));
+            theirs.push(("volume".to_owned(), peaks.map(|(_, peak)| *peak).fold(0.0, f64::max)));
+            ours.push(("volume".to_owned(), self.smallest_volume(directory, keys)?));
+        }
         let pairs = ours.into_iter().zip(theirs);
         Ok(pairs
             .map(|((name, ours), (_, theirs))| (name, Values { ours: vec![ours], theirs: vec![theirs] }))
             .collect())
     }
 
-    fn storage_of(&self, etcd: &Path, parent: &Path, keys: u32) -> Result<Vec<(String, f64)>, String> {
-        let directory = Folder::create(parent.join("round"))?;
-        let mut cluster = Cluster::start(etcd, &directory.0, 1, &self.stop)?;
+    fn filled(&self, etcd: &Path, directory: &Path, keys: u32) -> Result<Cluster, String> {
+        let cluster = Cluster::start(etcd, directory, 1, &self.stop)?;
         self.generator
             .run(&cluster, &format!("put connections=4 clients=100 value={VALUE_BYTES} fill=0..{keys}"))?;
-        cluster.wait_idle()?;
+        cluster.wait_idle().map(|()| cluster)
+    }
+
+    /// The first tmpfs, in MB, on which our member takes the fill and both loads. Each is a tenth larger than the last.
+    fn smallest_volume(&self, parent: &Path, keys: u32) -> Result<f64, String> {
+        let (launcher, mut result) = (parent.join("launch"), Ok(0.0));
+        let mut bytes = u64::from(keys + RATE * COMPACTION_SECONDS) * u64::from(VALUE_BYTES);
+        for _ in 0..10 {
+            bytes += bytes / 10;
+            let directory = Folder::create(parent.join("round"))?;
+            let (volume, etcd) = (quoted(&directory.0), quoted(&self.programs[0]));
+            let mount = format!(r#"mount -t tmpfs -o size={bytes} tmpfs "$0" && exec "$@""#);
+            write_script(&launcher, &format!(r#"exec unshare -Urm sh -c '{mount}' {volume} {etcd} "$@""#))?;
+            result = self.filled(&launcher, &directory.0, keys).and_then(|cluster| {
+                self.overwrite(&cluster, HOT_KEYS)?;
+                self.overwrite(&cluster, keys).map(|_| bytes as f64 / 1e6)
+            });
+            let Err(why) = &result else { break };
+            self.stop.check()?;
+            println!("a volume of {} MB does not work: {why}", bytes / 1_000_000);
+        }
+        result
+    }
+
+    fn storage_of(&self, etcd: &Path, parent: &Path, keys: u32) -> Result<Vec<(String, f64)>, String> {
+        let directory = Folder::create(parent.join("round"))?;
+        let mut cluster = self.filled(etcd, &directory.0, keys)?;
         let mut values = Vec::new();
         for (load, keys) in [("hot", HOT_KEYS), ("uniform", keys)] {
-            let ((written, p99), heap, disk) =
-                with_peaks(&mut cluster, |cluster| self.overwrite(cluster, keys))?;
-            let measures = [("written", written), ("p99", p99), ("heap", heap), ("disk", disk)];
+            let (measures, heap, disk) = with_peaks(&mut cluster, |cluster| self.overwrite(cluster, keys))?;
+            let measures = measures.into_iter().chain([("heap", heap), ("disk", disk)]);
             values.extend(measures.map(|(name, value)| (format!("{load}-{name}"), value)));
         }
         cluster.kill_all();
@@ -62,22 +98,23 @@ impl Bench {
         Ok(values)
     }
 
-    /// Puts and compacts. Returns the bytes written per byte of values, and the p99 in ms.
-    fn overwrite(&self, cluster: &Cluster, keys: u32) -> Result<(f64, f64), String> {
+    /// Puts and compacts. Returns the values of rows by the ends of their names.
+    fn overwrite(&self, cluster: &Cluster, keys: u32) -> Result<[(&'static str, f64); 4], String> {
         let written = || device_written_bytes(cluster.data()).map_or_else(|| cluster.dirtied_bytes(), Ok);
         let (periods, before, start) = (if self.is_quick { 2 } else { 4 }, written()?, Instant::now());
         let seconds = periods * COMPACTION_SECONDS;
         let load = format!(
             "put connections=20 clients=20 value={VALUE_BYTES} keys={keys} rate={RATE} seconds={seconds}"
         );
-        let load = self.generator.begin(cluster, &load)?;
+        let mut load = self.generator.command(cluster.leader()?, &load, &cluster.processes());
+        let load = Process::start(load.arg(format!("written={}/member/snap/db", cluster.data().display())))?;
         let revision = || {
             let response = cluster.call(cluster.leader()?, "kv/range", r#"{"key":"AA=="}"#)?;
             let revision = response["header"]["revision"].as_str().and_then(|text| text.parse::<f64>().ok());
             revision.ok_or_else(|| "a response has no revision".to_owned())
         };
         let first = revision()?;
-        for period in 1..periods {
+        for period in 1..=periods {
             self.stop.sleep(
                 Duration::from_secs((period * COMPACTION_SECONDS).into()).saturating_sub(start.elapsed()),
             )?;
@@ -88,10 +125,12 @@ impl Bench {
         if rate < 0.9 * f64::from(RATE) {
             return Err(format!("a server took only {rate:.0} of {RATE} puts per second"));
         }
-        Ok((
-            (written()? - before) / (revision()? - first) / f64::from(VALUE_BYTES),
-            output.number("p99")? / 1e3,
-        ))
+        Ok([
+            ("written", (written()? - before) / (revision()? - first) / f64::from(VALUE_BYTES)),
+            ("cpu", output.number("server-us")?),
+            ("p99", output.number("disturbed-p99")? / 1e3),
+            ("commits", output.number("disturbed-p99")? / output.number("p99")?),
+        ])
     }
 
     /// Both servers have the same client: the `etcdctl` beside the other etcd.
