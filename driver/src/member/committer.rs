@@ -19,7 +19,10 @@ use detcd_core::{
 use std::{
     collections::VecDeque,
     mem,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 pub struct Committer {
@@ -35,6 +38,7 @@ pub struct Committer {
     /// The applied index, record count and compaction progress at the last commit.
     committed: Option<(u64, usize, i64)>,
     next_commit_at: Moment,
+    may_pause: Arc<AtomicBool>,
     follow_up: FollowUp,
     failures: u64,
     /// Forced commits in a row that have found no upkeep to do, since the last compaction.
@@ -65,6 +69,7 @@ impl Committer {
             running: VecDeque::new(),
             committed: None,
             next_commit_at: Moment(0),
+            may_pause: Arc::default(),
             follow_up: FollowUp::None,
             failures: 0,
             fruitless_commits: 0,
@@ -168,6 +173,8 @@ impl Committer {
             // A relocation ends well before the writes make the next commit due.
             self.relocation_credit += 2 * self.relocation_len * written / self.config.commit_bytes();
         }
+        let is_short = self.budgets.is_disk_low.load(Relaxed) || self.budgets.is_memory_tight.load(Relaxed);
+        self.may_pause.store(!is_short && self.new_bytes < self.config.commit_bytes() / 2, Relaxed);
         if !self.relocations.is_empty() {
             return Some(if self.relocation_credit > 0 { now } else { self.next_slice_at.max(now) });
         }
@@ -250,7 +257,14 @@ impl Committer {
                 .config
                 .commit_interval()
                 .times(self.failures.clamp(1, self.config.limits.spill_backoff_timeouts as u64));
-        Commit { view, position, removed, upkeep: Upkeep { bytes_max, is_forced }, is_checkpoint }
+        Commit {
+            view,
+            position,
+            removed,
+            upkeep: Upkeep { bytes_max, is_forced },
+            is_checkpoint,
+            may_pause: self.may_pause.clone(),
+        }
     }
 
     fn finish(&mut self, result: Option<Committed>) {
@@ -288,6 +302,7 @@ impl Committer {
 
     /// Commits the final state, after which the writer exits.
     pub fn stop(mut self, now: Moment, replica: &mut Replica) {
+        self.may_pause.store(false, Relaxed);
         if replica.can_commit() {
             let commit = Commit { upkeep: Upkeep::default(), ..self.begin(now, replica, false) };
             self.commands.push_completion(BackendCommand::Commit(Box::new(commit)));

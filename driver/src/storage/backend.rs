@@ -2,7 +2,7 @@
 
 use super::{
     backend_rows::{LoadingSink, StoredRows},
-    page_file::PacedFile,
+    page_file::{PacedFile, PauseSlot},
     wal_writer::is_disk_full,
 };
 use crate::{Disk, File};
@@ -45,6 +45,7 @@ pub struct LiveBackend<F> {
     /// A read-only handle.
     pub file: F,
     pub pages: Backend,
+    pub pause: PauseSlot,
     /// Compacted records that no commit has seen yet.
     pub removed: Vec<Record>,
     /// The replaced pages that readers kept from the last commit.
@@ -81,11 +82,18 @@ pub async fn verify_image(file: &mut impl File, checksums: &Checksums) -> io::Re
 }
 
 impl<F: File> LiveBackend<F> {
-    fn new(path: &str, file: F, pages: Backend, packs_small_values: bool) -> LiveBackend<F> {
+    fn new(
+        path: &str,
+        file: F,
+        pages: Backend,
+        pause: PauseSlot,
+        packs_small_values: bool,
+    ) -> LiveBackend<F> {
         LiveBackend {
             path: path.into(),
             file,
             pages,
+            pause,
             removed: Vec::new(),
             pinned_bytes: 0,
             stored: StoredRows::default(),
@@ -107,8 +115,9 @@ impl<F: File> LiveBackend<F> {
     ) -> io::Result<LiveBackend<F>> {
         let mut file = disk.open_for_update(path).await?;
         file.truncate(0).await?;
-        let pages = Backend::create(Box::new(PacedFile::new(file, &config.limits))).await?;
-        Ok(LiveBackend::new(path, disk.open_read_only(path).await?, pages, packs_small_values))
+        let file = Box::new(PacedFile::new(file, &config.limits));
+        let (pause, pages) = (file.pause.clone(), Backend::create(file).await?);
+        Ok(LiveBackend::new(path, disk.open_read_only(path).await?, pages, pause, packs_small_values))
     }
 
     /// Verifies and loads a file without changing it. The state may take `memory` bytes.
@@ -129,9 +138,8 @@ impl<F: File> LiveBackend<F> {
             state.keyspace.use_mapped_file(values, packs_small_values);
         }
         let mut sink = LoadingSink { state, stored: StoredRows::default(), bucket: None };
-        let pages =
-            Backend::open(Box::new(PacedFile::new(file, &config.limits)), mapped, &mut sink, config.bugs)
-                .await?;
+        let file = Box::new(PacedFile::new(file, &config.limits));
+        let (pause, pages) = (file.pause.clone(), Backend::open(file, mapped, &mut sink, config.bugs).await?);
         let (mut stored, excess) = (sink.stored, sink.state.keyspace.usage_over_limit());
         let state = sink.state.finish().map_err(|reason| damaged(Damage { page: 0, reason }))?;
         let View { keyspace, leases, .. } = &state.view;
@@ -141,7 +149,7 @@ impl<F: File> LiveBackend<F> {
             sweep: Sweep::new(keyspace.physical_compact_revision()),
             rows: RowMap::of_loaded(keyspace),
             keeps_live_on_heap: !config.keeps_small_values_on_disk(keyspace.live_bytes()),
-            ..LiveBackend::new(path, reader, pages, packs_small_values)
+            ..LiveBackend::new(path, reader, pages, pause, packs_small_values)
         };
         Ok(OpenedBackend { backend, state, excess })
     }

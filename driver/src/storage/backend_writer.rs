@@ -6,16 +6,18 @@
 use super::{
     backend::{FollowUp, LiveBackend, OpenedBackend, Relocation, Upkeep, verify_image},
     checkpoint_files::{self as files, FileKind},
+    page_file::Pause,
     wal_writer::{self, segment_path},
 };
 use crate::{
     Disk, Fault, File, Level, Runtime,
+    budget::lock,
     observe::meters::Meters,
     sync::{latch::Latch, mailbox::Mailbox},
 };
 use detcd_backend::{damaged, is_damage};
 use detcd_core::{
-    Config, Input, Line, MemoryBudget, Pace, View,
+    Config, Input, Line, MemoryBudget, Pace, Span, View,
     checkpoint::{Checksums, LoadedState, LogPosition},
     quota,
     replica::RestoredState,
@@ -23,7 +25,13 @@ use detcd_core::{
     store::{HeapUsage, Record},
     wal::{SegmentName, obsolete_segments},
 };
-use std::{io, mem, sync::Arc};
+use std::{
+    io, mem,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 pub const COMMIT_FAILED: &str = "failed to commit to member/snap/db; the WAL has the changes";
 
@@ -49,6 +57,8 @@ pub struct Commit {
     pub removed: Vec<Record>,
     pub upkeep: Upkeep,
     pub is_checkpoint: bool,
+    /// Whether nothing waits for the commit. This changes while it runs.
+    pub may_pause: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -214,13 +224,15 @@ impl<R: Runtime> BackendWriter<R> {
     }
 
     async fn try_commit(&mut self, commit: &mut Commit) -> io::Result<Committed> {
-        let Commit { view, position, removed, upkeep, .. } = commit;
+        let Commit { view, position, removed, upkeep, may_pause, .. } = commit;
+        let pause = self.pause(may_pause.clone());
         match &mut self.current {
             Some(current) => current.removed.append(removed),
             None => self.create(view, position).await?,
         }
         self.secure_name().await?;
         let current = self.current.as_mut().expect("there is a backend");
+        *lock(&current.pause) = Some(pause);
         let follow_up = current.commit(view, position, *upkeep, &self.config).await?;
         let relocation = current.relocation(&view.keyspace, &self.config).await?;
         Ok(Committed {
@@ -228,6 +240,18 @@ impl<R: Runtime> BackendWriter<R> {
             follow_up,
             pinned_bytes: current.pinned_bytes,
             can_map: current.can_map(&view.keyspace),
+        })
+    }
+
+    /// Spreads a commit over up to half of the interval while the WAL is busy. In one burst, it would double the p99.
+    fn pause(&self, may_pause: Arc<AtomicBool>) -> Pause {
+        let (rt, meters, interval) = (self.rt.clone(), self.meters.clone(), self.config.commit_interval());
+        let (deadline, mut wal_bytes) = (rt.now() + Span(interval.0 / 2), meters.wal_bytes.get());
+        Box::new(move || {
+            let is_wal_busy = mem::replace(&mut wal_bytes, meters.wal_bytes.get()) < wal_bytes;
+            let (rt, end) = (rt.clone(), rt.now() + Span(interval.0 / 128));
+            (is_wal_busy && end < deadline && may_pause.load(Relaxed))
+                .then(|| Box::pin(async move { rt.sleep_until(end).await }) as _)
         })
     }
 

@@ -1,15 +1,23 @@
 //! A runtime's file as the file of a backend.
 
-use crate::File;
+use crate::{File, budget::lock};
 use bytes::Bytes;
 use detcd_backend::PageFile;
 use detcd_core::Limits;
 use futures_util::{FutureExt, future::BoxFuture};
-use std::io;
+use std::{
+    io,
+    sync::{Arc, Mutex},
+};
+
+/// Returns the wait before the next piece of the running commit, if there is one.
+pub type Pause = Box<dyn FnMut() -> Option<BoxFuture<'static, ()>> + Send>;
+pub type PauseSlot = Arc<Mutex<Option<Pause>>>;
 
 /// Fsyncs a large commit in pieces, because an fsync of the WAL waits for other dirty pages.
 pub struct PacedFile<F> {
     file: F,
+    pub pause: PauseSlot,
     piece_bytes: usize,
     unsynced_bytes_min: usize,
     /// The bytes of the running commit, and those of them that are fsynced.
@@ -22,6 +30,7 @@ impl<F> PacedFile<F> {
         let piece_bytes = limits.checkpoint_piece_bytes;
         PacedFile {
             file,
+            pause: PauseSlot::default(),
             piece_bytes,
             unsynced_bytes_min: piece_bytes * limits.checkpoint_pieces_synced,
             written: 0,
@@ -46,6 +55,10 @@ impl<F: File> PageFile for PacedFile<F> {
                 if self.written - self.synced >= self.unsynced_bytes_min + self.synced / 16 {
                     self.synced = self.written;
                     self.file.sync().await?;
+                    let pause = lock(&self.pause).as_mut().and_then(|pause| pause());
+                    if let Some(pause) = pause {
+                        pause.await;
+                    }
                 }
                 let piece = bytes.slice(start..bytes.len().min(start + self.piece_bytes));
                 self.written += piece.len();

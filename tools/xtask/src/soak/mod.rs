@@ -71,6 +71,7 @@ const SCRIPTS: &[(&str, &[&str])] = &[
     ("tls-matrix.sh", &["OURS/etcd"]),
     ("stalled-disk.sh", &[]),
     ("snapshots-both-ways.sh", &["OURS/."]),
+    ("releases.sh", &["OURS/."]),
     ("client-suite.sh", &["--faults", "slow"]),
     ("public_software.py", &[]),
     ("mixed-tls.sh", &["OURS/etcd", "REAL/etcd"]),
