@@ -71,23 +71,24 @@ fn file(len: usize) -> Vec<u8> {
 }
 
 fn write_checkpoint(state: &mut State) -> Bytes {
-    let mut packer = BlockPacker::new(true).sharing_keys_with(state.store.keyspace().clone());
     let mut image = Image::new(state.view(), &LogPosition::default());
     let mut file = file(image.len() as usize);
-    let mut rows = self::file(image.len() as usize);
+    let image_len = image.len() as usize;
     while image.write_next(1 << 20, &mut file) {}
-    // A commit adds the new rows, and a sweep step moves a part of the others.
-    let keyspace = state.store.keyspace();
-    for record in keyspace
-        .stored_changes_from((0, 0))
-        .filter(|it| !it.is_cold() || it.mod_revision() < keyspace.revision() / 4)
-    {
-        let start = rows.len();
-        record.write_backend_value(&mut rows);
-        packer.add(record, &rows[start..], start as u64);
+    drop(image);
+    // All rows move, in slices. Those of a member take a far smaller share of its memory limit.
+    let slice = state.store.keyspace().record_count().div_ceil(4);
+    for first in (0..4).map(|nth| nth * slice) {
+        let (keyspace, mut rows) = (state.store.keyspace(), self::file(image_len));
+        let mut packer = BlockPacker::new(true).sharing_keys_with(keyspace.clone());
+        for record in keyspace.stored_changes_from((0, 0)).skip(first).take(slice) {
+            let start = rows.len();
+            record.write_backend_value(&mut rows);
+            packer.add(record, &rows[start..], start as u64);
+        }
+        // Freeing the rows would count, although their allocation did not.
+        state.store.relocate(&mut packer.finish(Bytes::from_static(rows.leak()).into()), usize::MAX, false);
     }
-    // Freeing the rows would count, although their allocation did not.
-    state.store.relocate(&mut packer.finish(Bytes::from_static(rows.leak()).into()), usize::MAX, false);
     Bytes::from(file)
 }
 

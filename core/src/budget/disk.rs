@@ -6,7 +6,7 @@ use crate::{checkpoint::PADDING_DIVISOR, quota};
 /// deleted. This matters on small disks.
 const SEGMENT_SHARE_DIVISOR: u64 = 64;
 /// The pages that even a compact backend has beyond an image: the small buckets, and the copies of the last commits.
-const COPIED_BYTES: u64 = 80 << 10;
+pub const COPIED_BYTES: u64 = 80 << 10;
 
 /// Limits on a member's disk usage, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -55,11 +55,6 @@ impl Table {
         Table::default()
     }
 
-    /// Whether one is an unchanged clone of the other.
-    pub fn ptr_eq(&self, other: &Table) -> bool {
-        self.leases.ptr_eq(&other.leases)
-    }
-
     pub fn with_bugs(bugs: SeededBugs) -> Table {
         Table { bugs, ..Table::default() }
     }

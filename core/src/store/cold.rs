@@ -84,6 +84,8 @@ pub struct BlockPacker {
     /// The block being built.
     headers: PackedHeadersBuilder,
     row_offsets: Vec<RowOffset>,
+    /// Roughly the heap that the new blocks take.
+    pub(super) bytes: u64,
     pub(super) shared_keys: SharedKeys,
     /// The keyspace in which to look up earlier revisions of a key, to share the key's allocation.
     keyspace: Option<Keyspace>,
@@ -126,9 +128,9 @@ impl BlockPacker {
     }
 
     pub(super) fn add_cold(&mut self, block: &ColdBlock, index: u8, offset: u64) {
-        self.begin_header(offset);
         let start = block.header_offset(index);
         let header = block.headers.header_at(start);
+        self.begin_header(header.key, offset);
         let (meta, row) = header.decode();
         self.headers.push(meta, header.key, block.headers.shared_key(start).cloned(), row);
     }
@@ -141,7 +143,7 @@ impl BlockPacker {
         row: &[u8],
         offset: u64,
     ) {
-        self.begin_header(offset);
+        self.begin_header(key, offset);
         self.headers.push(
             meta,
             key,
@@ -150,7 +152,8 @@ impl BlockPacker {
         );
     }
 
-    fn begin_header(&mut self, offset: u64) {
+    fn begin_header(&mut self, key: &[u8], offset: u64) {
+        self.bytes += super::footprint::COLD_HEADER_BYTES + key.len() as u64;
         if self.headers.is_full() {
             self.finish_block();
         }

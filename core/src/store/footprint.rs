@@ -15,7 +15,7 @@ const LOG_ENTRY_BYTES: u64 = 21;
 /// Heap bytes per history entry, including its share of the tree's nodes, which are at least half full.
 pub(super) const HISTORY_ENTRY_BYTES: u64 = 36;
 /// Heap bytes per cold record header, with its row offset and its share of the block, but without its key.
-const COLD_HEADER_BYTES: u64 = 28;
+pub(super) const COLD_HEADER_BYTES: u64 = 28;
 const TOMBSTONE_HEADER_BYTES: u64 = 16;
 /// The extra heap bytes of a hot record over a cold record, excluding the value.
 const HOT_OVERHEAD_BYTES: u64 = 38;

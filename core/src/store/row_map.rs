@@ -38,7 +38,7 @@ impl RowMap {
 
     /// Tells whether a row that a retired block still refers to may begin in a range of the file.
     pub fn pinned_rows(&mut self) -> impl Fn(Range<u64>) -> bool + use<> {
-        self.retired.retain_mut(|block| Arc::get_mut(block).is_none());
+        self.drop_unused_blocks();
         let (mut pages, page_of) = (Vec::new(), |offset| offset / PAGE_BYTES as u64);
         for block in &self.retired {
             for page in (0..block.len()).map(|index| page_of(block.row_offset(index))) {
@@ -57,33 +57,42 @@ impl RowMap {
 
     /// Returns the records that must replace those in the store. Of several moves of a row, the last counts. A row
     /// without a block gets one if `keyspace` has its record.
+    ///
+    /// Old and new records share the heap for a while. So this stops at about `bytes_max` of them, and leaves the other moves.
     pub fn update(
         &mut self,
-        mut moves: Vec<RowMove>,
+        moves: &mut Vec<RowMove>,
+        bytes_max: u64,
         keyspace: &Keyspace,
         packs_small_values: bool,
         file: MappedFile,
     ) -> ColdRecords {
+        self.drop_unused_blocks();
         moves.reverse();
         moves.sort_by_key(|(revision, _)| *revision);
         moves.dedup_by_key(|(revision, _)| *revision);
         let mut packer = BlockPacker::new(packs_small_values).sharing_keys_with(keyspace.clone());
         let (mut rest, mut next_block) = (&moves[..], None);
-        while let Some(&(first, _)) = rest.first() {
+        while let Some(&(first, _)) = rest.first().filter(|_| packer.bytes < bytes_max) {
             let old = self.take_block_at(first);
             if old.as_ref().is_none_or(|old| Some(old.revision(0)) != next_block) {
                 packer.finish_block();
             }
             next_block = self.blocks.range(first..).next().map(|(revision, _)| *revision);
-            let group;
-            (group, rest) = rest
-                .split_at(rest.partition_point(|(revision, _)| next_block.is_none_or(|end| *revision < end)));
-            repack(old.as_deref(), group, keyspace, &mut packer);
+            let group =
+                &rest[..rest.partition_point(|(revision, _)| next_block.is_none_or(|end| *revision < end))];
+            rest = &rest[repack(old.as_deref(), group, keyspace, &mut packer, bytes_max)..];
             self.retired.extend(old);
         }
+        moves.drain(..moves.len() - rest.len());
+        moves.shrink_to_fit();
         let cold = packer.finish(file);
         self.blocks.extend(cold.blocks.iter().map(|block| (block.revision(0), block.clone())));
         cold
+    }
+
+    fn drop_unused_blocks(&mut self) {
+        self.retired.retain_mut(|block| Arc::get_mut(block).is_none());
     }
 
     /// The block that covers `revision`, or a small block before it: rare writes should not get a block each.
@@ -95,14 +104,23 @@ impl RowMap {
     }
 }
 
-/// Packs the records of `old` and `moves` in the order of their revisions.
-fn repack(old: Option<&ColdBlock>, moves: &[RowMove], keyspace: &Keyspace, packer: &mut BlockPacker) {
+/// Packs the records of `old` and `moves` in the order of their revisions. Returns the number of moves that it has made.
+fn repack(
+    old: Option<&ColdBlock>,
+    moves: &[RowMove],
+    keyspace: &Keyspace,
+    packer: &mut BlockPacker,
+    bytes_max: u64,
+) -> usize {
     let mut old = old
         .into_iter()
         .flat_map(|block| (0..block.len()).map(move |index| (block.revision(index), block, index)))
         .peekable();
     let (mut records, mut row) = (keyspace.stored_changes_from(moves[0].0), Vec::new());
-    for &(revision, offset) in moves {
+    for (made, &(revision, offset)) in moves.iter().enumerate() {
+        if packer.bytes >= bytes_max && old.peek().is_none() {
+            return made;
+        }
         while let Some((_, block, index)) = old.next_if(|(known, ..)| *known < revision) {
             packer.add_cold(block, index, block.row_offset(index));
         }
@@ -128,4 +146,5 @@ fn repack(old: Option<&ColdBlock>, moves: &[RowMove], keyspace: &Keyspace, packe
         }
     }
     old.for_each(|(_, block, index)| packer.add_cold(block, index, block.row_offset(index)));
+    moves.len()
 }

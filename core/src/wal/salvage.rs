@@ -147,8 +147,10 @@ impl<'a> ScannedWal<'a> {
             let kind = match origin {
                 RunOrigin::Duplicate => UnusedReason::Stale,
                 // Before the first commit the member list may be incomplete, so a run that looks foreign may be this
-                // member's.
-                RunOrigin::Foreign if commit == 0 && run.header.is_none() => UnusedReason::Unverified,
+                // member's, unless its header contradicts another.
+                RunOrigin::Foreign if commit == 0 && (run.header.is_none() || self.owner.is_none()) => {
+                    UnusedReason::Unverified
+                }
                 RunOrigin::Foreign => UnusedReason::Foreign,
                 RunOrigin::Ours | RunOrigin::Unverified if is_torn(run, origin) => UnusedReason::Torn,
                 RunOrigin::Ours | RunOrigin::Unverified => {

@@ -88,11 +88,13 @@ impl Backend {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(true),
             newest => newest?,
         };
-        // The ID is lower if the newest meta page is damaged, and higher after a write that seemed to fail.
         Ok(match fields.transaction_id.abs_diff(self.transaction_id) {
             0 => root != self.root,
+            // A failed fsync may have kept or dropped a meta page.
+            1 if self.doubtful_meta_pages > 0 => false,
+            // Damage to the newest meta page lowers the ID, too.
             1 => decode(&self.file.read_at(self.offset((self.transaction_id % 2) as u32), STAMP_END).await?)
-                .is_some_and(|own| self.doubtful_meta_pages == 0 || own.fields.root != self.root_page),
+                .is_some(),
             _ => true,
         })
     }

@@ -15,7 +15,9 @@ use std::{collections::BTreeSet, io};
 const REWRITE_RATIO: i64 = 3;
 /// Smaller steps would spend most of their credit on branches.
 const CREDIT_MIN: u64 = 128 << 10;
-/// Bounds the memory of a step.
+/// The rows of a step take about this much heap each. Within these bounds, it may take as much as it may write.
+const ROW_HEAP_BYTES: u64 = 256;
+const STEP_ROWS_MIN: usize = 1 << 12;
 const STEP_ROWS_MAX: usize = 1 << 16;
 
 /// The key of a row in [`KEY_BUCKET`].
@@ -112,7 +114,8 @@ impl Sweep {
     /// leave `scheduledCompactRev` at the newest compaction that has reported a row.
     pub async fn step(&self, transaction: &mut Transaction<'_>, bytes_max: u64) -> io::Result<SweepStep> {
         let (budget, before) = (self.budget().min(bytes_max), transaction.written_bytes);
-        let mut rows = Vec::from_iter(self.ahead().take(if budget > 0 { STEP_ROWS_MAX } else { 0 }));
+        let rows_max = ((bytes_max / ROW_HEAP_BYTES) as usize).clamp(STEP_ROWS_MIN, STEP_ROWS_MAX);
+        let mut rows = Vec::from_iter(self.ahead().take(if budget > 0 { rows_max } else { 0 }));
         let removed = remove(transaction, &rows, bytes_max.saturating_mul(4), budget).await?;
         rows.truncate(removed);
         Ok(SweepStep { rows, written_bytes: transaction.written_bytes - before })
@@ -125,7 +128,7 @@ impl Sweep {
         read_bytes_max: u64,
     ) -> io::Result<SweepStep> {
         let rows = Vec::from_iter(self.dead.iter().copied());
-        for mut rest in rows.chunks(STEP_ROWS_MAX) {
+        for mut rest in rows.chunks(STEP_ROWS_MIN) {
             while !rest.is_empty() {
                 rest = &rest[remove(transaction, rest, read_bytes_max, u64::MAX).await?..];
             }

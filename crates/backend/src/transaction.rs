@@ -8,7 +8,7 @@ use bytes::Bytes;
 use std::{collections::BTreeMap, io, mem, ops::Range};
 
 /// Consecutive nodes share a write of about this size.
-const WRITE_BYTES: usize = 1 << 20;
+const WRITE_BYTES: usize = 256 << 10;
 /// bbolt's limits.
 const KEY_BYTES_MAX: usize = 32_768;
 const VALUE_BYTES_MAX: usize = (1 << 31) - 2;

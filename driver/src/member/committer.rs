@@ -13,7 +13,9 @@ use crate::{
     sync::mailbox::Mailbox,
 };
 use detcd_core::{
-    Config, Effect, Effects, Input, Moment, Replica, View, budget::BackendLoad, checkpoint::LogPosition,
+    Config, Effect, Effects, Input, Moment, Replica, View,
+    budget::{BackendLoad, COPIED_BYTES},
+    checkpoint::LogPosition,
     seeded,
 };
 use std::{
@@ -41,11 +43,13 @@ pub struct Committer {
     may_pause: Arc<AtomicBool>,
     follow_up: FollowUp,
     failures: u64,
+    lacks_room: bool,
     /// Forced commits in a row that have found no upkeep to do, since the last compaction.
     fruitless_commits: u8,
     pinned_bytes: u64,
     can_map: bool,
     relocations: VecDeque<Relocation>,
+    is_relocation_partial: bool,
     /// The number of records that were waiting after the last commit, and how many the writes have paid for.
     relocation_len: u64,
     relocation_credit: u64,
@@ -72,10 +76,12 @@ impl Committer {
             may_pause: Arc::default(),
             follow_up: FollowUp::None,
             failures: 0,
+            lacks_room: false,
             fruitless_commits: 0,
             pinned_bytes: 0,
             can_map: true,
             relocations: VecDeque::new(),
+            is_relocation_partial: false,
             relocation_len: 0,
             relocation_credit: 0,
             next_slice_at: Moment(0),
@@ -106,6 +112,10 @@ impl Committer {
                 self.finish(writer.commit(commit).await.0);
                 while !self.relocations.is_empty() {
                     self.relocate(replica, usize::MAX);
+                    if self.is_relocation_partial {
+                        self.running.push_back(Some(0));
+                        self.finish(writer.relocate(&replica.view().keyspace, self.follow_up).await.ok());
+                    }
                 }
             }
         }
@@ -152,7 +162,7 @@ impl Committer {
 
     /// Returns whether a relocation has ended.
     fn relocate(&mut self, replica: &mut Replica, count: usize) -> bool {
-        let Relocation { records, keeps_live_on_heap } = &mut self.relocations[0];
+        let Relocation { records, keeps_live_on_heap, .. } = &mut self.relocations[0];
         replica.relocate(records, count, *keeps_live_on_heap);
         records.len() == 0 && self.relocations.pop_front().is_some()
     }
@@ -173,12 +183,22 @@ impl Committer {
             // A relocation ends well before the writes make the next commit due.
             self.relocation_credit += 2 * self.relocation_len * written / self.config.commit_bytes();
         }
+        // During a backoff, the WAL would take the room that has come back.
+        let lacks_room = self.budgets.disk_free.load(Relaxed) < COPIED_BYTES;
+        if mem::replace(&mut self.lacks_room, lacks_room) && !lacks_room && self.failures > 0 {
+            self.next_commit_at = now;
+        }
         let is_short = self.budgets.is_disk_low.load(Relaxed) || self.budgets.is_memory_tight.load(Relaxed);
         self.may_pause.store(!is_short && self.new_bytes < self.config.commit_bytes() / 2, Relaxed);
         if !self.relocations.is_empty() {
             return Some(if self.relocation_credit > 0 { now } else { self.next_slice_at.max(now) });
         }
         self.relocation_len = 0;
+        if self.is_relocation_partial && self.running.is_empty() && replica.can_commit() {
+            self.running.push_back(Some(0));
+            self.commands
+                .push_completion(BackendCommand::Relocate(Box::new(replica.view().keyspace), self.follow_up));
+        }
         let due =
             self.commit_due(now, replica).filter(|_| self.running.is_empty() && replica.can_commit())?;
         if now < due {
@@ -269,6 +289,7 @@ impl Committer {
 
     fn finish(&mut self, result: Option<Committed>) {
         let Some(bytes) = self.running.pop_front().flatten() else { return };
+        self.is_relocation_partial = result.as_ref().is_some_and(|it| it.relocation.is_partial);
         let Some(Committed { relocation, follow_up, pinned_bytes, can_map }) = result else {
             (self.new_bytes, self.failures) = (self.new_bytes + bytes, self.failures + 1);
             return;

@@ -1,7 +1,7 @@
 //! One backend file: loads its state, commits later views to it, and tells where their values are (ADR 21).
 
 use super::{
-    backend_rows::{LoadingSink, StoredRows},
+    backend_rows::{LoadingSink, StoredRows, lease_rows},
     page_file::{PacedFile, PauseSlot},
     wal_writer::is_disk_full,
 };
@@ -12,7 +12,7 @@ use detcd_core::{
     checkpoint::{BackendContents, Checksums, Damage, LoadedState, LogPosition, StateBuilder},
     store::{ColdRecords, HeapUsage, Keyspace, LARGE_VALUE_BYTES, MappedFile, Record, RowMap, RowMove},
 };
-use std::{io, mem};
+use std::io;
 
 /// The effort that a commit spends on removing compacted rows and on shrinking the file.
 #[derive(Clone, Copy, Default)]
@@ -38,6 +38,8 @@ pub enum FollowUp {
 pub struct Relocation {
     pub records: ColdRecords,
     pub keeps_live_on_heap: bool,
+    /// More records follow when these are in place.
+    pub is_partial: bool,
 }
 
 pub struct LiveBackend<F> {
@@ -143,7 +145,7 @@ impl<F: File> LiveBackend<F> {
         let (mut stored, excess) = (sink.stored, sink.state.keyspace.usage_over_limit());
         let state = sink.state.finish().map_err(|reason| damaged(Damage { page: 0, reason }))?;
         let View { keyspace, leases, .. } = &state.view;
-        (stored.revision, stored.leases) = (keyspace.revision(), leases.clone());
+        (stored.revision, stored.leases) = (keyspace.revision(), lease_rows(leases));
         let backend = LiveBackend {
             stored,
             sweep: Sweep::new(keyspace.physical_compact_revision()),
@@ -233,17 +235,14 @@ impl<F: File> LiveBackend<F> {
             })
             .await?;
         self.pinned_bytes = pinned_bytes;
-        let (removed, read_bytes) = (
-            if upkeep_bytes.is_some() { &self.removed[..] } else { &[] },
-            config.limits.checkpoint_read_bytes,
-        );
-        self.stored.write_keys(&mut transaction, view, removed, read_bytes).await?;
+        let removed = if upkeep_bytes.is_some() { &self.removed[..] } else { &[] };
+        self.stored.write_keys(&mut transaction, view, removed, config).await?;
         let mut contents = BackendContents::new(view.clone(), position);
         contents.set_finished_compaction(finished);
         let stored = self.stored.write_rest(&mut transaction, view, &contents).await?;
         let step = match upkeep_bytes {
             Some(bytes) => self.sweep.step(&mut transaction, bytes).await?,
-            None => self.sweep.complete(&mut transaction, 16 * read_bytes as u64).await?,
+            None => self.sweep.complete(&mut transaction, config.commit_bytes()).await?,
         };
         let written_bytes = transaction.written_bytes();
         if self.is_shrinking
@@ -277,12 +276,15 @@ impl<F: File> LiveBackend<F> {
         let cold = placed.into_iter().filter(|row| {
             self.packs_small_values || row.value.end - row.value.start >= LARGE_VALUE_BYTES as u64
         });
-        self.moves.extend(
+        // This reuses the memory of `placed`, which a large delete makes long.
+        let mut moves = Vec::from_iter(
             cold.map(|PlacedRow { row, value }| ((row.revision, row.sub_revision), Some(value.start))),
         );
+        moves.splice(..0, self.moves.drain(..));
+        self.moves = moves;
     }
 
-    /// The records whose values have got a place in the file since the last call. `keyspace` is that of the last commit.
+    /// The records whose values have got a place in the file since the last call. `keyspace` must include the last commit.
     pub async fn relocation(&mut self, keyspace: &Keyspace, config: &Config) -> io::Result<Relocation> {
         let is_heap_full =
             config.memory.is_some_and(|budget| keyspace.heap_usage().value_bytes > budget.hot / 2);
@@ -305,11 +307,15 @@ impl<F: File> LiveBackend<F> {
             mapped => mapped?,
         };
         let mut records =
-            self.rows.update(mem::take(&mut self.moves), keyspace, self.packs_small_values, file);
+            self.rows.update(&mut self.moves, config.commit_bytes(), keyspace, self.packs_small_values, file);
         if self.keeps_live_on_heap && config.keeps_small_values_on_disk(keyspace.live_bytes()) {
             (self.keeps_live_on_heap, records) = (false, self.rows.records());
         }
-        Ok(Relocation { records, keeps_live_on_heap: self.keeps_live_on_heap })
+        Ok(Relocation {
+            records,
+            keeps_live_on_heap: self.keeps_live_on_heap,
+            is_partial: !self.moves.is_empty(),
+        })
     }
 
     /// Whether values can leave the heap, as far as that was tried.

@@ -3,31 +3,41 @@
 use bytes::Bytes;
 use detcd_backend::{Edit, KEY_BUCKET, Transaction};
 use detcd_core::{
-    View,
+    Config, View,
     checkpoint::{BackendContents, Bucket, Row, RowSink, StateBuilder},
     lease,
     store::Record,
 };
 use std::{collections::BTreeMap, io, iter};
 
+/// A lease's ID, TTL and remaining TTL.
+type LeaseRow = (i64, i64, i64);
+
+pub fn lease_rows(leases: &lease::Table) -> Vec<LeaseRow> {
+    leases.iter().map(|(id, lease)| (*id, lease.ttl, lease.remaining_ttl)).collect()
+}
+
 /// The content of the last commit, as far as the next needs it.
 #[derive(Default)]
 pub struct StoredRows {
     pub revision: i64,
-    pub leases: lease::Table,
+    /// A copy of the table would keep the keys of revoked leases on the heap.
+    pub leases: Vec<LeaseRow>,
     /// The existing buckets, with their rows unless these are keys or leases.
     buckets: BTreeMap<Bucket, BTreeMap<Bytes, Bytes>>,
 }
 
 impl StoredRows {
-    /// Adds the new revisions, about `chunk_bytes` at a time. A sweep also needs those that are `removed` already.
+    /// Adds the new revisions in chunks. A sweep also needs those that are `removed` already.
     pub async fn write_keys(
         &self,
         transaction: &mut Transaction<'_>,
         view: &View,
         removed: &[Record],
-        chunk_bytes: usize,
+        config: &Config,
     ) -> io::Result<()> {
+        // Each chunk copies the tree's right edge, and each of its rows takes about 256 bytes of heap beside its own.
+        let chunk_bytes = config.limits.checkpoint_read_bytes;
         let mut removed =
             Vec::from_iter(removed.iter().filter(|record| record.mod_revision() > self.revision));
         removed.sort_by_key(|record| record.revision());
@@ -39,7 +49,7 @@ impl StoredRows {
                     .next_if(|removed| kept.peek().is_none_or(|kept| removed.revision() < kept.revision()))
                     .or_else(|| kept.next())
             });
-            let edits = encode(records.map(Row::Change), chunk_bytes);
+            let edits = encode(records.map(Row::Change).take((chunk_bytes / 256).max(128)), chunk_bytes);
             transaction.edit(KEY_BUCKET, &edits).await?;
             if kept.peek().or(removed.peek()).is_none() {
                 return Ok(());
@@ -59,7 +69,6 @@ impl StoredRows {
             let (old, new) = (self.buckets.get(&bucket), buckets.entry(bucket).or_insert_with(BTreeMap::new));
             let mut edits = match bucket {
                 Bucket::Key => continue,
-                Bucket::Lease if self.leases.ptr_eq(&view.leases) => Vec::new(),
                 Bucket::Lease => lease_edits(&self.leases, &view.leases),
                 _ => {
                     let mut edits = encode(contents.rows(bucket, 0).map(|(_, row)| row), usize::MAX);
@@ -75,7 +84,7 @@ impl StoredRows {
                 transaction.edit(bucket.name().as_bytes(), &edits).await?;
             }
         }
-        Ok(StoredRows { revision: view.keyspace.revision(), leases: view.leases.clone(), buckets })
+        Ok(StoredRows { revision: view.keyspace.revision(), leases: lease_rows(&view.leases), buckets })
     }
 }
 
@@ -99,13 +108,12 @@ fn encode<'a>(mut rows: impl Iterator<Item = Row<'a>>, bytes_max: usize) -> Vec<
     )
 }
 
-fn lease_edits(old: &lease::Table, new: &lease::Table) -> Vec<Edit> {
-    let deletion = |(id, _): (&i64, _)| Edit { key: Bytes::copy_from_slice(&id.to_be_bytes()), value: None };
+fn lease_edits(old: &[LeaseRow], new: &lease::Table) -> Vec<Edit> {
+    let deletion = |(id, ..): &LeaseRow| Edit { key: Bytes::copy_from_slice(&id.to_be_bytes()), value: None };
     let (mut old, mut edits) = (old.iter().peekable(), Vec::new());
     let changed = new.iter().filter(|(id, lease)| {
-        edits.extend(iter::from_fn(|| old.next_if(|(old_id, _)| old_id < id)).map(deletion));
-        old.next_if(|(old_id, _)| old_id == id)
-            .is_none_or(|(_, old)| (old.ttl, old.remaining_ttl) != (lease.ttl, lease.remaining_ttl))
+        edits.extend(iter::from_fn(|| old.next_if(|(old_id, ..)| old_id < *id)).map(deletion));
+        old.next_if(|(old_id, ..)| old_id == *id) != Some(&(**id, lease.ttl, lease.remaining_ttl))
     });
     let changed = encode(changed.map(|(id, lease)| Row::Lease(*id, lease)), usize::MAX);
     edits.extend(old.map(deletion).chain(changed));

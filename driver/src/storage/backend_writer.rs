@@ -22,7 +22,7 @@ use detcd_core::{
     quota,
     replica::RestoredState,
     seeded,
-    store::{HeapUsage, Record},
+    store::{HeapUsage, Keyspace, Record},
     wal::{SegmentName, obsolete_segments},
 };
 use std::{
@@ -39,6 +39,8 @@ pub type FileOf<R> = <<R as Runtime>::Disk as Disk>::File;
 
 pub enum BackendCommand {
     Commit(Box<Commit>),
+    /// Continues a partial relocation. The result looks like that of a commit.
+    Relocate(Box<Keyspace>, FollowUp),
     Purge {
         checkpoints_below: u64,
         wal_upto: u64,
@@ -153,6 +155,10 @@ impl<R: Runtime> BackendWriter<R> {
                         (false, _) => Input::Pace(Pace::default()),
                     });
                 }
+                BackendCommand::Relocate(keyspace, follow_up) => {
+                    results.push_completion(self.relocate(&keyspace, follow_up).await.ok());
+                    inbox.push_completion(Input::Pace(Pace::default()));
+                }
                 BackendCommand::Purge { checkpoints_below, wal_upto } => {
                     self.purge_checkpoints(checkpoints_below).await;
                     self.purge_wal(wal_upto).await;
@@ -234,12 +240,17 @@ impl<R: Runtime> BackendWriter<R> {
         let current = self.current.as_mut().expect("there is a backend");
         *lock(&current.pause) = Some(pause);
         let follow_up = current.commit(view, position, *upkeep, &self.config).await?;
-        let relocation = current.relocation(&view.keyspace, &self.config).await?;
+        self.relocate(&view.keyspace, follow_up).await
+    }
+
+    pub async fn relocate(&mut self, keyspace: &Keyspace, follow_up: FollowUp) -> io::Result<Committed> {
+        let current = self.current.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        let relocation = current.relocation(keyspace, &self.config).await?;
         Ok(Committed {
             relocation,
             follow_up,
             pinned_bytes: current.pinned_bytes,
-            can_map: current.can_map(&view.keyspace),
+            can_map: current.can_map(keyspace),
         })
     }
 

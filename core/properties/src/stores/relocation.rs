@@ -86,11 +86,24 @@ impl RowFile {
         }
         moves.extend(old_offsets.into_keys().map(|revision| (revision, None)));
         let file = Bytes::from(self.bytes.clone());
-        let (mut cold, step) = (
-            self.map.update(rng.shuffled(moves), &before, self.packs_small_values, file.into()),
-            *rng.pick(&[1, 7, 40]),
-        );
-        while cold.len() > 0 {
+        let (mut moves, mut cold) = (rng.shuffled(moves), detcd_core::store::ColdRecords::default());
+        let (step, bytes_max) = (*rng.pick(&[1, 7, 40]), *rng.pick(&[1, 2_000, u64::MAX]));
+        while cold.len() + moves.len() > 0 {
+            if cold.len() == 0 {
+                cold = self.map.update(
+                    &mut moves,
+                    bytes_max,
+                    &before,
+                    self.packs_small_values,
+                    file.clone().into(),
+                );
+                // An old block is never split.
+                ensure!(
+                    cold.len() as u64 <= bytes_max / 16 + 257,
+                    "{} records fit {bytes_max} bytes",
+                    cold.len()
+                );
+            }
             if rng.permille(3 * step as u64) {
                 fixture.write([rng.index(keys)], |it, key| it.put(key, 1))?;
             }

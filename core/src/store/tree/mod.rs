@@ -68,10 +68,6 @@ impl<K: Key, V> Tree<K, V> {
         self.entry_counts.total
     }
 
-    pub fn ptr_eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.root, &other.root)
-    }
-
     pub fn is_empty(&self) -> bool {
         self.entry_counts.total == 0
     }
