@@ -204,6 +204,12 @@ impl Config {
             .max(1)
     }
 
+    /// A commit encodes this much at a time. Its scratch memory is a multiple of that.
+    pub fn commit_chunk_bytes(&self) -> usize {
+        let usual = self.limits.checkpoint_read_bytes;
+        (self.commit_bytes() as usize / 8).clamp(usual / 8, usual)
+    }
+
     /// The time after which a pending request times out, computed as in etcd.
     pub fn request_timeout(&self) -> Span {
         Span::secs(5) + self.election_timeout.times(2)

@@ -39,7 +39,7 @@ impl From<Bytes> for MappedFile {
 #[derive(Clone)]
 pub(super) struct ColdBlock {
     pub headers: PackedHeaders,
-    file: Arc<MappedFile>,
+    pub file: Arc<MappedFile>,
     row_offsets: Box<[RowOffset]>,
     /// Seeded bugs only: skip verifying row checksums.
     pub skips_checksums: bool,

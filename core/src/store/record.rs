@@ -140,6 +140,11 @@ impl Record {
         matches!(self.0, RecordStorage::Cold { .. })
     }
 
+    /// Whether this is one of the packed tombstones of a large delete, which gain nothing from a place in a file.
+    pub fn is_packed_without_file(&self) -> bool {
+        self.block_position().is_some_and(|(block, ..)| block.file.sequential.is_empty())
+    }
+
     /// Whether the key's allocation is shared with other revisions. Avoids reading the header.
     pub(super) fn has_shared_key(&self) -> bool {
         self.block_position().is_some_and(|(block, _, index)| block.headers.has_shared_key(index.into()))

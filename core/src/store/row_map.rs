@@ -137,7 +137,7 @@ fn repack(
                     records = keyspace.stored_changes_from(revision);
                     records.next().filter(|record| record.revision() == revision)
                 });
-                if let Some(record) = record {
+                if let Some(record) = record.filter(|record| !record.is_packed_without_file()) {
                     row.clear();
                     record.write_backend_value(&mut row);
                     packer.add(record, &row, offset);

@@ -10,6 +10,7 @@ mod leaves;
 mod meta;
 mod node;
 mod open;
+mod row_set;
 mod sweep;
 mod transaction;
 

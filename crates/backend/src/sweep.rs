@@ -6,9 +6,9 @@
 //! So a sweep goes through the revisions in order, up to the compaction at which it began. Any row on its way has
 //! replaced its predecessor by then, so the sweep has already removed that predecessor. This also holds for rows that
 //! later compactions report.
-use crate::{Edit, KEY_BUCKET, Transaction, leaves::Pass};
+use crate::{Edit, KEY_BUCKET, Transaction, leaves::Pass, row_set::RowSet};
 use bytes::Bytes;
-use std::{collections::BTreeSet, io};
+use std::io;
 
 /// The bytes that may be rewritten for each compacted byte. A sweep rewrites the data at most once, so it ends when
 /// the new garbage is about the data divided by this.
@@ -24,7 +24,7 @@ const STEP_ROWS_MAX: usize = 1 << 16;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RowId {
     pub revision: i64,
-    pub sub_revision: i64,
+    pub sub_revision: u32,
     pub is_tombstone: bool,
 }
 
@@ -32,20 +32,27 @@ impl RowId {
     pub fn from_key(key: &[u8]) -> Option<RowId> {
         let (revision, rest) = key.split_first_chunk()?;
         let (sub_revision, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
-        let [revision, sub_revision] = [*revision, *sub_revision].map(i64::from_be_bytes);
+        let (revision, sub_revision) =
+            (i64::from_be_bytes(*revision), u64::from_be_bytes(*sub_revision).try_into().ok()?);
         matches!(mark, b"" | b"t").then_some(RowId { revision, sub_revision, is_tombstone: !mark.is_empty() })
+    }
+
+    pub fn revisions(self) -> (i64, i64) {
+        (self.revision, self.sub_revision.into())
     }
 
     pub fn key(self) -> Bytes {
         let mark: &[u8] = if self.is_tombstone { b"t" } else { b"" };
-        [&self.revision.to_be_bytes()[..], b"_", &self.sub_revision.to_be_bytes(), mark].concat().into()
+        [&self.revision.to_be_bytes()[..], b"_", &u64::from(self.sub_revision).to_be_bytes(), mark]
+            .concat()
+            .into()
     }
 }
 
 #[derive(Debug, Default)]
 pub struct Sweep {
     /// The compacted rows that are still in the file.
-    dead: BTreeSet<RowId>,
+    dead: RowSet,
     /// The newest compaction whose rows were all reported.
     compacted: i64,
     /// The running sweep has reached `cursor`, and ends with the revision `horizon`.
@@ -85,13 +92,14 @@ impl Sweep {
     /// Reports a compacted row of `bytes` bytes, after the older rows of its key. Even a row that is compacted before
     /// its commit must be written, before the next step: leaving it out would be a gap.
     pub fn add_dead(&mut self, row: RowId, bytes: u32) {
-        if self.dead.insert(row) {
-            self.credit += REWRITE_RATIO * i64::from(bytes);
-        }
+        self.dead.push(row);
+        self.credit += REWRITE_RATIO * i64::from(bytes);
     }
 
-    /// Reports that all rows which a compaction at `revision` removes have been reported.
+    /// Reports that all rows which a compaction at `revision` removes have been reported. Each batch of
+    /// [`Sweep::add_dead`] ends with this call, even if `revision` is unchanged.
     pub fn end_compaction(&mut self, revision: i64) {
+        self.dead.sort();
         self.compacted = revision;
         self.begin_next();
     }
@@ -127,7 +135,7 @@ impl Sweep {
         transaction: &mut Transaction<'_>,
         read_bytes_max: u64,
     ) -> io::Result<SweepStep> {
-        let rows = Vec::from_iter(self.dead.iter().copied());
+        let rows = Vec::from_iter(self.dead.iter_from(RowId::default()));
         for mut rest in rows.chunks(STEP_ROWS_MIN) {
             while !rest.is_empty() {
                 rest = &rest[remove(transaction, rest, read_bytes_max, u64::MAX).await?..];
@@ -141,13 +149,13 @@ impl Sweep {
         if self.finished >= self.forced {
             self.credit -= step.written_bytes as i64;
         }
-        for row in step.rows {
-            self.dead.remove(&row);
+        if let Some((first, last)) = step.rows.first().zip(step.rows.last()) {
+            self.dead.remove(*first, *last);
             // A revision can delete a key and put it again, and a compaction at that revision keeps both rows.
-            self.cursor = RowId { revision: row.revision, ..RowId::default() };
+            self.cursor = RowId { revision: last.revision, ..RowId::default() };
         }
         self.begin_next();
-        if self.dead.is_empty() {
+        if self.dead_rows() == 0 {
             self.credit = self.credit.min(0);
         }
     }
@@ -161,7 +169,7 @@ impl Sweep {
     }
 
     fn ahead(&self) -> impl Iterator<Item = RowId> {
-        self.dead.range(self.cursor..).copied().take_while(|row| row.revision <= self.horizon)
+        self.dead.iter_from(self.cursor).take_while(|row| row.revision <= self.horizon)
     }
 
     fn begin_next(&mut self) {

@@ -69,6 +69,11 @@ impl Transaction<'_> {
         self.written_bytes
     }
 
+    /// Takes the places so far, which the result of the commit then lacks.
+    pub fn take_placed(&mut self) -> Vec<PlacedRow> {
+        mem::take(&mut self.placed)
+    }
+
     /// Applies `edits`, whose keys must ascend. Creates the bucket if necessary.
     pub async fn edit(&mut self, bucket: &[u8], edits: &[Edit]) -> io::Result<()> {
         self.rewrite(bucket, &mut Pass::new(edits, u64::MAX)).await

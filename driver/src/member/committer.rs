@@ -221,8 +221,12 @@ impl Committer {
         let has_rows =
             self.new_bytes > 0 && self.committed.is_some_and(|(applied, ..)| applied < replica.applied().0);
         let is_starved = self.budgets.is_disk_starved.load(Relaxed);
+        // Until a commit takes them, compacted records stay in a list.
+        let removed_records =
+            self.committed.map_or(0, |(_, records, _)| records.saturating_sub(progress(replica).1));
         let is_urgent = has_rows && (self.new_bytes >= self.config.commit_bytes() / divisor || is_starved)
-            || is_starved && self.load().can_shrink;
+            || is_starved && self.load().can_shrink
+            || removed_records as u64 > self.config.commit_bytes() / 64;
         let is_forced = self.budgets.is_disk_low.load(Relaxed) && self.load().can_shrink
             || self.budgets.defragments.load(Relaxed);
         if is_urgent || self.follow_up == FollowUp::Now {
@@ -266,7 +270,7 @@ impl Committer {
         let bytes_max = if self.failures > 0 {
             0
         } else {
-            (4 * self.new_bytes).max(4 * self.config.limits.checkpoint_read_bytes as u64).min(room).max(1)
+            (4 * self.new_bytes).max(4 * self.config.commit_chunk_bytes() as u64).min(room).max(1)
         };
         let bytes = if replica.is_entry_partly_applied() { self.new_bytes / 2 } else { self.new_bytes };
         self.new_bytes -= bytes;

@@ -48,10 +48,12 @@ pub struct LiveBackend<F> {
     pub file: F,
     pub pages: Backend,
     pub pause: PauseSlot,
-    /// Compacted records that no commit has seen yet.
-    pub removed: Vec<Record>,
+    /// Compacted records that are newer than the last commit.
+    removed: Vec<Record>,
     /// The replaced pages that readers kept from the last commit.
     pub pinned_bytes: u64,
+    /// Whether values can leave the heap, as far as that was tried.
+    pub can_map: bool,
     stored: StoredRows,
     sweep: Sweep,
     is_shrinking: bool,
@@ -98,6 +100,7 @@ impl<F: File> LiveBackend<F> {
             pause,
             removed: Vec::new(),
             pinned_bytes: 0,
+            can_map: true,
             stored: StoredRows::default(),
             sweep: Sweep::new(-1),
             is_shrinking: false,
@@ -167,23 +170,28 @@ impl<F: File> LiveBackend<F> {
         self.plan_upkeep(&view.keyspace, upkeep, config);
         let mut committed = self.write(view, position, Some(upkeep.bytes_max), config).await;
         // Otherwise no delete would make the commit smaller.
-        if committed.as_ref().is_err_and(is_disk_full)
-            && self.removed.iter().any(|record| record.mod_revision() > self.stored.revision)
-        {
+        if committed.as_ref().is_err_and(is_disk_full) && !self.removed.is_empty() {
             committed = self.write(view, position, None, config).await;
         }
         self.pages.trim().await;
         committed
     }
 
-    fn plan_upkeep(&mut self, keyspace: &Keyspace, upkeep: Upkeep, config: &Config) {
-        for record in &self.removed {
+    /// Reports the records that compactions have removed since the last call. A commit must follow.
+    pub fn add_removed(&mut self, mut removed: Vec<Record>) {
+        for record in &removed {
             let (revision, sub_revision) = record.revision();
             self.sweep.add_dead(
-                RowId { revision, sub_revision, is_tombstone: record.is_tombstone() },
+                RowId { revision, sub_revision: sub_revision as u32, is_tombstone: record.is_tombstone() },
                 record.stored_len() as u32,
             );
         }
+
+        removed.retain(|record| record.mod_revision() > self.stored.revision);
+        self.removed.extend(removed);
+    }
+
+    fn plan_upkeep(&mut self, keyspace: &Keyspace, upkeep: Upkeep, config: &Config) {
         self.sweep.end_compaction(keyspace.physical_compact_revision());
         // A few rows are cheap wherever they are. Many take memory, now and at the next start.
         let (dead, records) = (self.sweep.dead_rows(), keyspace.record_count());
@@ -223,8 +231,7 @@ impl<F: File> LiveBackend<F> {
         let (is_pinned, is_map_behind) = (self.rows.pinned_rows(), !self.moves.is_empty());
         let (id, finished) = (self.pages.transaction_id(), self.sweep.finished_revision());
         // Shrinking fills holes, so it needs no free space on the disk.
-        let shrink_bytes =
-            (self.pages.surplus_bytes() / 8).min(4 * config.limits.checkpoint_read_bytes as u64);
+        let shrink_bytes = (self.pages.surplus_bytes() / 8).min(4 * config.commit_chunk_bytes() as u64);
         let (used_bytes, mut pinned_bytes) = (self.pages.used_bytes(), 0);
         let mut transaction = self
             .pages
@@ -236,7 +243,7 @@ impl<F: File> LiveBackend<F> {
             .await?;
         self.pinned_bytes = pinned_bytes;
         let removed = if upkeep_bytes.is_some() { &self.removed[..] } else { &[] };
-        self.stored.write_keys(&mut transaction, view, removed, config).await?;
+        let mut placed = self.stored.write_keys(&mut transaction, view, removed, config).await?;
         let mut contents = BackendContents::new(view.clone(), position);
         contents.set_finished_compaction(finished);
         let stored = self.stored.write_rest(&mut transaction, view, &contents).await?;
@@ -251,11 +258,11 @@ impl<F: File> LiveBackend<F> {
             transaction.shrink(upkeep_bytes.max(shrink_bytes)).await?;
             self.is_shrinking = transaction.written_bytes() > written_bytes;
         }
-        let placed = transaction.commit().await?;
+        placed.extend(transaction.commit().await?);
 
         self.add_moves(placed);
         if !self.rows.is_empty() || !self.moves.is_empty() {
-            self.moves.extend(step.rows().iter().map(|row| ((row.revision, row.sub_revision), None)));
+            self.moves.extend(step.rows().iter().map(|row| (row.revisions(), None)));
         }
         self.sweep.confirm(step);
         (self.stored, self.removed) = (stored, Vec::new());
@@ -277,9 +284,8 @@ impl<F: File> LiveBackend<F> {
             self.packs_small_values || row.value.end - row.value.start >= LARGE_VALUE_BYTES as u64
         });
         // This reuses the memory of `placed`, which a large delete makes long.
-        let mut moves = Vec::from_iter(
-            cold.map(|PlacedRow { row, value }| ((row.revision, row.sub_revision), Some(value.start))),
-        );
+        let mut moves =
+            Vec::from_iter(cold.map(|PlacedRow { row, value }| (row.revisions(), Some(value.start))));
         moves.splice(..0, self.moves.drain(..));
         self.moves = moves;
     }
@@ -301,11 +307,12 @@ impl<F: File> LiveBackend<F> {
         let file = match mmap_values(&mut self.file, config).await {
             // Without mmap, all values stay on the heap.
             Err(error) if error.kind() == io::ErrorKind::Unsupported && self.rows.is_empty() => {
-                self.moves = Vec::new();
+                (self.moves, self.can_map) = (Vec::new(), false);
                 return Ok(Relocation::default());
             }
             mapped => mapped?,
         };
+        self.can_map = true;
         let mut records =
             self.rows.update(&mut self.moves, config.commit_bytes(), keyspace, self.packs_small_values, file);
         if self.keeps_live_on_heap && config.keeps_small_values_on_disk(keyspace.live_bytes()) {
@@ -316,11 +323,6 @@ impl<F: File> LiveBackend<F> {
             keeps_live_on_heap: self.keeps_live_on_heap,
             is_partial: !self.moves.is_empty(),
         })
-    }
-
-    /// Whether values can leave the heap, as far as that was tried.
-    pub fn can_map(&self, keyspace: &Keyspace) -> bool {
-        !self.packs_small_values || !self.rows.is_empty() || keyspace.record_count() == 0
     }
 }
 

@@ -1,7 +1,7 @@
 //! Turns the difference between a view and the last commit into edits of the backend's buckets.
 
 use bytes::Bytes;
-use detcd_backend::{Edit, KEY_BUCKET, Transaction};
+use detcd_backend::{Edit, KEY_BUCKET, PlacedRow, RowId, Transaction};
 use detcd_core::{
     Config, View,
     checkpoint::{BackendContents, Bucket, Row, RowSink, StateBuilder},
@@ -29,17 +29,17 @@ pub struct StoredRows {
 
 impl StoredRows {
     /// Adds the new revisions in chunks. A sweep also needs those that are `removed` already.
+    /// Returns the places of the rows, except for most tombstones of large deletes: these would take much memory.
     pub async fn write_keys(
         &self,
         transaction: &mut Transaction<'_>,
         view: &View,
         removed: &[Record],
         config: &Config,
-    ) -> io::Result<()> {
+    ) -> io::Result<Vec<PlacedRow>> {
         // Each chunk copies the tree's right edge, and each of its rows takes about 256 bytes of heap beside its own.
-        let chunk_bytes = config.limits.checkpoint_read_bytes;
-        let mut removed =
-            Vec::from_iter(removed.iter().filter(|record| record.mod_revision() > self.revision));
+        let (chunk_bytes, mut placed) = (config.commit_chunk_bytes(), Vec::new());
+        let mut removed = Vec::from_iter(removed);
         removed.sort_by_key(|record| record.revision());
         let mut removed = removed.into_iter().peekable();
         let mut kept = view.keyspace.stored_changes_from((self.revision + 1, 0)).peekable();
@@ -49,10 +49,17 @@ impl StoredRows {
                     .next_if(|removed| kept.peek().is_none_or(|kept| removed.revision() < kept.revision()))
                     .or_else(|| kept.next())
             });
+            let mut needs_places = false;
+            let records = records.inspect(|record| needs_places |= !record.is_packed_without_file());
             let edits = encode(records.map(Row::Change).take((chunk_bytes / 256).max(128)), chunk_bytes);
             transaction.edit(KEY_BUCKET, &edits).await?;
+            // Earlier rows of the last leaf may have moved.
+            let first = edits.first().filter(|_| !needs_places).and_then(|edit| RowId::from_key(&edit.key));
+            placed.extend(
+                transaction.take_placed().into_iter().filter(|it| first.is_none_or(|first| it.row < first)),
+            );
             if kept.peek().or(removed.peek()).is_none() {
-                return Ok(());
+                return Ok(placed);
             }
         }
     }

@@ -233,7 +233,7 @@ impl<R: Runtime> BackendWriter<R> {
         let Commit { view, position, removed, upkeep, may_pause, .. } = commit;
         let pause = self.pause(may_pause.clone());
         match &mut self.current {
-            Some(current) => current.removed.append(removed),
+            Some(current) => current.add_removed(mem::take(removed)),
             None => self.create(view, position).await?,
         }
         self.secure_name().await?;
@@ -246,12 +246,7 @@ impl<R: Runtime> BackendWriter<R> {
     pub async fn relocate(&mut self, keyspace: &Keyspace, follow_up: FollowUp) -> io::Result<Committed> {
         let current = self.current.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let relocation = current.relocation(keyspace, &self.config).await?;
-        Ok(Committed {
-            relocation,
-            follow_up,
-            pinned_bytes: current.pinned_bytes,
-            can_map: current.can_map(keyspace),
-        })
+        Ok(Committed { relocation, follow_up, pinned_bytes: current.pinned_bytes, can_map: current.can_map })
     }
 
     /// Spreads a commit over up to half of the interval while the WAL is busy. In one burst, it would double the p99.
