@@ -88,6 +88,11 @@ impl Keyspace {
         self.fold_old_versions(rank..rank + 1);
     }
 
+    /// Leaves only the reads by revision. Scattered changes would copy the whole index while this keyspace shares it.
+    pub fn drop_key_index(&mut self) {
+        self.history = super::tree::Tree::new();
+    }
+
     /// The records whose values are on the heap, in the order of their revisions.
     pub fn hot_records(&self) -> impl Iterator<Item = &Record> {
         self.change_log.iter().map(|(change, ())| &change.0).filter(|record| !record.is_cold())

@@ -64,14 +64,13 @@ impl RowMap {
         moves: &mut Vec<RowMove>,
         bytes_max: u64,
         keyspace: &Keyspace,
-        packs_small_values: bool,
+        mut packer: BlockPacker,
         file: MappedFile,
     ) -> ColdRecords {
         self.drop_unused_blocks();
         moves.reverse();
         moves.sort_by_key(|(revision, _)| *revision);
         moves.dedup_by_key(|(revision, _)| *revision);
-        let mut packer = BlockPacker::new(packs_small_values).sharing_keys_with(keyspace.clone());
         let (mut rest, mut next_block) = (&moves[..], None);
         while let Some(&(first, _)) = rest.first().filter(|_| packer.bytes < bytes_max) {
             let old = self.take_block_at(first);

@@ -223,6 +223,7 @@ async fn assemble<R: Runtime>(
         committer.results.clone(),
         inbox.clone(),
         node.inner.stopping.clone(),
+        node.inner.latest_state.clone(),
     );
     let closed = node.inner.backend_closed.clone();
     rt.spawn_pinned("backend-writer", async move {

@@ -10,7 +10,9 @@ use detcd_backend::{Backend, PlacedRow, RowId, Sweep, damaged};
 use detcd_core::{
     Config, View,
     checkpoint::{BackendContents, Checksums, Damage, LoadedState, LogPosition, StateBuilder},
-    store::{ColdRecords, HeapUsage, Keyspace, LARGE_VALUE_BYTES, MappedFile, Record, RowMap, RowMove},
+    store::{
+        BlockPacker, ColdRecords, HeapUsage, Keyspace, LARGE_VALUE_BYTES, MappedFile, Record, RowMap, RowMove,
+    },
 };
 use std::io;
 
@@ -291,7 +293,13 @@ impl<F: File> LiveBackend<F> {
     }
 
     /// The records whose values have got a place in the file since the last call. `keyspace` must include the last commit.
-    pub async fn relocation(&mut self, keyspace: &Keyspace, config: &Config) -> io::Result<Relocation> {
+    /// They share their keys with the records of `indexed`.
+    pub async fn relocation(
+        &mut self,
+        keyspace: &Keyspace,
+        indexed: Keyspace,
+        config: &Config,
+    ) -> io::Result<Relocation> {
         let is_heap_full =
             config.memory.is_some_and(|budget| keyspace.heap_usage().value_bytes > budget.hot / 2);
         if !self.packs_small_values
@@ -313,8 +321,8 @@ impl<F: File> LiveBackend<F> {
             mapped => mapped?,
         };
         self.can_map = true;
-        let mut records =
-            self.rows.update(&mut self.moves, config.commit_bytes(), keyspace, self.packs_small_values, file);
+        let packer = BlockPacker::new(self.packs_small_values).sharing_keys_with(indexed);
+        let mut records = self.rows.update(&mut self.moves, config.commit_bytes(), keyspace, packer, file);
         if self.keeps_live_on_heap && config.keeps_small_values_on_disk(keyspace.live_bytes()) {
             (self.keeps_live_on_heap, records) = (false, self.rows.records());
         }

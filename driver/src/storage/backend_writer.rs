@@ -13,7 +13,7 @@ use crate::{
     Disk, Fault, File, Level, Runtime,
     budget::lock,
     observe::meters::Meters,
-    sync::{latch::Latch, mailbox::Mailbox},
+    sync::{latch::Latch, latest_state::LatestState, mailbox::Mailbox},
 };
 use detcd_backend::{damaged, is_damage};
 use detcd_core::{
@@ -95,6 +95,8 @@ pub struct BackendWriter<R: Runtime> {
     staged: Option<LiveBackend<FileOf<R>>>,
     is_replaced: bool,
     is_failing: bool,
+    /// `None` during the replay at startup.
+    latest: Option<LatestState>,
 }
 
 impl<R: Runtime> BackendWriter<R> {
@@ -114,6 +116,7 @@ impl<R: Runtime> BackendWriter<R> {
             staged: None,
             is_replaced: false,
             is_failing: false,
+            latest: None,
         }
     }
 
@@ -124,13 +127,16 @@ impl<R: Runtime> BackendWriter<R> {
         results: Mailbox<Option<Committed>>,
         inbox: Mailbox<Input>,
         stopping: Latch,
+        latest: LatestState,
     ) {
+        self.latest = Some(latest);
         let mut batch = Vec::new();
         while work.recv_batch(&mut batch, 1).await
             && let Some(command) = batch.pop()
         {
             match command {
-                BackendCommand::Commit(commit) => {
+                BackendCommand::Commit(mut commit) => {
+                    commit.view.keyspace.drop_key_index();
                     let (index, is_checkpoint) = (commit.position.index, commit.is_checkpoint);
                     let done =
                         || Input::CheckpointDone { index, bytes: state_bytes(&commit.view), cold: None };
@@ -245,7 +251,9 @@ impl<R: Runtime> BackendWriter<R> {
 
     pub async fn relocate(&mut self, keyspace: &Keyspace, follow_up: FollowUp) -> io::Result<Committed> {
         let current = self.current.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        let relocation = current.relocation(keyspace, &self.config).await?;
+        let indexed =
+            self.latest.as_ref().map_or_else(|| keyspace.clone(), |it| it.latest().view.keyspace.clone());
+        let relocation = current.relocation(keyspace, indexed, &self.config).await?;
         Ok(Committed { relocation, follow_up, pinned_bytes: current.pinned_bytes, can_map: current.can_map })
     }
 

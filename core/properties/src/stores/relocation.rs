@@ -94,7 +94,8 @@ impl RowFile {
                     &mut moves,
                     bytes_max,
                     &before,
-                    self.packs_small_values,
+                    detcd_core::store::BlockPacker::new(self.packs_small_values)
+                        .sharing_keys_with(before.clone()),
                     file.clone().into(),
                 );
                 // An old block is never split.
