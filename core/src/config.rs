@@ -207,7 +207,7 @@ impl Config {
     /// A commit encodes this much at a time. Its scratch memory is a multiple of that.
     pub fn commit_chunk_bytes(&self) -> usize {
         let usual = self.limits.checkpoint_read_bytes;
-        (self.commit_bytes() as usize / 8).clamp(usual / 8, usual)
+        (self.commit_bytes() as usize / 8).clamp(usual / 8, usual).max(crate::checkpoint::page::PAGE_BYTES)
     }
 
     /// The time after which a pending request times out, computed as in etcd.

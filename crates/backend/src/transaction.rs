@@ -5,7 +5,11 @@ use crate::{
     node::{Bucket, Content, Extent, Link},
 };
 use bytes::Bytes;
-use std::{collections::BTreeMap, io, mem, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io, mem,
+    ops::Range,
+};
 
 /// Consecutive nodes share a write of about this size.
 const WRITE_BYTES: usize = 256 << 10;
@@ -27,7 +31,7 @@ pub struct PlacedRow {
 pub struct Transaction<'a> {
     pub(crate) backend: &'a mut Backend,
     pub(crate) buckets: BTreeMap<Bytes, Bucket>,
-    allocated: Vec<Extent>,
+    allocated: BTreeSet<Extent>,
     pub(crate) replaced: Vec<Extent>,
     /// Nodes that are not written yet, and their offset.
     buffer: (Vec<u8>, u64),
@@ -50,7 +54,7 @@ impl Backend {
         });
         let mut transaction = Transaction {
             buckets: self.buckets.clone(),
-            allocated: Vec::new(),
+            allocated: BTreeSet::new(),
             replaced: Vec::new(),
             buffer: (Vec::new(), 0),
             written_bytes: 0,
@@ -96,7 +100,7 @@ impl Transaction<'_> {
 
     pub(crate) async fn rewrite(&mut self, name: &[u8], pass: &mut Pass<'_>) -> io::Result<()> {
         self.begin_call()?;
-        let old = self.buckets.get(name).copied();
+        let (old, replaced_before) = (self.buckets.get(name).copied(), self.replaced.len());
         if !is_valid(name, pass.edits) || old.is_none() && self.buckets.len() >= BUCKETS_MAX {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
@@ -111,6 +115,10 @@ impl Transaction<'_> {
         bucket.root = self.write_tree(nodes).await?;
         self.buckets.insert(Bytes::copy_from_slice(name), bucket);
         self.placed.extend(pass.placed.drain(..).filter(|_| name == KEY_BUCKET));
+        // Nothing else refers to this transaction's own nodes, so many small edits take no more room than one.
+        for extent in self.replaced.extract_if(replaced_before.., |extent| self.allocated.remove(extent)) {
+            self.backend.free_list.free(extent);
+        }
         self.is_broken = false;
         Ok(())
     }
@@ -161,7 +169,7 @@ impl Transaction<'_> {
     pub(crate) async fn write(&mut self, content: Content<'_>) -> io::Result<Link> {
         let len = content.bytes().div_ceil(self.backend.page_bytes) as u32;
         let extent = self.backend.free_list.allocate(len).ok_or(io::ErrorKind::FileTooLarge)?;
-        self.allocated.push(extent);
+        self.allocated.insert(extent);
         self.written_bytes += self.backend.offset(len);
         let offset = self.backend.offset(extent.first);
         if offset != self.buffered().end || self.buffer.0.len() >= WRITE_BYTES {

@@ -95,7 +95,7 @@ impl RowFile {
                     bytes_max,
                     &before,
                     detcd_core::store::BlockPacker::new(self.packs_small_values)
-                        .sharing_keys_with(before.clone()),
+                        .sharing_keys_with(fixture.keyspace().clone()),
                     file.clone().into(),
                 );
                 // An old block is never split.

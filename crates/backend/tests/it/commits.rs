@@ -241,3 +241,15 @@ fn a_copy_of_a_neighbouring_commit_counts_as_an_overwrite_and_damage_does_not() 
         commit(&mut other, bucket);
     }
 }
+
+#[test]
+fn a_transaction_reuses_the_pages_of_its_own_copies() {
+    let (disk, mut backend) = Disk::create();
+    let mut transaction = now(backend.begin(|_| false)).unwrap();
+    for key in 0..200 {
+        let edit = Edit { key: vec![key].into(), value: Some(vec![key; 1_000].into()) };
+        now(transaction.edit(b"rows", &[edit])).unwrap();
+    }
+    now(transaction.commit()).unwrap();
+    assert!(disk.file().len() < 300_000, "{}", disk.file().len());
+}

@@ -184,7 +184,10 @@ impl<'a> Case<'a> {
             ensure!(used.iter().all(|it| it.group != run.group), "the linked {run:?} is unused");
             ensure!(
                 !self.has_header(run)
-                    || weight(run).1 <= BLOCK && used.iter().any(|it| self.bytes(it) > BLOCK),
+                    || weight(run).1 <= BLOCK
+                        && self.runs.iter().any(
+                            |it| self.bytes(it) > BLOCK && used.iter().any(|used| used.group == it.group)
+                        ),
                 "the segment header is distrusted"
             );
             ensure!(

@@ -11,6 +11,7 @@ mod incarnations;
 mod matrix;
 mod outages;
 mod peer;
+mod power_cuts;
 mod recovery;
 mod replay;
 mod stamps;
@@ -85,5 +86,12 @@ pub const PROPERTIES: &[Property] = &[
             formats::check(&mut context.rng)?;
             (0..4).try_for_each(|_| check_generated(context.rng.u64(), context.bugs).map(drop))
         },
+    },
+    Property {
+        name: "power-cuts",
+        rule: "a power loss in a migration, a commit or a shrinking leaves a sound backend",
+        share: 40,
+        expected: &[],
+        play: power_cuts::play,
     },
 ];
