@@ -12,6 +12,9 @@ use crate::{Config, Moment, Pace, Replica, replica::CheckpointBacklog, seeded, s
 /// segment, because only whole segments can be purged. Tools wait for small checkpoints, so these follow
 /// `snapshot_count` alone.
 const WAL_GROWTH_DIVISOR: u64 = 4;
+/// A compaction pauses for writers after this many slices and written records together. If it paused after each slice, a
+/// trickle of writes would make it slower than etcd's.
+const WORK_PER_PAUSE: usize = 16;
 
 /// Call [`Pacer::before_turn`] and [`Pacer::after_turn`] around every turn of one replica.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +22,7 @@ pub struct Pacer {
     /// The background work planned for the next turn. `before_turn` adds the timer-driven work.
     next_pace: Pace,
     next_slice_at: Moment,
+    work_since_pause: usize,
     /// Clients are considered to be actively writing until this time.
     busy_until: Moment,
     /// The earliest start of the next compaction batch.
@@ -35,8 +39,9 @@ impl Pacer {
         let mut pace = core::mem::take(&mut self.next_pace);
         let (config, backlog) = (replica.config(), replica.backlog());
         if self.next_slice_at <= now && backlog.is_compacting {
-            if now < self.busy_until {
-                self.next_slice_at = now + config.upkeep_pause;
+            self.work_since_pause += 1;
+            if now < self.busy_until && self.work_since_pause >= WORK_PER_PAUSE {
+                (self.next_slice_at, self.work_since_pause) = (now + config.upkeep_pause, 0);
             }
             pace.compaction_visits += self.compaction_slice(now, config, pace.compaction_visits);
         }
@@ -56,6 +61,7 @@ impl Pacer {
     pub fn after_turn(&mut self, now: Moment, replica: &Replica) -> Option<Moment> {
         let (config, backlog) = (replica.config(), replica.backlog());
         if backlog.last_turn_writes.records > 0 {
+            self.work_since_pause += backlog.last_turn_writes.records;
             self.busy_until = now + config.upkeep_pause.times(2);
         }
         if !backlog.is_compacting {

@@ -267,10 +267,13 @@ impl Committer {
         // A sweep keeps up with the writes if it may rewrite a multiple of them. But the pages of three commits are in
         // use at a time, each for a sweep and for shrinking.
         let room = self.budgets.disk_free.load(Relaxed).saturating_sub(self.new_bytes) / 8;
+        // Under moderate writes, smaller steps leave time for pauses.
+        let is_moderate = !is_forced && self.new_bytes < self.config.commit_bytes() / 2;
+        let multiple = if is_moderate { 2 * u64::from(self.follow_up == FollowUp::Now) } else { 4 };
         let bytes_max = if self.failures > 0 {
             0
         } else {
-            (4 * self.new_bytes).max(4 * self.config.commit_chunk_bytes() as u64).min(room).max(1)
+            (multiple * self.new_bytes).max(4 * self.config.commit_chunk_bytes() as u64).min(room).max(1)
         };
         let bytes = if replica.is_entry_partly_applied() { self.new_bytes / 2 } else { self.new_bytes };
         self.new_bytes -= bytes;

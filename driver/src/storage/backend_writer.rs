@@ -263,7 +263,7 @@ impl<R: Runtime> BackendWriter<R> {
         let (deadline, mut wal_bytes) = (rt.now() + Span(interval.0 / 2), meters.wal_bytes.get());
         Box::new(move || {
             let is_wal_busy = mem::replace(&mut wal_bytes, meters.wal_bytes.get()) < wal_bytes;
-            let (rt, end) = (rt.clone(), rt.now() + Span(interval.0 / 128));
+            let (rt, end) = (rt.clone(), rt.now() + Span(interval.0 / 320));
             (is_wal_busy && end < deadline && may_pause.load(Relaxed))
                 .then(|| Box::pin(async move { rt.sleep_until(end).await }) as _)
         })

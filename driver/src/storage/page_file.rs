@@ -51,12 +51,14 @@ impl<F: File> PageFile for PacedFile<F> {
     fn write_at(&mut self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
         async move {
             for start in (0..bytes.len()).step_by(self.piece_bytes) {
-                // The pieces grow with the commit, so that a disk with slow fsyncs catches up.
+                // Without pauses, the pieces grow, so that a disk with slow fsyncs catches up.
                 if self.written - self.synced >= self.unsynced_bytes_min + self.synced / 16 {
                     self.synced = self.written;
                     self.file.sync().await?;
                     let pause = lock(&self.pause).as_mut().and_then(|pause| pause());
                     if let Some(pause) = pause {
+                        // There is time for half pieces.
+                        (self.written, self.synced) = (self.unsynced_bytes_min / 2, 0);
                         pause.await;
                     }
                 }

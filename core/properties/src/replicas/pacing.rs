@@ -17,6 +17,8 @@ pub struct Pacing {
     /// A batch can begin unseen, in a turn whose credit fills the slice.
     unseen_batch_at: Option<Moment>,
     busy_slice_at: Moment,
+    /// The slices beside writers since the last pause.
+    burst: usize,
     unpublished_visits: usize,
 }
 
@@ -47,10 +49,8 @@ impl Pacing {
         let extra = pace.compaction_visits.checked_sub(self.credit).ok_or("writers outrun the compaction")?;
         ensure!(extra <= config.limits.compaction_slice, "a compaction slice has {extra} records");
         if extra > 0 && is_busy {
-            ensure!(
-                now - self.busy_slice_at >= config.upkeep_pause,
-                "a compaction does not yield to writers"
-            );
+            self.burst = if now - self.busy_slice_at < config.upkeep_pause { self.burst + 1 } else { 1 };
+            ensure!(self.burst <= 16, "a compaction does not yield to writers");
             self.busy_slice_at = now;
         }
         if (self.extra + extra).div_ceil(config.compaction_batch)

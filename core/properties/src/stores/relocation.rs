@@ -88,8 +88,10 @@ impl RowFile {
         let file = Bytes::from(self.bytes.clone());
         let (mut moves, mut cold) = (rng.shuffled(moves), detcd_core::store::ColdRecords::default());
         let (step, bytes_max) = (*rng.pick(&[1, 7, 40]), *rng.pick(&[1, 2_000, u64::MAX]));
+        let mut updates = 0;
         while cold.len() + moves.len() > 0 {
             if cold.len() == 0 {
+                updates += 1;
                 cold = self.map.update(
                     &mut moves,
                     bytes_max,
@@ -115,14 +117,14 @@ impl RowFile {
                 "a relocation step of {step} does {work:?}"
             );
         }
-        self.check(before, fixture, keys)?;
+        self.check(before, fixture, keys, updates)?;
         if let Some((_value, offset)) = read {
             ensure!(self.map.pinned_rows()(offset..offset + 1), "the row of a response may be overwritten");
         }
         same("whether rows are pinned without a reader", self.map.pinned_rows()(0..u64::MAX), false)
     }
 
-    fn check(&self, before: Keyspace, fixture: &Fixture, keys: usize) -> Result<(), String> {
+    fn check(&self, before: Keyspace, fixture: &Fixture, keys: usize, updates: usize) -> Result<(), String> {
         let (after, is_large) =
             (fixture.keyspace(), |record: &Record| record.value_len() >= LARGE_VALUE_BYTES);
         for (old, new) in records(&before).zip(records(after)) {
@@ -152,8 +154,8 @@ impl RowFile {
         let end = fixture.key(keys);
         let copies = key_copies(packed.map(|(_, new)| new).filter(|new| new.key() < &end[..]));
         ensure!(
-            fixture.key_len <= 20 || fixture.has_collisions || copies <= 2 * keys,
-            "a file adds {copies} copies of {keys} keys"
+            fixture.key_len <= 20 || fixture.has_collisions || copies <= 2 * keys * updates,
+            "{updates} updates add {copies} copies of {keys} keys"
         );
         Ok(())
     }

@@ -114,13 +114,16 @@ impl Bench {
             revision.ok_or_else(|| "a response has no revision".to_owned())
         };
         let first = revision()?;
-        for period in 1..=periods {
-            self.stop.sleep(
-                Duration::from_secs((period * COMPACTION_SECONDS).into()).saturating_sub(start.elapsed()),
-            )?;
-            cluster.compact()?;
-        }
+        let compacted =
+            (1..=periods).take_while(|_| start.elapsed().as_secs() < seconds.into()).try_for_each(|period| {
+                self.stop.sleep(
+                    Duration::from_secs((period * COMPACTION_SECONDS).into()).saturating_sub(start.elapsed()),
+                )?;
+                cluster.compact()
+            });
+        // A failed load also fails the next compaction.
         let output = self.generator.end(load)?;
+        compacted?;
         let rate = output.number("count")? / output.number("seconds")?;
         if rate < 0.9 * f64::from(RATE) {
             return Err(format!("a server took only {rate:.0} of {RATE} puts per second"));
