@@ -17,7 +17,7 @@ use super::limits::{quoted, write_script};
 use super::table::Values;
 
 const VALUE_BYTES: u32 = 6000;
-/// Puts per second, which etcd sustains on two cores.
+/// Puts per second. If the other server takes fewer, ours gets as many.
 const RATE: u32 = 1000;
 const HOT_KEYS: u32 = 1000;
 const COMPACTION_SECONDS: u32 = 10;
@@ -32,8 +32,15 @@ impl Bench {
         has_volume_row: bool,
     ) -> Result<BTreeMap<String, Values>, String> {
         let keys = megabytes * if self.is_quick { 100_000 } else { 1_000_000 } / VALUE_BYTES;
-        let mut ours = self.storage_of(&self.programs[0], directory, keys)?;
-        let mut theirs = self.storage_of(&self.programs[1], directory, keys)?;
+        let mut rates = [RATE; 2];
+        let mut theirs = self.storage_of(&self.programs[1], directory, keys, &mut rates)?;
+        let their_rates = rates;
+        let mut ours = self.storage_of(&self.programs[0], directory, keys, &mut rates)?;
+        let text = format!("puts per second, hot and uniform: {rates:?}, the other server {their_rates:?}");
+        if rates.iter().zip(their_rates).any(|(ours, theirs)| *ours < theirs * 9 / 10) {
+            return Err(text);
+        }
+        println!("{text}");
         if has_volume_row {
             // etcd does not adapt to its disk, so it needs its peak.
             let peaks = theirs.iter().filter(|(name, _)| name.ends_with("-disk"));
@@ -64,8 +71,13 @@ impl Bench {
             let mount = format!(r#"mount -t tmpfs -o size={bytes} tmpfs "$0" && exec "$@""#);
             write_script(&launcher, &format!(r#"exec unshare -Urm sh -c '{mount}' {volume} {etcd} "$@""#))?;
             result = self.filled(&launcher, &directory.0, keys).and_then(|cluster| {
-                self.overwrite(&cluster, HOT_KEYS)?;
-                self.overwrite(&cluster, keys).map(|_| bytes as f64 / 1e6)
+                for (keys, mut rate) in [(HOT_KEYS, RATE), (keys, RATE)] {
+                    self.overwrite(&cluster, keys, &mut rate)?;
+                    if rate < RATE * 9 / 10 {
+                        return Err(format!("only {rate} puts per second"));
+                    }
+                }
+                Ok(bytes as f64 / 1e6)
             });
             let Err(why) = &result else { break };
             self.stop.check()?;
@@ -74,12 +86,19 @@ impl Bench {
         result
     }
 
-    fn storage_of(&self, etcd: &Path, parent: &Path, keys: u32) -> Result<Vec<(String, f64)>, String> {
+    fn storage_of(
+        &self,
+        etcd: &Path,
+        parent: &Path,
+        keys: u32,
+        rates: &mut [u32; 2],
+    ) -> Result<Vec<(String, f64)>, String> {
         let directory = Folder::create(parent.join("round"))?;
         let mut cluster = self.filled(etcd, &directory.0, keys)?;
         let mut values = Vec::new();
-        for (load, keys) in [("hot", HOT_KEYS), ("uniform", keys)] {
-            let (measures, heap, disk) = with_peaks(&mut cluster, |cluster| self.overwrite(cluster, keys))?;
+        for ((load, keys), rate) in [("hot", HOT_KEYS), ("uniform", keys)].into_iter().zip(rates) {
+            let (measures, heap, disk) =
+                with_peaks(&mut cluster, |cluster| self.overwrite(cluster, keys, rate))?;
             let measures = measures.into_iter().chain([("heap", heap), ("disk", disk)]);
             values.extend(measures.map(|(name, value)| (format!("{load}-{name}"), value)));
         }
@@ -91,6 +110,8 @@ impl Bench {
         let stop = milliseconds(|| cluster.terminate())?;
         cluster.start_again()?;
         cluster.wait_idle()?;
+        // Without writes, etcd's learner sometimes never becomes healthy.
+        let _writes = self.generator.begin(&cluster, &format!("put keys={HOT_KEYS} rate=200 seconds=600"))?;
         let join = milliseconds(|| cluster.add_learner())?;
         let measures =
             [("start", start), ("start-heap", heap), ("snapshot", snapshot), ("stop", stop), ("join", join)];
@@ -98,13 +119,18 @@ impl Bench {
         Ok(values)
     }
 
-    /// Puts and compacts. Returns the values of rows by the ends of their names.
-    fn overwrite(&self, cluster: &Cluster, keys: u32) -> Result<[(&'static str, f64); 4], String> {
+    /// Puts and compacts, and sets `rate` to what the server took. Returns the values of rows by the ends of their names.
+    fn overwrite(
+        &self,
+        cluster: &Cluster,
+        keys: u32,
+        rate: &mut u32,
+    ) -> Result<[(&'static str, f64); 4], String> {
         let written = || device_written_bytes(cluster.data()).map_or_else(|| cluster.dirtied_bytes(), Ok);
         let (periods, before, start) = (if self.is_quick { 2 } else { 4 }, written()?, Instant::now());
         let seconds = periods * COMPACTION_SECONDS;
         let load = format!(
-            "put connections=20 clients=20 value={VALUE_BYTES} keys={keys} rate={RATE} seconds={seconds}"
+            "put connections=20 clients=20 value={VALUE_BYTES} keys={keys} rate={rate} seconds={seconds}"
         );
         let mut load = self.generator.command(cluster.leader()?, &load, &cluster.processes());
         let load = Process::start(load.arg(format!("written={}/member/snap/db", cluster.data().display())))?;
@@ -124,10 +150,7 @@ impl Bench {
         // A failed load also fails the next compaction.
         let output = self.generator.end(load)?;
         compacted?;
-        let rate = output.number("count")? / output.number("seconds")?;
-        if rate < 0.9 * f64::from(RATE) {
-            return Err(format!("a server took only {rate:.0} of {RATE} puts per second"));
-        }
+        *rate = (output.number("count")? / output.number("seconds")?).ceil() as u32;
         Ok([
             ("written", (written()? - before) / (revision()? - first) / f64::from(VALUE_BYTES)),
             ("cpu", output.number("server-us")?),
