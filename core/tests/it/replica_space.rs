@@ -230,27 +230,6 @@ fn a_compaction_visits_as_many_records_in_a_turn_as_configured() {
     assert!(turns(1) > turns(5) && turns(5) > turns(100));
 }
 
-#[test]
-fn a_compaction_yields_to_many_writes_but_not_to_a_trickle() {
-    let pauses = |puts_per_pause| {
-        let mut node = ReplicaHarness::boot_with_config(1, SeededBugs::NONE, |config| {
-            config.limits.compaction_slice = 100
-        });
-        (0..3000).for_each(|_| assert_eq!(node.propose(put(1)), Ok(())));
-        let revision = node.keyspace().revision();
-        assert_eq!(node.propose(compact(revision)), Ok(()));
-        (0..100)
-            .take_while(|_| {
-                (0..puts_per_pause).for_each(|_| assert_eq!(node.propose(put(1)), Ok(())));
-                node.run_for(Span::millis(1));
-                node.keyspace().physical_compact_revision() < revision
-            })
-            .count()
-    };
-    let (light, heavy) = (pauses(1), pauses(16));
-    assert!(light <= 3 && heavy >= 10, "{light}, {heavy}");
-}
-
 /// A member two seconds into a compaction of forty revisions, which visits ten records a second.
 fn member_mid_compaction(bugs: SeededBugs) -> ReplicaHarness {
     let mut node = ReplicaHarness::boot_with_config(1, bugs, |config| {

@@ -104,16 +104,25 @@ fn a_compaction_finishes_before_writes_double_the_store() {
 #[test]
 fn compaction_steps_pause_while_clients_write() {
     let mut node = ReplicaHarness::boot_with(1, SeededBugs::NONE);
-    node.apply_batch((0..1000).map(|number| put(number % 2, 10)));
+    node.apply_batch((0..5000).map(|number| put(number % 2, 10)));
     node.compact_all();
-    let mut removed_after = |span| {
-        let before = node.replica.counters().compacted_records;
-        node.now = node.now + span;
-        node.turn(Vec::new());
-        node.replica.counters().compacted_records - before
+    let slices_in_a_row = |node: &mut ReplicaHarness| {
+        (0..20)
+            .take_while(|_| {
+                let before = node.replica.counters().compacted_records;
+                node.turn(Vec::new());
+                node.replica.counters().compacted_records - before == 32
+            })
+            .count()
     };
-    let pauses = [0, 1, 0, 1, 0, 0].map(Span::millis);
-    assert_eq!(pauses.map(&mut removed_after), [0, 32, 0, 32, 32, 32]);
+    assert_eq!(slices_in_a_row(&mut node), 0);
+    // Writes during a pause shorten the next run of slices. Two pauses after the last write, the member is idle.
+    for (puts, expected) in [(16, 1), (1, 15), (0, 20)] {
+        node.apply_batch((0..puts).map(|number| put(number % 2, 10)));
+        node.turn(Vec::new());
+        node.now = node.now + Span::millis(1);
+        assert_eq!(slices_in_a_row(&mut node), expected, "after {puts} puts");
+    }
 }
 
 #[test]

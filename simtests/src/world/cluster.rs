@@ -305,7 +305,7 @@ impl Cluster {
         self.booted(slot).filter(|(node, _)| is_ready(node))
     }
 
-    fn booted(&self, slot: Slot) -> Option<(Node<Sim>, u64)> {
+    pub fn booted(&self, slot: Slot) -> Option<(Node<Sim>, u64)> {
         let (node, life) = self.nodes.get(&self.handle, slot)?;
         Some((node.with_caller(self.root.clone()), life))
     }

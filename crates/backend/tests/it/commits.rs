@@ -25,7 +25,7 @@ pub fn commit(
         let value_len_max = if count < 60 { 40_000 } else { pick(rng, &[1, 100, 5_000]) };
         let edits = Vec::from_iter((first..200).step_by(step).take(count).map(|number| {
             Edit {
-                key: [format!("{number:03}").into_bytes(), vec![b'_'; key_len - 3]].concat().into(),
+                key: format!("{number:03}______").bytes().chain(std::iter::repeat(0)).take(key_len).collect(),
                 value: (rng.below(10) < puts_in_ten)
                     .then(|| vec![rng.u64() as u8; rng.below(value_len_max) as usize].into()),
             }

@@ -37,7 +37,8 @@ fn raise_memory_limit(cluster: &Cluster, member: Slot, world: &mut World) {
 /// the memory for the tombstones of its larger peers. A learner needs no fault for that, because its disk raises no alarm.
 pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
     let is_short = |slot: &Slot| {
-        cluster.has_raised_nospace(*slot) || cluster.node(*slot).is_some_and(|(node, _)| node.is_disk_full())
+        cluster.has_raised_nospace(*slot)
+            || cluster.booted(*slot).is_some_and(|(node, _)| node.is_disk_full())
     };
     loop {
         let short = Vec::from_iter((0..cluster.len()).filter(is_short));
@@ -45,7 +46,7 @@ pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
         for slot in short.into_iter().filter(is_short) {
             let lacks_memory = cluster.has_larger_peer(slot) && cluster.has_raised_nospace(slot);
             let is_full_learner = cluster
-                .node(slot)
+                .booted(slot)
                 .is_some_and(|(node, _)| node.is_disk_full() && node.latest().raft_status.is_learner);
             cluster.handle().enter(|world| {
                 if world.disk(slot).space.was_crowded || is_full_learner {
