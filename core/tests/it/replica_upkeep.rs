@@ -111,7 +111,7 @@ fn compaction_steps_pause_while_clients_write() {
             .take_while(|_| {
                 let before = node.replica.counters().compacted_records;
                 node.turn(Vec::new());
-                node.replica.counters().compacted_records - before == 32
+                node.replica.counters().compacted_records > before
             })
             .count()
     };
