@@ -49,6 +49,12 @@ pub fn merge(
     let last_term = terms.chain(states().map(|state| state.term)).fold(base.start.term, u64::max);
     let commit_by_term = commit_by_term(states());
 
+    // A run whose entries another run has committed is an old block that has landed on the end of the WAL.
+    let newest = newest.filter(|newest| {
+        let others = runs.iter().filter(|run| !core::ptr::eq(**run, *newest));
+        let commit = others.flat_map(|run| run.hard_states()).map(|state| state.commit).max().unwrap_or(0);
+        newest.header.is_some() || newest.entries().any(|entry| entry.index > commit)
+    });
     let (mut candidates, mut restored_index) = (BTreeMap::<EntryId, CandidateEntry>::new(), 0);
     for &run in runs {
         let mut replay = RunReplay::from_run(run);
