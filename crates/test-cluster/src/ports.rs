@@ -1,7 +1,8 @@
 //! Ports for servers under test.
+use socket2::{Domain, Socket, Type};
 use std::{
     io::{Error, ErrorKind, Result},
-    net::TcpListener,
+    net::SocketAddr,
     ops::Range,
     sync::atomic::{AtomicU16, Ordering::Relaxed},
 };
@@ -20,11 +21,19 @@ pub fn unused_port() -> Result<u16> {
         let number = begin.wrapping_add(NEXT.fetch_add(1, Relaxed));
         PORTS.start + number % (PORTS.end - PORTS.start)
     };
-    let is_unused = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    let is_unused = |port: &u16| probe(*port).is_ok();
     std::iter::repeat_with(candidate).take(PORTS.len()).find(is_unused).ok_or_else(|| {
         let why = format!("all ports from {} to {} are in use", PORTS.start, PORTS.end - 1);
         Error::new(ErrorKind::AddrInUse, why)
     })
+}
+
+/// Binds without listening. A child that another thread spawns keeps the socket until its `exec`, and a listener would
+/// block the port for that long.
+fn probe(port: u16) -> Result<Socket> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&SocketAddr::from(([127, 0, 0, 1], port)).into()).map(|()| socket)
 }
 
 /// `127.0.0.1:PORT` with an [`unused_port`].
@@ -35,6 +44,16 @@ pub fn unused_address() -> crate::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::net::TcpListener;
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_probe_that_a_child_has_inherited_blocks_no_server() {
+        let port = unused_port().unwrap();
+        let _inherited = probe(port).unwrap();
+        let _server = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        assert!(probe(port).is_err());
+    }
 
     #[test]
     fn ports_in_use_are_left_out() {
