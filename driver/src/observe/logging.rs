@@ -76,6 +76,7 @@ pub fn late_heartbeat_warning(interval: Span, late: Span, last_turn: &TurnStats)
         .with("turn-applied-entries", last_turn.applied_entries)
         .with("turn-in-large-entry", last_turn.is_mid_entry)
         .with("turn-compaction-records", last_turn.pace.compaction_visits as u64)
+        .with("turn-relocation-records", last_turn.pace.relocation_visits as u64)
 }
 
 fn format_millis(span: Span) -> String {
