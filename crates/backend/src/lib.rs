@@ -16,7 +16,7 @@ mod transaction;
 
 pub use leaves::Edit;
 pub use meta::{Origin, read_origin};
-pub use sweep::{RowId, Sweep, SweepStep};
+pub use sweep::{ROW_HEAP_BYTES, RowId, Sweep, SweepStep};
 pub use transaction::{PlacedRow, Transaction};
 
 use bytes::Bytes;

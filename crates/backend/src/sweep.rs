@@ -15,8 +15,9 @@ use std::io;
 const REWRITE_RATIO: i64 = 3;
 /// Smaller steps would spend most of their credit on branches.
 const CREDIT_MIN: u64 = 128 << 10;
-/// The rows of a step take about this much heap each. Within these bounds, it may take as much as it may write.
-const ROW_HEAP_BYTES: u64 = 256;
+/// A row takes about this much heap while it is edited, beside its own bytes.
+pub const ROW_HEAP_BYTES: u64 = 256;
+/// Within these bounds, a step may take as much heap as it may write.
 const STEP_ROWS_MIN: usize = 1 << 12;
 const STEP_ROWS_MAX: usize = 1 << 16;
 
@@ -130,6 +131,7 @@ impl Sweep {
     }
 
     /// A step that removes all reported rows. No gap can remain, so the transaction need not add any of them.
+    /// Its result takes 16 bytes per row.
     pub async fn complete(
         &self,
         transaction: &mut Transaction<'_>,

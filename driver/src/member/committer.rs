@@ -114,7 +114,7 @@ impl Committer {
                     self.relocate(replica, usize::MAX);
                     if self.is_relocation_partial {
                         self.running.push_back(Some(0));
-                        self.finish(writer.relocate(&replica.view().keyspace, self.follow_up).await.ok());
+                        self.finish(writer.relocate(&replica.view().keyspace, self.follow_up).await);
                     }
                 }
             }
@@ -284,11 +284,15 @@ impl Committer {
                 .config
                 .commit_interval()
                 .times(self.failures.clamp(1, self.config.limits.spill_backoff_timeouts as u64));
+        let is_short_of_memory = self
+            .config
+            .memory
+            .is_some_and(|budget| view.keyspace.heap_usage().index_bytes > budget.state / 4);
         Commit {
             view,
             position,
             removed,
-            upkeep: Upkeep { bytes_max, is_forced },
+            upkeep: Upkeep { bytes_max, is_forced, is_short_of_memory },
             is_checkpoint,
             may_pause: self.may_pause.clone(),
         }

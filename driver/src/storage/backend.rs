@@ -22,6 +22,8 @@ pub struct Upkeep {
     pub bytes_max: u64,
     /// Return all space, even where that rewrites far more than it frees.
     pub is_forced: bool,
+    /// The index takes much of the memory budget, so fewer compacted rows may stay.
+    pub is_short_of_memory: bool,
 }
 
 /// The need for another commit of an unchanged state.
@@ -197,11 +199,9 @@ impl<F: File> LiveBackend<F> {
         self.sweep.end_compaction(keyspace.physical_compact_revision());
         // A few rows are cheap wherever they are. Many take memory, now and at the next start.
         let (dead, records) = (self.sweep.dead_rows(), keyspace.record_count());
-        let is_short_of_memory =
-            config.memory.is_some_and(|budget| keyspace.heap_usage().index_bytes > budget.state / 4);
         if upkeep.is_forced
             || dead <= 8 * config.limits.compaction_slice
-            || dead > records / if is_short_of_memory { 8 } else { 2 }
+            || dead > records / if upkeep.is_short_of_memory { 8 } else { 2 }
         {
             self.sweep.force();
         }
@@ -288,6 +288,7 @@ impl<F: File> LiveBackend<F> {
         // This reuses the memory of `placed`, which a large delete makes long.
         let mut moves =
             Vec::from_iter(cold.map(|PlacedRow { row, value }| (row.revisions(), Some(value.start))));
+        // The last move of a row counts, so the pending ones go first.
         moves.splice(..0, self.moves.drain(..));
         self.moves = moves;
     }

@@ -1,7 +1,7 @@
 //! Turns the difference between a view and the last commit into edits of the backend's buckets.
 
 use bytes::Bytes;
-use detcd_backend::{Edit, KEY_BUCKET, PlacedRow, RowId, Transaction};
+use detcd_backend::{Edit, KEY_BUCKET, PlacedRow, ROW_HEAP_BYTES, RowId, Transaction};
 use detcd_core::{
     Config, View,
     checkpoint::{BackendContents, Bucket, Row, RowSink, StateBuilder},
@@ -37,8 +37,9 @@ impl StoredRows {
         removed: &[Record],
         config: &Config,
     ) -> io::Result<Vec<PlacedRow>> {
-        // Each chunk copies the tree's right edge, and each of its rows takes about 256 bytes of heap beside its own.
         let (chunk_bytes, mut placed) = (config.commit_chunk_bytes(), Vec::new());
+        // Each chunk copies the tree's right edge.
+        let chunk_rows = (chunk_bytes / ROW_HEAP_BYTES as usize).max(128);
         let mut removed = Vec::from_iter(removed);
         removed.sort_by_key(|record| record.revision());
         let mut removed = removed.into_iter().peekable();
@@ -51,7 +52,7 @@ impl StoredRows {
             });
             let mut needs_places = false;
             let records = records.inspect(|record| needs_places |= !record.is_packed_without_file());
-            let edits = encode(records.map(Row::Change).take((chunk_bytes / 256).max(128)), chunk_bytes);
+            let edits = encode(records.map(Row::Change).take(chunk_rows), chunk_bytes);
             transaction.edit(KEY_BUCKET, &edits).await?;
             // Earlier rows of the last leaf may have moved.
             let first = edits.first().filter(|_| !needs_places).and_then(|edit| RowId::from_key(&edit.key));
@@ -71,12 +72,12 @@ impl StoredRows {
         view: &View,
         contents: &BackendContents,
     ) -> io::Result<StoredRows> {
-        let mut buckets = BTreeMap::new();
+        let (mut buckets, mut leases) = (BTreeMap::new(), Vec::with_capacity(view.leases.len()));
         for bucket in Bucket::ALL {
             let (old, new) = (self.buckets.get(&bucket), buckets.entry(bucket).or_insert_with(BTreeMap::new));
             let mut edits = match bucket {
                 Bucket::Key => continue,
-                Bucket::Lease => lease_edits(&self.leases, &view.leases),
+                Bucket::Lease => lease_edits(&self.leases, &view.leases, &mut leases),
                 _ => {
                     let mut edits = encode(contents.rows(bucket, 0).map(|(_, row)| row), usize::MAX);
                     new.extend(edits.iter().cloned().filter_map(|edit| Some((edit.key, edit.value?))));
@@ -91,7 +92,7 @@ impl StoredRows {
                 transaction.edit(bucket.name().as_bytes(), &edits).await?;
             }
         }
-        Ok(StoredRows { revision: view.keyspace.revision(), leases: lease_rows(&view.leases), buckets })
+        Ok(StoredRows { revision: view.keyspace.revision(), leases, buckets })
     }
 }
 
@@ -115,12 +116,14 @@ fn encode<'a>(mut rows: impl Iterator<Item = Row<'a>>, bytes_max: usize) -> Vec<
     )
 }
 
-fn lease_edits(old: &[LeaseRow], new: &lease::Table) -> Vec<Edit> {
+/// Also adds the rows of `new` to `rows`.
+fn lease_edits(old: &[LeaseRow], new: &lease::Table, rows: &mut Vec<LeaseRow>) -> Vec<Edit> {
     let deletion = |(id, ..): &LeaseRow| Edit { key: Bytes::copy_from_slice(&id.to_be_bytes()), value: None };
     let (mut old, mut edits) = (old.iter().peekable(), Vec::new());
     let changed = new.iter().filter(|(id, lease)| {
         edits.extend(iter::from_fn(|| old.next_if(|(old_id, ..)| old_id < *id)).map(deletion));
-        old.next_if(|(old_id, ..)| old_id == *id) != Some(&(**id, lease.ttl, lease.remaining_ttl))
+        rows.push((**id, lease.ttl, lease.remaining_ttl));
+        old.next_if(|(old_id, ..)| old_id == *id) != rows.last()
     });
     let changed = encode(changed.map(|(id, lease)| Row::Lease(*id, lease)), usize::MAX);
     edits.extend(old.map(deletion).chain(changed));

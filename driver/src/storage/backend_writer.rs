@@ -162,7 +162,7 @@ impl<R: Runtime> BackendWriter<R> {
                     });
                 }
                 BackendCommand::Relocate(keyspace, follow_up) => {
-                    results.push_completion(self.relocate(&keyspace, follow_up).await.ok());
+                    results.push_completion(self.relocate(&keyspace, follow_up).await);
                     inbox.push_completion(Input::Pace(Pace::default()));
                 }
                 BackendCommand::Purge { checkpoints_below, wal_upto } => {
@@ -194,13 +194,7 @@ impl<R: Runtime> BackendWriter<R> {
             self.retire_current();
             committed = self.try_commit(&mut commit).await;
         }
-        match (&committed, mem::replace(&mut self.is_failing, committed.is_err())) {
-            (Err(error), false) => {
-                self.rt.log(Level::Warn, Line::new(COMMIT_FAILED).with_text("error", error))
-            }
-            (Ok(_), true) => self.rt.log(Level::Info, Line::new("member/snap/db is current again")),
-            _ => {}
-        }
+        self.log_change(&committed);
         if !commit.is_checkpoint {
             return (committed.ok(), false);
         }
@@ -229,6 +223,17 @@ impl<R: Runtime> BackendWriter<R> {
         (committed, saved.is_ok())
     }
 
+    /// Logs the first of a series of failures, and its end.
+    fn log_change(&mut self, committed: &io::Result<Committed>) {
+        match (committed, mem::replace(&mut self.is_failing, committed.is_err())) {
+            (Err(error), false) => {
+                self.rt.log(Level::Warn, Line::new(COMMIT_FAILED).with_text("error", error))
+            }
+            (Ok(_), true) => self.rt.log(Level::Info, Line::new("member/snap/db is current again")),
+            _ => {}
+        }
+    }
+
     fn retire_current(&mut self) {
         if let Some(current) = self.current.take().filter(|current| current.path == files::backend_path()) {
             self.predecessor = Some(current.file);
@@ -246,10 +251,16 @@ impl<R: Runtime> BackendWriter<R> {
         let current = self.current.as_mut().expect("there is a backend");
         *lock(&current.pause) = Some(pause);
         let follow_up = current.commit(view, position, *upkeep, &self.config).await?;
-        self.relocate(&view.keyspace, follow_up).await
+        self.try_relocate(&view.keyspace, follow_up).await
     }
 
-    pub async fn relocate(&mut self, keyspace: &Keyspace, follow_up: FollowUp) -> io::Result<Committed> {
+    pub async fn relocate(&mut self, keyspace: &Keyspace, follow_up: FollowUp) -> Option<Committed> {
+        let relocated = self.try_relocate(keyspace, follow_up).await;
+        self.log_change(&relocated);
+        relocated.ok()
+    }
+
+    async fn try_relocate(&mut self, keyspace: &Keyspace, follow_up: FollowUp) -> io::Result<Committed> {
         let current = self.current.as_mut().ok_or(io::ErrorKind::NotFound)?;
         let indexed =
             self.latest.as_ref().map_or_else(|| keyspace.clone(), |it| it.latest().view.keyspace.clone());
