@@ -111,7 +111,9 @@ fn compaction_steps_pause_while_clients_write() {
             .take_while(|_| {
                 let before = node.replica.counters().compacted_records;
                 node.turn(Vec::new());
-                node.replica.counters().compacted_records > before
+                let removed = node.replica.counters().compacted_records - before;
+                assert!(removed <= 32, "a slice removes {removed} records");
+                removed > 0
             })
             .count()
     };

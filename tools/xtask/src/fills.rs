@@ -1,7 +1,6 @@
 //! `cargo xtask fills`: whatever data fills a member, the kernel never kills it, and there is a way out.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -15,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::Failure;
 use crate::bench::cluster::{Cluster, http};
-use crate::bench::limits::Limited;
+use crate::bench::limits::{Limited, write_script};
 use crate::bench::{Folder, Stop};
 use crate::cargo::{release, target_dir};
 
@@ -176,7 +175,7 @@ fn fill(shape: Shape, etcd: &Path, cgroup: &Path, folder: &Path, stop: &Stop) ->
     static SETUP: Mutex<()> = Mutex::new(());
     let setup = SETUP.lock().unwrap_or_else(PoisonError::into_inner);
     let (launcher, mut script, mut machines) =
-        (folder.join("launch"), "#!/bin/sh\ncase \"$*\" in\n".to_owned(), Vec::new());
+        (folder.join("launch"), "case \"$*\" in\n".to_owned(), Vec::new());
     for member in 0..shape.members {
         let limited = Limited::create(cgroup, etcd, folder)?;
         limited.set(shape.memory_mib << 20)?;
@@ -184,9 +183,7 @@ fn fill(shape: Shape, etcd: &Path, cgroup: &Path, folder: &Path, stop: &Stop) ->
         script += &format!("*--name=m{member}*) exec \"${{0%/*}}/{name}\" \"$@\";;\n");
         machines.push((Volume::mount(folder.join(format!("m{member}.etcd")), shape)?, limited));
     }
-    fs::write(&launcher, script + "esac\n")
-        .and_then(|()| fs::set_permissions(&launcher, fs::Permissions::from_mode(0o700)))
-        .map_err(|error| error.to_string())?;
+    write_script(&launcher, &(script + "esac"))?;
     drop(setup);
     let mut cluster = Cluster::start(&launcher, folder, shape.members, stop)?;
     let clients = Clients { addresses: cluster.clients(), shape, stop, peak_mib: AtomicU64::new(0) };

@@ -153,8 +153,11 @@ impl RowFile {
             .filter(|(old, new)| !old.is_cold() && new.is_cold() && new.version() >= version_min);
         let end = fixture.key(keys);
         let copies = key_copies(packed.map(|(_, new)| new).filter(|new| new.key() < &end[..]));
+        // A slice finds a shared key at the previous revision, and a key that is created again can start with its own.
+        let deletions =
+            if updates > 1 { records(&before).filter(|record| record.is_tombstone()).count() } else { 0 };
         ensure!(
-            fixture.key_len <= 20 || fixture.has_collisions || copies <= 2 * keys * updates,
+            fixture.key_len <= 20 || fixture.has_collisions || copies <= 2 * keys + deletions,
             "{updates} updates add {copies} copies of {keys} keys"
         );
         Ok(())

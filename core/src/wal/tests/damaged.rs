@@ -245,3 +245,23 @@ fn a_corrupt_entry_after_a_hole_is_kept_only_as_unverified() {
     }
     assert!(reported > 0);
 }
+
+#[test]
+fn replaced_entries_in_an_old_block_at_the_end_are_not_kept() {
+    let mut writer = Writer::create(&METADATA, LARGE_SEGMENT_BYTES);
+    let mut write = |first: u64, term, commit: Option<u64>| {
+        let entries = [0, 1, 2].map(|offset| entry(first + offset, term, 40));
+        writer.save(&entries, commit.map(|commit| hard_state(term, commit)).as_ref());
+        writer.take_write().unwrap()
+    };
+    let (start, replaced, _lost) = (write(1, 1, Some(3)), write(4, 1, None), write(4, 2, Some(3)));
+    let (committing, _lost, last) = (write(7, 2, Some(9)), write(10, 2, None), write(13, 2, None));
+    let (name, mut bytes) = (start.0, Vec::new());
+    for (_, write) in [start, committing, last, replaced] {
+        bytes.extend_from_slice(&write);
+        bytes.resize(bytes.len().next_multiple_of(4096), 0);
+    }
+    let base = SalvageBase { members: vec![1, 2, 7], voters: vec![1, 2, 7], ..Default::default() };
+    let found = salvage_analysis(&[(name, bytes.into())], &base, true, SeededBugs::NONE);
+    assert_eq!(found.lost_ranges.first(), Some(&(4..=6)));
+}

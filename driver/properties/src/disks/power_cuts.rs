@@ -65,9 +65,7 @@ pub fn play(context: &mut Context) -> Result<(), String> {
 
 async fn work(bench: &mut Bench) -> Result<(), String> {
     bench.boot().await?;
-    for _ in 0..2 {
-        bench.write(8).await?;
-    }
+    bench.write(16).await?;
     let (node, revision) = (bench.node(), *bench.writes.0.keys().nth_back(4).ok_or("puts are missing")?);
     bench.writes.0.retain(|written_at, _| *written_at >= revision);
     let compaction = async move {

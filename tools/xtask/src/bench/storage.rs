@@ -17,7 +17,7 @@ use super::limits::{quoted, write_script};
 use super::table::Values;
 
 const VALUE_BYTES: u32 = 6000;
-/// Puts per second. If the other server takes fewer, ours gets as many.
+/// Puts per second. If the other server takes fewer, ours gets as many. Below half of it, the rows fail.
 const RATE: u32 = 1000;
 const HOT_KEYS: u32 = 1000;
 const COMPACTION_SECONDS: u32 = 10;
@@ -37,7 +37,7 @@ impl Bench {
         let their_rates = rates;
         let mut ours = self.storage_of(&self.programs[0], directory, keys, &mut rates)?;
         let text = format!("puts per second, hot and uniform: {rates:?}, the other server {their_rates:?}");
-        if rates.iter().zip(their_rates).any(|(ours, theirs)| *ours < theirs * 9 / 10) {
+        if rates.iter().zip(their_rates).any(|(ours, theirs)| *ours < (theirs * 9 / 10).max(RATE / 2)) {
             return Err(text);
         }
         println!("{text}");

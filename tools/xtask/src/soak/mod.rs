@@ -154,7 +154,7 @@ fn certificates(root: &Path) -> Result<(), Failure> {
 fn salvage(root: &Path) -> Result<(), Failure> {
     let mut tests = cargo::shared_build(root, "test");
     tests.env("WAL_DAMAGES", WAL_DAMAGES.to_string());
-    cargo::run(tests, &["--lib", "--", "--nocapture", "check::salvage::"])
+    cargo::run(tests, &["--lib", "--", "--nocapture", "salvage::tests::"])
 }
 
 /// Runs the tests of the backend's writer with more seeds, and the one in which Go's bbolt judges its files.
