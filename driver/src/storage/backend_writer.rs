@@ -268,13 +268,13 @@ impl<R: Runtime> BackendWriter<R> {
         Ok(Committed { relocation, follow_up, pinned_bytes: current.pinned_bytes, can_map: current.can_map })
     }
 
-    /// Spreads a commit over up to half of the interval while the WAL is busy. In one burst, it would double the p99.
+    /// Spreads a commit over most of the interval while the WAL is busy. In one burst, it would double the p99.
     fn pause(&self, may_pause: Arc<AtomicBool>) -> Pause {
         let (rt, meters, interval) = (self.rt.clone(), self.meters.clone(), self.config.commit_interval());
-        let (deadline, mut wal_bytes) = (rt.now() + Span(interval.0 / 2), meters.wal_bytes.get());
+        let (deadline, mut wal_bytes) = (rt.now() + Span(interval.0 / 8 * 7), meters.wal_bytes.get());
         Box::new(move || {
             let is_wal_busy = mem::replace(&mut wal_bytes, meters.wal_bytes.get()) < wal_bytes;
-            let (rt, end) = (rt.clone(), rt.now() + Span(interval.0 / 320));
+            let (rt, end) = (rt.clone(), rt.now() + Span(interval.0 / 200));
             (is_wal_busy && end < deadline && may_pause.load(Relaxed))
                 .then(|| Box::pin(async move { rt.sleep_until(end).await }) as _)
         })
