@@ -19,7 +19,7 @@ fn the_load_generator_gets_right_responses_of_every_kind() {
         amount,
         processes: vec![member.id()],
         disturbed_by: None,
-        written_file: None,
+        member_dir: None,
         rate: None,
     };
     for (name, request) in Request::ALL {

@@ -33,6 +33,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const WARM_UP: Duration = Duration::from_millis(300);
 /// A file counts as being written for this long after its mtime, which is coarse and precedes the fsync.
 const WRITE_TIME: Duration = Duration::from_millis(10);
+/// The deletion of a WAL segment can stall the disk for this long, which would inflate the quiet p99.
+const PURGE_TIME: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub struct Load {
@@ -54,8 +56,8 @@ pub struct Load {
     pub processes: Vec<u32>,
     /// While a file exists whose path begins like this, requests count as disturbed. The load ends afterwards.
     pub disturbed_by: Option<PathBuf>,
-    /// Requests count as disturbed whenever this file is being written.
-    pub written_file: Option<PathBuf>,
+    /// Requests also count as disturbed while the backend in this `member` directory is written. The load then goes on.
+    pub member_dir: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +108,8 @@ const WARMING_UP: u8 = 0;
 const MEASURED: u8 = 1;
 const DISTURBED: u8 = 2;
 const DONE: u8 = 3;
+/// Neither quiet nor disturbed.
+const UNCLASSIFIED: u8 = 4;
 
 /// The state that the threads share.
 #[derive(Default)]
@@ -177,22 +181,11 @@ fn measure(load: &Load, shared: &Shared, threads: u32) -> Report {
     let wait = |time: Duration| {
         let begun = Instant::now();
         while begun.elapsed() < time && shared.ended.load(Relaxed) == 0 {
-            if let Some(prefix) = &load.disturbed_by
-                && shared.phase.load(Relaxed) != WARMING_UP
-            {
-                let phase = if exists(prefix) { DISTURBED } else { MEASURED };
-                if shared.phase.swap(phase, Relaxed) > phase {
+            if shared.phase.load(Relaxed) != WARMING_UP {
+                let phase = phase_of(load);
+                if shared.phase.swap(phase, Relaxed) > phase && load.member_dir.is_none() {
                     return;
                 }
-            }
-            if let Some(file) =
-                load.written_file.as_ref().filter(|_| shared.phase.load(Relaxed) != WARMING_UP)
-            {
-                let is_written = file
-                    .metadata()
-                    .and_then(|file| file.modified())
-                    .is_ok_and(|at| at.elapsed().unwrap_or_default() < WRITE_TIME);
-                shared.phase.store(if is_written { DISTURBED } else { MEASURED }, Relaxed);
             }
             std::thread::sleep(POLL_INTERVAL.min(time));
         }
@@ -223,6 +216,20 @@ fn measure(load: &Load, shared: &Shared, threads: u32) -> Report {
         server_cpu_seconds: cpu_seconds(&load.processes) - server,
         client_cpu_seconds: cpu_seconds(&[std::process::id()]) - client,
         ..Report::default()
+    }
+}
+
+fn phase_of(load: &Load) -> u8 {
+    let has_changed = |name, within| {
+        let mtime = load.member_dir.as_ref().and_then(|dir| dir.join(name).metadata().ok()?.modified().ok());
+        mtime.is_some_and(|at| at.elapsed().unwrap_or_default() < within)
+    };
+    if has_changed("snap/db", WRITE_TIME) || load.disturbed_by.as_deref().is_some_and(exists) {
+        DISTURBED
+    } else if has_changed("wal", PURGE_TIME) {
+        UNCLASSIFIED
+    } else {
+        MEASURED
     }
 }
 

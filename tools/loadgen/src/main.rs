@@ -27,7 +27,7 @@ share-puts, share-lists, quiet (no heavy client)
   pause-us=0       time between a response and the next request
   processes=ID,…   measure the CPU time of these servers
   disturbed=PATH   count requests separately while a file with this path prefix exists, then exit
-  written=FILE     count requests separately while this file is being written
+  member=DIR       also count them separately while DIR/snap/db is being written, and do not exit
 
 Usage: load ADDRESS,… kubernetes certificates=DIR [rate=500] [seconds=30] [processes=ID,…]
 
@@ -141,7 +141,7 @@ fn parse(args: &[String]) -> Result<(Load, Option<Heavy>), String> {
         amount: Amount::For(Duration::from_secs(2)),
         processes: Vec::new(),
         disturbed_by: None,
-        written_file: None,
+        member_dir: None,
         rate: None,
     };
     for setting in settings {
@@ -164,7 +164,7 @@ fn parse(args: &[String]) -> Result<(Load, Option<Heavy>), String> {
             "rate" => load.rate = std::num::NonZero::new(number(value)?),
             "pause-us" => load.pause = Duration::from_micros(number(value)?.into()),
             "processes" => load.processes = value.split(',').map(number).collect::<Result<_, _>>()?,
-            "written" => load.written_file = Some(value.into()),
+            "member" => load.member_dir = Some(value.into()),
             "disturbed" => load.disturbed_by = Some(value.into()),
             _ => return Err(format!("unknown setting {name}")),
         }

@@ -208,10 +208,18 @@ impl Bench {
         let load = format!("{load} {WORK_MAX} disturbed={}", marker.display());
         let load = self.generator.begin(cluster, &load)?;
         self.stop.sleep(QUIET)?;
-        std::fs::write(&marker, "").map_err(|error| error.to_string())?;
-        let worked = work();
-        std::fs::remove_file(&marker).map_err(|error| error.to_string())?;
-        worked?;
+        while_marked(&marker, work)?;
         self.generator.end(load)
     }
+}
+
+/// The file `marker` exists during the work, for the load generator's `disturbed`.
+pub fn while_marked(
+    marker: &std::path::Path,
+    work: impl FnOnce() -> Result<(), String>,
+) -> Result<(), String> {
+    std::fs::write(marker, "").map_err(|error| error.to_string())?;
+    let worked = work();
+    std::fs::remove_file(marker).map_err(|error| error.to_string())?;
+    worked
 }

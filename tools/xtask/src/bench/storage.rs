@@ -11,7 +11,7 @@ use detcd_test_cluster::Process;
 
 use super::Folder;
 use super::cluster::{Cluster, memory_of};
-use super::groups::Bench;
+use super::groups::{Bench, while_marked};
 use super::kubernetes::device_written_bytes;
 use super::limits::{quoted, write_script};
 use super::table::Values;
@@ -19,6 +19,7 @@ use super::table::Values;
 const VALUE_BYTES: u32 = 6000;
 /// Puts per second. If the other server takes fewer, ours gets as many. Below half of it, the rows fail.
 const RATE: u32 = 1000;
+const CLIENTS: u32 = 20;
 const HOT_KEYS: u32 = 1000;
 const COMPACTION_SECONDS: u32 = 10;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
@@ -72,7 +73,7 @@ impl Bench {
             write_script(&launcher, &format!(r#"exec unshare -Urm sh -c '{mount}' {volume} {etcd} "$@""#))?;
             result = self.filled(&launcher, &directory.0, keys).and_then(|cluster| {
                 for (keys, mut rate) in [(HOT_KEYS, RATE), (keys, RATE)] {
-                    self.overwrite(&cluster, keys, &mut rate)?;
+                    self.overwrite(&cluster, keys, CLIENTS, &mut rate)?;
                     if rate < RATE * 9 / 10 {
                         return Err(format!("only {rate} puts per second"));
                     }
@@ -95,10 +96,12 @@ impl Bench {
     ) -> Result<Vec<(String, f64)>, String> {
         let directory = Folder::create(parent.join("round"))?;
         let mut cluster = self.filled(etcd, &directory.0, keys)?;
-        let mut values = Vec::new();
+        // A server that falls behind shares fsyncs among clients, and so writes less. With one client, neither can.
+        let [(_, written), ..] = self.overwrite(&cluster, HOT_KEYS, 1, &mut (RATE / 5))?;
+        let mut values = vec![("single-written".to_owned(), written)];
         for ((load, keys), rate) in [("hot", HOT_KEYS), ("uniform", keys)].into_iter().zip(rates) {
             let (measures, heap, disk) =
-                with_peaks(&mut cluster, |cluster| self.overwrite(cluster, keys, rate))?;
+                with_peaks(&mut cluster, |cluster| self.overwrite(cluster, keys, CLIENTS, rate))?;
             let measures = measures.into_iter().chain([("heap", heap), ("disk", disk)]);
             values.extend(measures.map(|(name, value)| (format!("{load}-{name}"), value)));
         }
@@ -124,16 +127,19 @@ impl Bench {
         &self,
         cluster: &Cluster,
         keys: u32,
+        clients: u32,
         rate: &mut u32,
     ) -> Result<[(&'static str, f64); 4], String> {
         let written = || device_written_bytes(cluster.data()).map_or_else(|| cluster.dirtied_bytes(), Ok);
         let (periods, before, start) = (if self.is_quick { 2 } else { 4 }, written()?, Instant::now());
         let seconds = periods * COMPACTION_SECONDS;
         let load = format!(
-            "put connections=20 clients=20 value={VALUE_BYTES} keys={keys} rate={rate} seconds={seconds}"
+            "put connections={clients} clients={clients} value={VALUE_BYTES} keys={keys} rate={rate} seconds={seconds}"
         );
         let mut load = self.generator.command(cluster.leader()?, &load, &cluster.processes());
-        let load = Process::start(load.arg(format!("written={}/member/snap/db", cluster.data().display())))?;
+        let marker = self.folder.join("busy");
+        load.arg(format!("member={}/member", cluster.data().display()));
+        let load = Process::start(load.arg(format!("disturbed={}", marker.display())))?;
         let revision = || {
             let response = cluster.call(cluster.leader()?, "kv/range", r#"{"key":"AA=="}"#)?;
             let revision = response["header"]["revision"].as_str().and_then(|text| text.parse::<f64>().ok());
@@ -145,14 +151,15 @@ impl Bench {
                 self.stop.sleep(
                     Duration::from_secs((period * COMPACTION_SECONDS).into()).saturating_sub(start.elapsed()),
                 )?;
-                cluster.compact()
+                while_marked(&marker, || cluster.compact())
             });
         // A failed load also fails the next compaction.
         let output = self.generator.end(load)?;
         compacted?;
-        *rate = (output.number("count")? / output.number("seconds")?).ceil() as u32;
+        let puts = revision()? - first;
+        *rate = (*rate).min((puts / output.number("seconds")?).ceil() as u32);
         Ok([
-            ("written", (written()? - before) / (revision()? - first) / f64::from(VALUE_BYTES)),
+            ("written", (written()? - before) / puts / f64::from(VALUE_BYTES)),
             ("cpu", output.number("server-us")?),
             ("p99", output.number("disturbed-p99")? / 1e3),
             ("commits", output.number("disturbed-p99")? / output.number("p99")?),
