@@ -10,8 +10,8 @@ use detcd_core::{
 use detcd_proto::etcdserverpb::SnapshotResponse;
 use sha2::{Digest, Sha256};
 
-/// The maximum size of the `blob` of one `SnapshotResponse`.
-const BLOB_BYTES_MAX: usize = 32 * 1024;
+/// The maximum size of the `blob` of one `SnapshotResponse`. For a message above 32 KiB, grpc-go clears a buffer of 1 MiB.
+const BLOB_BYTES_MAX: usize = 28 * 1024;
 
 /// The remaining responses of a Snapshot call. They all reflect the state at the time of the call.
 pub struct SnapshotResponses<R: Runtime> {

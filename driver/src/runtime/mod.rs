@@ -226,6 +226,8 @@ pub trait File: Send + 'static {
     /// Fsyncs the file: on success, all earlier writes and truncations are durable. Fails with `NotFound` for a WAL
     /// segment that is no longer at its path.
     fn sync(&mut self) -> impl Future<Output = io::Result<()>> + Send;
+    /// A hint to send earlier writes to the disk now. It makes nothing durable.
+    fn start_writeback(&mut self) {}
     /// Mmaps the whole file. Bytes that are read through the mapping must not change afterwards: the kernel can evict
     /// pages and read them again. The mapping stays valid after the file is closed or unlinked. If a page later cannot
     /// be read, the process exits as with [`Runtime::halt`], before the page is used.

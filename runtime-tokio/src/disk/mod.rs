@@ -385,6 +385,12 @@ impl File for DataFile {
         Ok(())
     }
 
+    fn start_writeback(&mut self) {
+        if self.is_fsync_enabled {
+            detcd_platform::start_writeback(&self.file);
+        }
+    }
+
     async fn sync(&mut self) -> io::Result<()> {
         self.unsynced.sync_to(&mut self.file)?;
         if self.is_fsync_enabled {

@@ -68,6 +68,12 @@ pub fn try_ofd_lock(file: &File) -> io::Result<()> {
     Err(if error.raw_os_error() == Some(libc::EINVAL) { io::ErrorKind::Unsupported.into() } else { error })
 }
 
+/// Starts to write the file's dirty pages to the disk. The next fsync reports any failure.
+pub fn start_writeback(file: &File) {
+    // SAFETY: the descriptor is open while `file` is borrowed.
+    unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+}
+
 /// The free blocks of a file system that this process may fill.
 pub fn usable_blocks(stats: &StatVfs, device: u64) -> u64 {
     let for_root =

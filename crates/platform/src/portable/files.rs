@@ -38,6 +38,9 @@ pub fn try_ofd_lock(_: &File) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+/// Leaves the pages to the next fsync.
+pub fn start_writeback(_: &File) {}
+
 /// Ignores any reserve for root.
 pub fn usable_blocks(stats: &StatVfs, _device: u64) -> u64 {
     stats.f_bavail

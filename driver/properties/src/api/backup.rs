@@ -22,8 +22,8 @@ pub const PROPERTY: Property = Property {
     play: |context| Rig::play(context, 1, play),
 };
 
-/// etcd's `snapshotSendBufferSize`.
-const BLOB_BYTES_MAX: usize = 32 * 1024;
+/// The whole response must fit a buffer of 32 KiB.
+const BLOB_BYTES_MAX: usize = 31 * 1024;
 
 async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let mut config = Config {
@@ -91,7 +91,7 @@ async fn download(mirror: &mut Mirror, rng: &mut Rng) -> Check<Vec<u8>> {
     loop {
         if rng.permille(300) { mirror.compact(rng).await } else { mirror.write(rng).await }?;
         let Some(piece) = stream.next_piece() else { break };
-        ensure("a blob has 1 byte to 32 KiB", (1..=BLOB_BYTES_MAX).contains(&piece.blob.len()))?;
+        ensure("a blob has 1 byte to 31 KiB", (1..=BLOB_BYTES_MAX).contains(&piece.blob.len()))?;
         ensure_eq("the snapshot's version", &piece.version, &mirror.node.versions().storage)?;
         pieces.push(piece);
     }

@@ -275,6 +275,10 @@ impl<R: Runtime> Receiver<R> {
             if checksummer.bytes_fed() - synced >= self.limits.snapshot_synced_bytes as u64 {
                 file.sync().await?;
                 synced = checksummer.bytes_fed();
+            } else if checksummer.bytes_fed() % (self.limits.snapshot_piece_bytes as u64) < chunk.len() as u64
+            {
+                // The disk works while the next piece arrives.
+                file.start_writeback();
             }
         }
         file.sync().await?;

@@ -243,9 +243,10 @@ impl<R: Runtime> Sender<R> {
                 Some(Err(_)) => return std::future::pending().await,
                 None => return "the peer takes nothing".to_string(),
             }
-            // Leave the link free half of the time, so that heartbeats get through.
+            // Leave the link free half of the time, so that heartbeats get through. Timers would round a shorter wait up
+            // to a millisecond, and so throttle a fast link.
             let now = self.rt.now();
-            self.rt.sleep_until(now + (now - begun).min(PAUSE_MAX)).await;
+            self.rt.sleep_until(now + Span::millis((now - begun).as_millis()).min(PAUSE_MAX)).await;
         }
         // The installation can take minutes, and the source pins memory or disk space.
         drop(source);
