@@ -99,10 +99,14 @@ impl Bench {
         // A server that falls behind shares fsyncs among clients, and so writes less. With one client, neither can.
         let [(_, written), ..] = self.overwrite(&cluster, HOT_KEYS, 1, &mut (RATE / 5))?;
         let mut values = vec![("single-written".to_owned(), written)];
+        let mut quiet_p99 = f64::INFINITY;
         for ((load, keys), rate) in [("hot", HOT_KEYS), ("uniform", keys)].into_iter().zip(rates) {
-            let (measures, heap, disk) =
+            let ([written, cpu, p99, (_, quiet)], heap, disk) =
                 with_peaks(&mut cluster, |cluster| self.overwrite(cluster, keys, CLIENTS, rate))?;
-            let measures = measures.into_iter().chain([("heap", heap), ("disk", disk)]);
+            // Beside a sweep that never rests, only stalls look quiet.
+            quiet_p99 = quiet_p99.min(quiet);
+            let measures =
+                [written, cpu, p99, ("commits", p99.1 / quiet_p99), ("heap", heap), ("disk", disk)];
             values.extend(measures.map(|(name, value)| (format!("{load}-{name}"), value)));
         }
         cluster.kill_all();
@@ -162,7 +166,7 @@ impl Bench {
             ("written", (written()? - before) / puts / f64::from(VALUE_BYTES)),
             ("cpu", output.number("server-us")?),
             ("p99", output.number("disturbed-p99")? / 1e3),
-            ("commits", output.number("disturbed-p99")? / output.number("p99")?),
+            ("quiet", output.number("p99")? / 1e3),
         ])
     }
 
