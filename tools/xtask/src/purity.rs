@@ -165,7 +165,7 @@ const RULES: &[Rule] = &[
     Rule {
         package: "detcd-test-cluster",
         all_features: true,
-        may_declare: Some(&["detcd-platform", "rustix"]),
+        may_declare: Some(&["detcd-platform", "rustix", "socket2"]),
         never_declares: &[],
         never: RUNTIMES,
         never_in_tests: RUNTIMES,
