@@ -28,7 +28,9 @@ mod tests {
     #[test]
     fn every_method_of_the_ports_is_injected() {
         let ports = read("driver/src/runtime");
-        let methods = [trait_methods(&ports, "Disk"), trait_methods(&ports, "File")].concat();
+        let mut methods = [trait_methods(&ports, "Disk"), trait_methods(&ports, "File")].concat();
+        // This hint has no result that could be an error.
+        methods.retain(|name| *name != "start_writeback");
 
         assert_eq!(methods, METHODS);
     }
