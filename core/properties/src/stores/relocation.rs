@@ -153,15 +153,31 @@ impl RowFile {
             .filter(|(old, new)| !old.is_cold() && new.is_cold() && new.version() >= version_min);
         let end = fixture.key(keys);
         let copies = key_copies(packed.map(|(_, new)| new).filter(|new| new.key() < &end[..]));
-        // A slice finds a shared key at the previous revision, and a key that is created again can start with its own.
-        let deletions =
-            if updates > 1 { records(&before).filter(|record| record.is_tombstone()).count() } else { 0 };
+        // A slice finds a shared key at the previous revision. A deletion or a value on the heap can break that chain.
+        let breaks = records(after).take(before.record_count()).filter(|record| {
+            updates > 1 && record.key() < &end[..] && (record.is_tombstone() || !record.is_cold())
+        });
+        let breaks = breaks.count();
         ensure!(
-            fixture.key_len <= 20 || fixture.has_collisions || copies <= 2 * keys + deletions,
+            fixture.key_len <= 20 || fixture.has_collisions || copies <= 2 * keys + breaks,
             "{updates} updates add {copies} copies of {keys} keys"
         );
-        Ok(())
+        if fixture.has_collisions { Ok(()) } else { check_key_chains(after) }
     }
+}
+
+/// Once two revisions share a key, the next update shares it too, whichever commit takes it.
+fn check_key_chains(keyspace: &Keyspace) -> Result<(), String> {
+    let mut by_key = Vec::from_iter(records(keyspace));
+    by_key.sort_by_key(|record| record.key());
+    for chain in by_key
+        .windows(3)
+        .filter(|chain| chain.iter().all(|it| it.is_cold() && it.version() > 1 && it.key() == chain[0].key()))
+    {
+        let [first, second, third] = [0, 1, 2].map(|at| chain[at].key().as_ptr());
+        ensure!(first != second || second == third, "{:?} copies a shared key", chain[2].revision());
+    }
+    Ok(())
 }
 
 /// The allocations of the keys bound the estimate for a keyspace that was just loaded.
