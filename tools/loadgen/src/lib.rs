@@ -128,6 +128,7 @@ struct Shared {
 struct Latencies {
     quiet: Vec<u32>,
     disturbed: Vec<u32>,
+    unclassified: u64,
 }
 
 /// Runs a load to its end. Any error of a request is an error.
@@ -164,14 +165,13 @@ pub fn run(load: &Load) -> Result<Report, String> {
         shared.phase.store(DONE, Relaxed);
         for thread in threads {
             let latencies = thread.join().map_err(|_| "a thread of the load has panicked")??;
+            report.count +=
+                (latencies.quiet.len() + latencies.disturbed.len()) as u64 + latencies.unclassified;
             report.latencies.extend(latencies.quiet);
             report.disturbed_latencies.extend(latencies.disturbed);
         }
         report.latencies.sort_unstable();
         report.disturbed_latencies.sort_unstable();
-        if matches!(load.kind, Kind::Requests(_)) {
-            report.count = (report.latencies.len() + report.disturbed_latencies.len()) as u64;
-        }
         Ok(report)
     })
 }

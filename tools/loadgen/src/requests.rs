@@ -4,9 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use crate::messages::{RANGE_KEYS, Request};
-use crate::{
-    Amount, DISTURBED, DONE, Latencies, Load, MEASURED, Random, Shared, Socket, UNCLASSIFIED, http2,
-};
+use crate::{Amount, DISTURBED, DONE, Latencies, Load, MEASURED, Random, Shared, Socket, WARMING_UP, http2};
 
 /// A request without its whole response.
 struct Call {
@@ -60,10 +58,9 @@ pub fn run(load: &Load, request: Request, shared: &Shared, number: u32) -> Resul
             let microseconds = u32::try_from(call.begun.elapsed().as_micros()).unwrap_or(u32::MAX);
             match (call.phase, shared.phase.load(Relaxed)) {
                 (MEASURED, MEASURED) => latencies.quiet.push(microseconds),
-                (DISTURBED, MEASURED | DISTURBED | UNCLASSIFIED) | (MEASURED, DISTURBED) => {
-                    latencies.disturbed.push(microseconds);
-                }
-                _ => {}
+                (WARMING_UP, _) | (_, DONE) => {}
+                (DISTURBED, _) | (_, DISTURBED) => latencies.disturbed.push(microseconds),
+                _ => latencies.unclassified += 1,
             }
             idle += 1;
             Ok(())

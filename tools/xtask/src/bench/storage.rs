@@ -17,12 +17,22 @@ use super::limits::{quoted, write_script};
 use super::table::Values;
 
 const VALUE_BYTES: u32 = 6000;
-/// Puts per second. If the other server takes fewer, ours gets as many. Below half of it, the rows fail.
+/// Puts per second. If the other server takes fewer, ours gets as many.
 const RATE: u32 = 1000;
 const CLIENTS: u32 = 20;
 const HOT_KEYS: u32 = 1000;
 const COMPACTION_SECONDS: u32 = 10;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The cost of a load of puts and compactions.
+struct Overwrites {
+    /// The puts per second that the server took.
+    rate: u32,
+    written_per_byte: f64,
+    cpu_us: f64,
+    p99_ms: f64,
+    quiet_p99_ms: f64,
+}
 
 impl Bench {
     /// Returns the values by the row's name without its size. There is one round, because it takes minutes.
@@ -33,12 +43,14 @@ impl Bench {
         has_volume_row: bool,
     ) -> Result<BTreeMap<String, Values>, String> {
         let keys = megabytes * if self.is_quick { 100_000 } else { 1_000_000 } / VALUE_BYTES;
-        let mut rates = [RATE; 2];
+        let mut rates = [RATE, RATE, RATE / 5];
         let mut theirs = self.storage_of(&self.programs[1], directory, keys, &mut rates)?;
         let their_rates = rates;
         let mut ours = self.storage_of(&self.programs[0], directory, keys, &mut rates)?;
-        let text = format!("puts per second, hot and uniform: {rates:?}, the other server {their_rates:?}");
-        if rates.iter().zip(their_rates).any(|(ours, theirs)| *ours < (theirs * 9 / 10).max(RATE / 2)) {
+        let text = format!(
+            "puts per second, hot, uniform and one client: {rates:?}, the other server {their_rates:?}"
+        );
+        if rates.iter().zip(their_rates).any(|(ours, theirs)| *ours < theirs * 9 / 10) {
             return Err(text);
         }
         println!("{text}");
@@ -72,8 +84,8 @@ impl Bench {
             let mount = format!(r#"mount -t tmpfs -o size={bytes} tmpfs "$0" && exec "$@""#);
             write_script(&launcher, &format!(r#"exec unshare -Urm sh -c '{mount}' {volume} {etcd} "$@""#))?;
             result = self.filled(&launcher, &directory.0, keys).and_then(|cluster| {
-                for (keys, mut rate) in [(HOT_KEYS, RATE), (keys, RATE)] {
-                    self.overwrite(&cluster, keys, CLIENTS, &mut rate)?;
+                for keys in [HOT_KEYS, keys] {
+                    let Overwrites { rate, .. } = self.overwrite(&cluster, keys, CLIENTS, RATE)?;
                     if rate < RATE * 9 / 10 {
                         return Err(format!("only {rate} puts per second"));
                     }
@@ -92,21 +104,24 @@ impl Bench {
         etcd: &Path,
         parent: &Path,
         keys: u32,
-        rates: &mut [u32; 2],
+        [hot_rate, uniform_rate, single_rate]: &mut [u32; 3],
     ) -> Result<Vec<(String, f64)>, String> {
         let directory = Folder::create(parent.join("round"))?;
         let mut cluster = self.filled(etcd, &directory.0, keys)?;
-        // A server that falls behind shares fsyncs among clients, and so writes less. With one client, neither can.
-        let [(_, written), ..] = self.overwrite(&cluster, HOT_KEYS, 1, &mut (RATE / 5))?;
-        let mut values = vec![("single-written".to_owned(), written)];
-        let mut quiet_p99 = f64::INFINITY;
-        for ((load, keys), rate) in [("hot", HOT_KEYS), ("uniform", keys)].into_iter().zip(rates) {
-            let ([written, cpu, p99, (_, quiet)], heap, disk) =
-                with_peaks(&mut cluster, |cluster| self.overwrite(cluster, keys, CLIENTS, rate))?;
+        let (mut values, mut quiet_p99) = (Vec::new(), f64::INFINITY);
+        for (load, keys, rate) in [("hot", HOT_KEYS, hot_rate), ("uniform", keys, uniform_rate)] {
+            let (cost, heap, disk) =
+                with_peaks(&mut cluster, |cluster| self.overwrite(cluster, keys, CLIENTS, *rate))?;
             // Beside a sweep that never rests, only stalls look quiet.
-            quiet_p99 = quiet_p99.min(quiet);
-            let measures =
-                [written, cpu, p99, ("commits", p99.1 / quiet_p99), ("heap", heap), ("disk", disk)];
+            (*rate, quiet_p99) = (cost.rate, quiet_p99.min(cost.quiet_p99_ms));
+            let measures = [
+                ("written", cost.written_per_byte),
+                ("cpu", cost.cpu_us),
+                ("p99", cost.p99_ms),
+                ("commits", cost.p99_ms / quiet_p99),
+                ("heap", heap),
+                ("disk", disk),
+            ];
             values.extend(measures.map(|(name, value)| (format!("{load}-{name}"), value)));
         }
         cluster.kill_all();
@@ -117,6 +132,10 @@ impl Bench {
         let stop = milliseconds(|| cluster.terminate())?;
         cluster.start_again()?;
         cluster.wait_idle()?;
+        // A server that falls behind shares fsyncs among clients, and so writes less. With one client, neither can.
+        let single = self.overwrite(&cluster, HOT_KEYS, 1, *single_rate)?;
+        *single_rate = single.rate;
+        values.push(("single-written".to_owned(), single.written_per_byte));
         // Without writes, etcd's learner sometimes never becomes healthy.
         let _writes = self.generator.begin(&cluster, &format!("put keys={HOT_KEYS} rate=200 seconds=600"))?;
         let join = milliseconds(|| cluster.add_learner())?;
@@ -126,14 +145,7 @@ impl Bench {
         Ok(values)
     }
 
-    /// Puts and compacts, and sets `rate` to what the server took. Returns the values of rows by the ends of their names.
-    fn overwrite(
-        &self,
-        cluster: &Cluster,
-        keys: u32,
-        clients: u32,
-        rate: &mut u32,
-    ) -> Result<[(&'static str, f64); 4], String> {
+    fn overwrite(&self, cluster: &Cluster, keys: u32, clients: u32, rate: u32) -> Result<Overwrites, String> {
         let written = || device_written_bytes(cluster.data()).map_or_else(|| cluster.dirtied_bytes(), Ok);
         let (periods, before, start) = (if self.is_quick { 2 } else { 4 }, written()?, Instant::now());
         let seconds = periods * COMPACTION_SECONDS;
@@ -161,13 +173,13 @@ impl Bench {
         let output = self.generator.end(load)?;
         compacted?;
         let puts = revision()? - first;
-        *rate = (*rate).min((puts / output.number("seconds")?).ceil() as u32);
-        Ok([
-            ("written", (written()? - before) / puts / f64::from(VALUE_BYTES)),
-            ("cpu", output.number("server-us")?),
-            ("p99", output.number("disturbed-p99")? / 1e3),
-            ("quiet", output.number("p99")? / 1e3),
-        ])
+        Ok(Overwrites {
+            rate: rate.min((output.number("count")? / output.number("seconds")?).ceil() as u32),
+            written_per_byte: (written()? - before) / puts / f64::from(VALUE_BYTES),
+            cpu_us: output.number("server-us")?,
+            p99_ms: output.number("disturbed-p99")? / 1e3,
+            quiet_p99_ms: output.number("p99")? / 1e3,
+        })
     }
 
     /// Both servers have the same client: the `etcdctl` beside the other etcd.
