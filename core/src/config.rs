@@ -175,7 +175,7 @@ impl Config {
             downgrade_check_interval: Some(Span::secs(4)),
             compaction_batch: 1000,
             compaction_pause: Span::ZERO,
-            relocation_batch: 128,
+            relocation_batch: 32,
             upkeep_pause: Span::millis(1),
             cold_from_bytes: Some(COLD_THRESHOLD_BYTES),
             memory: None,
@@ -190,6 +190,12 @@ impl Config {
     /// Whether a keyspace or checkpoint of this size keeps its small values on disk.
     pub fn keeps_small_values_on_disk(&self, bytes: u64) -> bool {
         self.cold_from_bytes.is_some_and(|from| bytes >= from)
+    }
+
+    /// Clients count as writing for this long after a write. It exceeds a scheduler tick: otherwise background work that
+    /// has kept the next write off the CPU would take the member for idle.
+    pub fn busy_time(&self) -> Span {
+        self.upkeep_pause.times(5)
     }
 
     /// The backend is at most about this old.

@@ -62,7 +62,7 @@ impl Pacer {
         let (config, backlog) = (replica.config(), replica.backlog());
         if backlog.last_turn_writes.records > 0 {
             self.work_since_pause += backlog.last_turn_writes.records;
-            self.busy_until = now + config.upkeep_pause.times(2);
+            self.busy_until = now + config.busy_time();
         }
         if !backlog.is_compacting {
             self.batch_records_left = 0;

@@ -244,6 +244,7 @@ fn serve(settings: &Settings) -> Result<(), String> {
             // A second Ctrl-C skips the rest of the shutdown. Scripts repeat SIGTERM until the process has gone.
             _ = signals.interrupt.recv() => tracing::warn!("received signal interrupt; not waiting for the shutdown"),
         }
+        detcd_runtime_tokio::disk::prepare_exit();
         end_by(number)
     })
 }

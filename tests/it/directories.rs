@@ -1,5 +1,11 @@
 //! Starts on data directories of a real etcd.
 use crate::support::{Member, TempDir, alone, error_of, etcdutl, hash_kv, json, started, stdout_of};
+use detcd_core::{
+    SeededBugs,
+    wal::{Reader, SegmentName, Writer},
+};
+use detcd_proto::etcdserverpb::Request;
+use prost::Message as _;
 use std::{
     collections::BTreeMap,
     fs,
@@ -110,6 +116,32 @@ fn a_start_imports_the_directory_of_etcd_once() {
         member.set("data-dir", copy);
         member.start_healthy();
         check(&member, &expected);
+    }
+}
+
+/// A lagging peer would get that entry from the WAL, although the backend and a snapshot are past it.
+#[test]
+fn an_old_write_of_the_v2_api_keeps_the_wal_from_being_used_in_place() {
+    const SEGMENT: &str = "0000000000000000-0000000000000000.wal";
+    for has_v2_write in [false, true] {
+        let folder = TempDir::new("old-v2-write");
+        let mut member = alone(&folder);
+        let dir = PathBuf::from(member.setting("data-dir"));
+        let (expected, path) = (lay_out("3.7.1-snapcount20", &dir), dir.join("member/wal").join(SEGMENT));
+        let (mut reader, bytes) = (Reader::new(SeededBugs::NONE), fs::read(&path).unwrap().into());
+        reader.read_segment_zero_copy(SegmentName::parse(SEGMENT).unwrap(), &bytes, true).unwrap();
+        let mut wal = reader.finish().unwrap();
+        let write = Request { id: 1, method: "PUT".into(), path: "/1/key".into(), ..Request::default() };
+        wal.entries[1].data = has_v2_write.then(|| write.encode_to_vec().into());
+        let mut writer = Writer::create(&wal.metadata, u64::MAX);
+        writer.save(&wal.entries, Some(&wal.hard_state));
+        wal.snapshots[1..].iter().for_each(|mark| writer.mark_checkpoint(mark));
+        fs::write(path, writer.take_write().unwrap().1).unwrap();
+        // With this file, a start keeps no copy for the way back.
+        fs::write(dir.join("member/incarnations"), "").unwrap();
+        member.start_healthy();
+        check(&member, &expected);
+        assert_eq!(member.log_text().contains("importing etcd data"), has_v2_write);
     }
 }
 

@@ -54,3 +54,26 @@ fn the_report_and_the_exit_code_tell_loss_from_no_loss() {
     let text = salvage(&with(0, &foreign[..BLOCK]), &[], 7, &["Lost: the changes of log indices 1 to "]);
     assert!(!text.contains("Kept: log indices 1 to"), "{text}");
 }
+
+#[test]
+fn a_rejected_backend_is_the_last_resort() {
+    let folders = ["salvage-own", "salvage-rejected"].map(TempDir::new);
+    let [own, other] = [(&folders[0], 3), (&folders[1], 9)].map(|(folder, keys)| {
+        let mut member = started(folder, &[]);
+        (0..keys).for_each(|key| drop(stdout_of(member.etcdctl(&["put", &key.to_string(), "v"]))));
+        member.terminate();
+        PathBuf::from(member.setting("data-dir"))
+    });
+    let (backend, broken) = (own.join("member/snap/db"), own.join("member/snap/db.broken"));
+    let saved = folders[0].path().join("saved.db");
+    let salvage = || {
+        let (_, text, errors) =
+            texts(etcdutl(&["salvage", "--data-dir", own.to_str().unwrap(), saved.to_str().unwrap()]));
+        assert!(text.contains(": 3 keys"), "{text} {errors}");
+        errors.contains("using a rejected checkpoint")
+    };
+    fs::copy(other.join("member/snap/db"), &broken).unwrap();
+    assert!(!salvage(), "a higher index does not make it the member's history");
+    fs::rename(backend, broken).unwrap();
+    assert!(salvage());
+}

@@ -41,7 +41,10 @@ impl SharedKeys {
         let earlier = meter::unmetered(|| keyspace.entry_at(KeyRevision { key, revision: (main, sub - 1) }))?;
         // Only the change log has the cold record of a folded version, or of a small value that stayed on the heap.
         let in_log = || keyspace.change_at(earlier.revision_upto((main, sub - 1))?)?.shared_key();
-        let shared = earlier.record().and_then(Record::shared_key).or_else(|| meter::unmetered(in_log));
+        let shared = match earlier.record().filter(|record| record.is_cold()) {
+            Some(cold) => cold.shared_key(),
+            None => meter::unmetered(in_log),
+        };
         match shared.or(earlier.shared_key()) {
             Some(shared) => Some(self.0.entry(checksum).or_insert(shared.clone()).clone()),
             None if record.is_tombstone() => None,

@@ -103,7 +103,9 @@ fn a_compaction_finishes_before_writes_double_the_store() {
 
 #[test]
 fn compaction_steps_pause_while_clients_write() {
-    let mut node = ReplicaHarness::boot_with(1, SeededBugs::NONE);
+    // The last slice of a batch is shorter, unless the batch is a multiple of it.
+    let mut node =
+        ReplicaHarness::boot_with_config(1, SeededBugs::NONE, |config| config.compaction_batch = 1024);
     node.apply_batch((0..5000).map(|number| put(number % 2, 10)));
     node.compact_all();
     let slices_in_a_row = |node: &mut ReplicaHarness| {
@@ -112,14 +114,14 @@ fn compaction_steps_pause_while_clients_write() {
                 let before = node.replica.counters().compacted_records;
                 node.turn(Vec::new());
                 let removed = node.replica.counters().compacted_records - before;
-                assert!(removed <= 32, "a slice removes {removed} records");
+                assert!(removed == 0 || removed == 32, "a slice removes {removed} records");
                 removed > 0
             })
             .count()
     };
     assert_eq!(slices_in_a_row(&mut node), 0);
-    // Writes during a pause shorten the next run of slices. Two pauses after the last write, the member is idle.
-    for (puts, expected) in [(16, 1), (1, 15), (0, 20)] {
+    // Writes during a pause shorten the next run of slices. Five pauses after the last write, the member is idle.
+    for (puts, expected) in [(16, 1), (1, 15), (0, 16), (0, 16), (0, 16), (0, 20)] {
         node.apply_batch((0..puts).map(|number| put(number % 2, 10)));
         node.turn(Vec::new());
         node.now = node.now + Span::millis(1);

@@ -68,6 +68,15 @@ macro_rules! suite {
             }
 
             #[test]
+            fn an_allocation_changes_neither_size_nor_content() {
+                let dir = TempDir::new("allocate");
+                let path = dir.path().join("a");
+                fs::write(&path, "record").unwrap();
+                allocate_beyond_end(&File::options().write(true).open(&path).unwrap(), 1 << 20);
+                assert_eq!(fs::read(&path).unwrap(), b"record");
+            }
+
+            #[test]
             fn a_lock_is_never_granted_twice() {
                 let dir = TempDir::new("lock");
                 let files = [(); 2].map(|()| File::create(dir.path().join("a")).unwrap());

@@ -50,8 +50,10 @@ pub struct Committer {
     can_map: bool,
     relocations: VecDeque<Relocation>,
     is_relocation_partial: bool,
-    /// The number of records that were waiting after the last commit, and how many the writes have paid for.
+    /// The number of records that were waiting after the last commit, the bytes of writes that pay for them all, and how
+    /// many are paid for.
     relocation_len: u64,
+    relocation_price: u64,
     relocation_credit: u64,
     /// While clients write, a slice of the relocation waits until then.
     next_slice_at: Moment,
@@ -83,6 +85,7 @@ impl Committer {
             relocations: VecDeque::new(),
             is_relocation_partial: false,
             relocation_len: 0,
+            relocation_price: 1,
             relocation_credit: 0,
             next_slice_at: Moment(0),
             busy_until: Moment(0),
@@ -133,8 +136,9 @@ impl Committer {
         }
     }
 
-    /// Returns whether the turn must publish a view, because the last one pins the relocated records.
-    pub fn before_turn(&mut self, now: Moment, replica: &mut Replica, inputs: &[Input]) -> bool {
+    /// Returns the number of records that it has relocated, and whether the turn must publish a view, because the last one
+    /// pins their predecessors.
+    pub fn before_turn(&mut self, now: Moment, replica: &mut Replica, inputs: &[Input]) -> (usize, bool) {
         self.is_staged |= inputs.iter().any(|input| {
             matches!(
                 input,
@@ -147,7 +151,7 @@ impl Committer {
             self.finish(result);
         }
         if self.relocations.is_empty() {
-            return false;
+            return (0, false);
         }
         let limits = &self.config.limits;
         let mut count =
@@ -157,7 +161,8 @@ impl Committer {
             count = count.max(self.config.relocation_batch as u64);
             self.next_slice_at = if now < self.busy_until { now + self.config.upkeep_pause } else { now };
         }
-        self.relocate(replica, count as usize)
+        let count = self.relocations[0].records.len().min(count as usize);
+        (count, self.relocate(replica, count))
     }
 
     /// Returns whether a relocation has ended.
@@ -178,10 +183,8 @@ impl Committer {
         }
         let written = replica.backlog().last_turn_writes.bytes;
         if written > 0 {
-            (self.new_bytes, self.busy_until) =
-                (self.new_bytes + written, now + self.config.upkeep_pause.times(2));
-            // A relocation ends well before the writes make the next commit due.
-            self.relocation_credit += 2 * self.relocation_len * written / self.config.commit_bytes();
+            (self.new_bytes, self.busy_until) = (self.new_bytes + written, now + self.config.busy_time());
+            self.relocation_credit += self.relocation_len * written / self.relocation_price;
         }
         // During a backoff, the WAL would take the room that has come back.
         let lacks_room = self.budgets.disk_free.load(Relaxed) < COPIED_BYTES;
@@ -292,6 +295,7 @@ impl Committer {
             view,
             position,
             removed,
+            bytes,
             upkeep: Upkeep { bytes_max, is_forced, is_short_of_memory },
             is_checkpoint,
             may_pause: self.may_pause.clone(),
@@ -314,7 +318,9 @@ impl Committer {
             self.meters.spilled_bytes.add(bytes);
             self.relocations.push_back(relocation);
             self.relocation_len = self.relocations.iter().map(|it| it.records.len() as u64).sum();
-            self.relocation_credit = self.relocation_len * self.new_bytes / self.config.commit_bytes();
+            // A relocation ends well before the writes make the next commit due.
+            self.relocation_price = (self.config.commit_bytes().saturating_sub(self.new_bytes) / 2).max(1);
+            self.relocation_credit = if self.relocation_price == 1 { self.relocation_len } else { 0 };
         }
     }
 

@@ -86,7 +86,8 @@ impl<R: Runtime> EventLoop<R> {
             started_at,
             &self.last_turn,
         );
-        let publishes = self.committer.before_turn(started_at, &mut self.replica, &self.batch);
+        let (relocated_records, publishes) =
+            self.committer.before_turn(started_at, &mut self.replica, &self.batch);
         if let Some(governor) = &mut self.governor {
             governor.before_turn(
                 started_at,
@@ -170,7 +171,8 @@ impl<R: Runtime> EventLoop<R> {
             inputs,
             applied_entries,
             is_mid_entry: self.replica.is_entry_partly_applied(),
-            pace: pace.unwrap_or_default(),
+            compaction_visits: pace.map_or(0, |pace| pace.compaction_visits),
+            relocated_records,
         };
         if self.has_unlogged_compaction {
             self.log_finished_compaction();

@@ -1,6 +1,6 @@
 //! Logs the core's `Note` events, and updates the metrics that derive from them.
 use crate::{Level, Runtime, observe::meters::Meters};
-use detcd_core::{Line, MemberId, Note, Pace, Span, View, version::SERVER_VERSION};
+use detcd_core::{Line, MemberId, Note, Span, View, version::SERVER_VERSION};
 
 pub fn log_note<R: Runtime>(rt: &R, meters: &Meters, note: &Note) {
     if let Note::LeaderChanged { leader: Some(_), .. } = note {
@@ -53,7 +53,8 @@ pub struct TurnStats {
     /// The number of entries that the turn finished applying.
     pub applied_entries: u64,
     pub is_mid_entry: bool,
-    pub pace: Pace,
+    pub compaction_visits: usize,
+    pub relocated_records: usize,
 }
 
 /// The late-heartbeat warning: etcd's message, which alerts match on, plus the real cause. The WAL has a dedicated
@@ -75,8 +76,8 @@ pub fn late_heartbeat_warning(interval: Span, late: Span, last_turn: &TurnStats)
         .with("turn-inputs", last_turn.inputs as u64)
         .with("turn-applied-entries", last_turn.applied_entries)
         .with("turn-in-large-entry", last_turn.is_mid_entry)
-        .with("turn-compaction-records", last_turn.pace.compaction_visits as u64)
-        .with("turn-relocation-records", last_turn.pace.relocation_visits as u64)
+        .with("turn-compaction-records", last_turn.compaction_visits as u64)
+        .with("turn-relocation-records", last_turn.relocated_records as u64)
 }
 
 fn format_millis(span: Span) -> String {
@@ -132,10 +133,11 @@ mod tests {
     fn a_late_heartbeat_names_the_slow_turn_or_the_starved_thread() {
         let line = |took| {
             let last_turn =
-                TurnStats { took: Span::millis(took), applied_entries: 7, ..TurnStats::default() };
+                TurnStats { took: Span::millis(took), relocated_records: 77, ..TurnStats::default() };
             late_heartbeat_warning(Span::millis(100), Span::millis(500), &last_turn).to_string()
         };
         assert!(line(450).contains("previous turn") && line(450).contains("450ms"), "{}", line(450));
+        assert!(line(450).contains("turn-relocation-records=77"), "{}", line(450));
         assert!(line(1).contains("did not run") && !line(1).contains("turn-took"), "{}", line(1));
     }
 }

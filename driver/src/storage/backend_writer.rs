@@ -34,6 +34,7 @@ use std::{
 };
 
 pub const COMMIT_FAILED: &str = "failed to commit to member/snap/db; the WAL has the changes";
+const RELOCATION_FAILED: &str = "failed to read values from member/snap/db; they stay on the heap";
 
 pub type FileOf<R> = <<R as Runtime>::Disk as Disk>::File;
 
@@ -57,6 +58,8 @@ pub struct Commit {
     pub position: LogPosition,
     /// The records that compactions have removed since the previous commit.
     pub removed: Vec<Record>,
+    /// The size of the new records.
+    pub bytes: u64,
     pub upkeep: Upkeep,
     pub is_checkpoint: bool,
     /// Whether nothing waits for the commit. This changes while it runs.
@@ -94,7 +97,9 @@ pub struct BackendWriter<R: Runtime> {
     is_name_durable: bool,
     staged: Option<LiveBackend<FileOf<R>>>,
     is_replaced: bool,
-    is_failing: bool,
+    /// Only the first of a series of failures is logged.
+    has_commit_failed: bool,
+    has_relocation_failed: bool,
     /// `None` during the replay at startup.
     latest: Option<LatestState>,
 }
@@ -115,7 +120,8 @@ impl<R: Runtime> BackendWriter<R> {
             is_name_durable: true,
             staged: None,
             is_replaced: false,
-            is_failing: false,
+            has_commit_failed: false,
+            has_relocation_failed: false,
             latest: None,
         }
     }
@@ -186,24 +192,31 @@ impl<R: Runtime> BackendWriter<R> {
     /// Also returns whether the `.snap` file of a checkpoint is durable.
     pub async fn commit(&mut self, mut commit: Commit) -> (Option<Committed>, bool) {
         let started_at = self.rt.now();
-        let mut committed = self.try_commit(&mut commit).await;
-        if let Err(error) = &committed
-            && is_damage(error)
-        {
-            self.rt.log(Level::Error, Line::new("writing member/snap/db anew").with_text("error", error));
-            self.retire_current();
-            committed = self.try_commit(&mut commit).await;
+        let mut written = self.try_commit(&mut commit).await;
+        if written.as_ref().is_err_and(|error| self.retire_if_damaged(error)) {
+            written = self.try_commit(&mut commit).await;
         }
-        self.log_change(&committed);
+        match (&written, mem::replace(&mut self.has_commit_failed, written.is_err())) {
+            (Err(error), false) => {
+                self.rt.log(Level::Warn, Line::new(COMMIT_FAILED).with_text("error", error))
+            }
+            (Ok(_), true) => self.rt.log(Level::Info, Line::new("member/snap/db is current again")),
+            _ => {}
+        }
+        let committed = match written {
+            Ok(follow_up) => self.relocate(&commit.view.keyspace, follow_up).await,
+            Err(_) => None,
+        };
         if !commit.is_checkpoint {
-            return (committed.ok(), false);
+            return (committed, false);
         }
         let took = self.rt.now() - started_at;
         self.meters.snap_db_save.observe(took);
         self.meters.snap_db_fsync.observe(took);
-        let (committed, saved) = match committed {
-            Ok(committed) => (Some(committed), self.save_snap(&commit.view, &commit.position).await),
-            Err(error) => (None, Err(error)),
+        let saved = match written {
+            Ok(_) if self.current.is_some() => self.save_snap(&commit.view, &commit.position).await,
+            Ok(_) => Err(damaged("member/snap/db is damaged")),
+            Err(error) => Err(error),
         };
         if let Err(error) = &saved {
             self.rt.log(
@@ -223,15 +236,12 @@ impl<R: Runtime> BackendWriter<R> {
         (committed, saved.is_ok())
     }
 
-    /// Logs the first of a series of failures, and its end.
-    fn log_change(&mut self, committed: &io::Result<Committed>) {
-        match (committed, mem::replace(&mut self.is_failing, committed.is_err())) {
-            (Err(error), false) => {
-                self.rt.log(Level::Warn, Line::new(COMMIT_FAILED).with_text("error", error))
-            }
-            (Ok(_), true) => self.rt.log(Level::Info, Line::new("member/snap/db is current again")),
-            _ => {}
+    fn retire_if_damaged(&mut self, error: &io::Error) -> bool {
+        if is_damage(error) {
+            self.rt.log(Level::Error, Line::new("writing member/snap/db anew").with_text("error", error));
+            self.retire_current();
         }
+        is_damage(error)
     }
 
     fn retire_current(&mut self) {
@@ -240,9 +250,9 @@ impl<R: Runtime> BackendWriter<R> {
         }
     }
 
-    async fn try_commit(&mut self, commit: &mut Commit) -> io::Result<Committed> {
-        let Commit { view, position, removed, upkeep, may_pause, .. } = commit;
-        let pause = self.pause(may_pause.clone());
+    async fn try_commit(&mut self, commit: &mut Commit) -> io::Result<FollowUp> {
+        let Commit { view, position, removed, bytes, upkeep, may_pause, .. } = commit;
+        let pause = self.pause(*bytes + upkeep.bytes_max, may_pause.clone());
         match &mut self.current {
             Some(current) => current.add_removed(mem::take(removed)),
             None => self.create(view, position).await?,
@@ -250,33 +260,40 @@ impl<R: Runtime> BackendWriter<R> {
         self.secure_name().await?;
         let current = self.current.as_mut().expect("there is a backend");
         *lock(&current.pause) = Some(pause);
-        let follow_up = current.commit(view, position, *upkeep, &self.config).await?;
-        self.try_relocate(&view.keyspace, follow_up).await
+        current.commit(view, position, *upkeep, &self.config).await
     }
 
     pub async fn relocate(&mut self, keyspace: &Keyspace, follow_up: FollowUp) -> Option<Committed> {
-        let relocated = self.try_relocate(keyspace, follow_up).await;
-        self.log_change(&relocated);
-        relocated.ok()
-    }
-
-    async fn try_relocate(&mut self, keyspace: &Keyspace, follow_up: FollowUp) -> io::Result<Committed> {
-        let current = self.current.as_mut().ok_or(io::ErrorKind::NotFound)?;
+        let current = self.current.as_mut()?;
         let indexed =
             self.latest.as_ref().map_or_else(|| keyspace.clone(), |it| it.latest().view.keyspace.clone());
-        let relocation = current.relocation(keyspace, indexed, &self.config).await?;
-        Ok(Committed { relocation, follow_up, pinned_bytes: current.pinned_bytes, can_map: current.can_map })
+        let relocation = current.relocation(keyspace, indexed, &self.config).await;
+        let (pinned_bytes, can_map) = (current.pinned_bytes, current.can_map);
+        let had_failed = mem::replace(&mut self.has_relocation_failed, relocation.is_err());
+        if let Err(error) = &relocation
+            && !self.retire_if_damaged(error)
+            && !had_failed
+        {
+            self.rt.log(Level::Warn, Line::new(RELOCATION_FAILED).with_text("error", error));
+        }
+        Some(Committed { relocation: relocation.ok()?, follow_up, pinned_bytes, can_map })
     }
 
-    /// Spreads a commit over most of the interval while the WAL is busy. In one burst, it would double the p99.
-    fn pause(&self, may_pause: Arc<AtomicBool>) -> Pause {
-        let (rt, meters, interval) = (self.rt.clone(), self.meters.clone(), self.config.commit_interval());
-        let (deadline, mut wal_bytes) = (rt.now() + Span(interval.0 / 8 * 7), meters.wal_bytes.get());
-        Box::new(move || {
-            let is_wal_busy = mem::replace(&mut wal_bytes, meters.wal_bytes.get()) < wal_bytes;
-            let (rt, end) = (rt.clone(), rt.now() + Span(interval.0 / 200));
-            (is_wal_busy && end < deadline && may_pause.load(Relaxed))
-                .then(|| Box::pin(async move { rt.sleep_until(end).await }) as _)
+    /// Spreads a commit of up to `bytes_max` over most of the interval while the WAL is busy. In one burst, it would double
+    /// the p99.
+    fn pause(&self, bytes_max: u64, may_pause: Arc<AtomicBool>) -> Pause {
+        let (rt, meters) = (self.rt.clone(), self.meters.clone());
+        let (time, bytes_max) =
+            (self.config.commit_interval().0 / 8 * 7, bytes_max.max(self.config.commit_bytes() / 4).max(1));
+        let (started_at, mut written, mut wal_bytes) = (rt.now(), 0, meters.wal_bytes.get());
+        Box::new(move |bytes| {
+            written = bytes_max.min(written + bytes as u64);
+            // What was written without a pause is not made up for by a long one.
+            let end = (started_at + Span(time * written / bytes_max)).min(rt.now() + Span(time / 128));
+            let is_ahead = rt.now() < end && may_pause.load(Relaxed);
+            let is_wal_busy = is_ahead && mem::replace(&mut wal_bytes, meters.wal_bytes.get()) < wal_bytes;
+            let rt = rt.clone();
+            is_wal_busy.then(|| Box::pin(async move { rt.sleep_until(end).await }) as _)
         })
     }
 

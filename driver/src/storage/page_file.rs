@@ -3,15 +3,15 @@
 use crate::{File, budget::lock};
 use bytes::Bytes;
 use detcd_backend::PageFile;
-use detcd_core::Limits;
+use detcd_core::{Limits, checkpoint::page::PAGE_BYTES};
 use futures_util::{FutureExt, future::BoxFuture};
 use std::{
-    io,
+    io, mem,
     sync::{Arc, Mutex},
 };
 
-/// Returns the wait before the next piece of the running commit, if there is one.
-pub type Pause = Box<dyn FnMut() -> Option<BoxFuture<'static, ()>> + Send>;
+/// Returns the wait after a write of this many bytes of the running commit, if there is one.
+pub type Pause = Box<dyn FnMut(usize) -> Option<BoxFuture<'static, ()>> + Send>;
 pub type PauseSlot = Arc<Mutex<Option<Pause>>>;
 
 /// Fsyncs a large commit in pieces, because an fsync of the WAL waits for other dirty pages.
@@ -20,8 +20,8 @@ pub struct PacedFile<F> {
     pub pause: PauseSlot,
     piece_bytes: usize,
     unsynced_bytes_min: usize,
-    /// The bytes of the running commit, and those of them that are fsynced.
-    written: usize,
+    unsynced: usize,
+    /// The bytes of the running commit that were fsynced since its last pause.
     synced: usize,
 }
 
@@ -33,7 +33,7 @@ impl<F> PacedFile<F> {
             pause: PauseSlot::default(),
             piece_bytes,
             unsynced_bytes_min: piece_bytes * limits.checkpoint_pieces_synced,
-            written: 0,
+            unsynced: 0,
             synced: 0,
         }
     }
@@ -48,23 +48,24 @@ impl<F: File> PageFile for PacedFile<F> {
         self.file.read_at(offset, len).boxed()
     }
 
-    fn write_at(&mut self, offset: u64, bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
+    fn write_at(&mut self, mut offset: u64, mut bytes: Bytes) -> BoxFuture<'_, io::Result<()>> {
         async move {
-            for start in (0..bytes.len()).step_by(self.piece_bytes) {
+            while !bytes.is_empty() {
                 // Without pauses, the pieces grow, so that a disk with slow fsyncs catches up.
-                if self.written - self.synced >= self.unsynced_bytes_min + self.synced / 16 {
-                    self.synced = self.written;
+                if self.unsynced >= self.unsynced_bytes_min + self.synced / 16 {
+                    self.synced += mem::take(&mut self.unsynced);
                     self.file.sync().await?;
-                    let pause = lock(&self.pause).as_mut().and_then(|pause| pause());
-                    if let Some(pause) = pause {
-                        // There is time for half pieces.
-                        (self.written, self.synced) = (self.unsynced_bytes_min / 2, 0);
-                        pause.await;
-                    }
                 }
-                let piece = bytes.slice(start..bytes.len().min(start + self.piece_bytes));
-                self.written += piece.len();
-                self.file.write_at(offset + start as u64, piece).await?;
+                let len = if self.synced == 0 { self.piece_bytes / 4 } else { self.piece_bytes };
+                let len = len.max(PAGE_BYTES).min(bytes.len());
+                self.file.write_at(offset, bytes.split_to(len)).await?;
+                (offset, self.unsynced) = (offset + len as u64, self.unsynced + len);
+                let pause = lock(&self.pause).as_mut().and_then(|pause| pause(len));
+                if let Some(pause) = pause {
+                    self.synced = 0;
+                    self.file.start_writeback();
+                    pause.await;
+                }
             }
             Ok(())
         }
@@ -76,7 +77,7 @@ impl<F: File> PageFile for PacedFile<F> {
     }
 
     fn sync(&mut self) -> BoxFuture<'_, io::Result<()>> {
-        (self.written, self.synced) = (0, 0);
+        (self.unsynced, self.synced) = (0, 0);
         self.file.sync().boxed()
     }
 }

@@ -7,7 +7,7 @@ use crate::{
 };
 use detcd_core::{
     Config, Member, MemberId, Span, View,
-    checkpoint::{Image, LoadedState, LogPosition, new_cluster, salvage, snap},
+    checkpoint::{Checksummer, Image, LoadedState, LogPosition, new_cluster, page::Meta, salvage, snap},
 };
 use detcd_proto::etcdserverpb::{self as pb, AlarmMember, AlarmType};
 use std::collections::BTreeMap;
@@ -190,6 +190,38 @@ fn a_log_without_the_restored_state_does_not_replace_a_damaged_image() {
         assert!(why.contains("only a snapshot holds the state at entry 1"), "{why}");
         let saved = salvage(None, &Files(disk).wal(), Default::default()).unwrap();
         assert!(saved.is_none(), "the log alone makes no state that there was");
+    }
+}
+
+/// An earlier release kept a snapshot from etcd as it came, with bbolt's transaction IDs, and put checksums beside it.
+#[test]
+fn the_checksums_of_an_image_from_etcd_are_verified() {
+    let (config, view) = (configs(1).remove(0), old_state());
+    for is_flipped in [false, true] {
+        let mut files = restored(&view, &config, None);
+        let (mut image, mut checksums) =
+            (files.insert(BACKEND.into(), Vec::new()).unwrap(), Checksummer::default());
+        for (id, page) in (0..2).zip(image.chunks_mut(4096)) {
+            let mut written = Vec::new();
+            Meta { transaction_id: 10 + id, ..Meta::read(page).unwrap() }.write(id, &mut written);
+            page[..written.len()].copy_from_slice(&written);
+        }
+        checksums.feed(&image);
+        let value = image.windows(500).position(|bytes| bytes == [b'x'; 500]).unwrap();
+        image[value] ^= u8::from(is_flipped);
+        let path = |name| format!("{}/{name}", snap::SNAP_DIR);
+        files.insert(path(snap::image_name(1)), image);
+        files.insert(path(snap::checksums_name(1)), checksums.finish().encode());
+        let config = config.clone();
+        simulate(async move |cluster| {
+            cluster.replace_files(config.me.id, files);
+            if is_flipped {
+                let why = cluster.start(&config).await.err().expect("there is nothing to serve");
+                assert!(why.contains("wrong checksum of the block"), "{why}");
+            } else {
+                assert!(has_all(cluster, &cluster.ready(&config).await).await);
+            }
+        });
     }
 }
 

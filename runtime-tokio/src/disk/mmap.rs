@@ -28,6 +28,8 @@ const MAPPINGS_MAX: usize = 1024;
 /// Seconds to wait for a SIGBUS to be logged before exiting anyway. The faulting thread may hold a lock that logging
 /// needs.
 const LOG_TIMEOUT_SECS: u32 = 10;
+/// Without this advice, Linux marks each page as recently used when it unmaps it, which takes longer than the rest.
+const FAST_UNMAP: c_int = libc::MADV_RANDOM;
 
 /// The address range of an mmapped file; `end` is 0 in a free slot. The signal handler reads slots without a lock, so
 /// `start` is stored before `end`, and loaded after it.
@@ -72,6 +74,8 @@ impl Drop for Mapping {
         SLOTS[self.slot].end.store(0, Ordering::Release);
         paths()[self.slot] = None;
         let (address, len) = (self.address.expose_provenance(), self.len);
+        // SAFETY: the range is mapped, and the advice changes no content.
+        unsafe { libc::madvise(self.address.cast_mut().cast(), len, FAST_UNMAP) };
         // SAFETY: no reference to the memory is left.
         let unmap = move || unsafe { libc::munmap(ptr::with_exposed_provenance_mut(address), len) };
         // `munmap` is slow for a large file, especially if it frees an unlinked file's blocks, and the caller may be
@@ -88,6 +92,15 @@ fn paths() -> MutexGuard<'static, [Option<PathBuf>; MAPPINGS_MAX]> {
 
 /// Evicts the pages of all mmapped files from the resident set. They stay in the page cache.
 pub fn release_mapped_pages() {
+    advise_all(libc::MADV_DONTNEED);
+}
+
+/// Shortens the exit of a process that has touched gigabytes of mmapped files.
+pub fn prepare_exit() {
+    advise_all(FAST_UNMAP);
+}
+
+fn advise_all(advice: c_int) {
     // Holding this lock keeps the ranges mapped: `Mapping::drop` takes it between clearing its slot and unmapping.
     let _paths = paths();
     for slot in &SLOTS {
@@ -95,9 +108,7 @@ pub fn release_mapped_pages() {
         if end > 0 {
             let start = slot.start.load(Ordering::Acquire);
             // SAFETY: the range is a live, read-only mapping of a file, so its content stays the same.
-            unsafe {
-                libc::madvise(ptr::with_exposed_provenance_mut(start), end - start, libc::MADV_DONTNEED)
-            };
+            unsafe { libc::madvise(ptr::with_exposed_provenance_mut(start), end - start, advice) };
         }
     }
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use detcd_driver::{DirUsage, Disk, File};
 pub use file_system::OsFileSystem;
 use mmap::map;
-pub use mmap::release_mapped_pages;
+pub use mmap::{prepare_exit, release_mapped_pages};
 use path_check::PathCheck;
 use preallocation::Preallocation;
 use rustix::{buffer::spare_capacity, io::Errno};
@@ -371,7 +371,7 @@ impl File for DataFile {
         if self.unsynced.try_buffer(&bytes) {
             return Ok(());
         }
-        self.preallocation.append(&mut self.file, &bytes).map_err(with_path(&self.path))
+        self.preallocation.append(&mut self.file, &self.path, &bytes).map_err(with_path(&self.path))
     }
 
     async fn truncate(&mut self, len: u64) -> io::Result<()> {

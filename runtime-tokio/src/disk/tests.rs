@@ -55,10 +55,16 @@ fn records_overwrite_a_segments_preallocated_zeros() {
         assert!(first > 10_000);
         assert_eq!(append(&mut file, 200).await, first);
         assert_eq!(append(&mut file, first - 301).await, first, "one byte of the reserve is left");
-        assert_eq!(append(&mut file, 100_000).await, first + 99_999, "a long append gets none");
-        let small = append(&mut file, 1).await;
-        assert_eq!(small, first + 100_000 + (64 << 10));
-        assert_eq!(append(&mut file, 64 << 10).await, small + (512 << 10), "batches get more");
+        let second = append(&mut file, 100_000).await;
+        assert!(second > first + 150_000, "a long append among short ones gets zeros");
+        append(&mut file, 200_000).await;
+        let end = append(&mut file, 6000).await;
+        assert_eq!(end, first + 305_999, "long appends get none");
+        assert_eq!(append(&mut file, 1).await, end + 1, "nor does a short one among them");
+        for _ in 0..3 {
+            append(&mut file, 1).await;
+        }
+        assert!(append(&mut file, 1).await > end + (64 << 10), "short appends get them again");
 
         file.truncate(50).await.unwrap();
         assert_eq!(fs::read(&path).unwrap().len(), 50);

@@ -45,7 +45,7 @@ impl Pacing {
     fn check_slices(&mut self, turn: &Turn<'_>, machine: &Machine) -> Checked {
         let (now, pace, config, backlog) =
             (turn.now, turn.pace, machine.replica.config(), machine.replica.backlog());
-        let is_busy = self.wrote_at.is_some_and(|at| now - at < config.upkeep_pause.times(2));
+        let is_busy = self.wrote_at.is_some_and(|at| now - at < config.upkeep_pause.times(5));
         let extra = pace.compaction_visits.checked_sub(self.credit).ok_or("writers outrun the compaction")?;
         ensure!(extra <= config.limits.compaction_slice, "a compaction slice has {extra} records");
         if extra > 0 && is_busy {

@@ -74,6 +74,11 @@ pub fn start_writeback(file: &File) {
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
+/// Allocates the first `len` bytes of a file, without changing its size. After a failure, writes allocate as usual.
+pub fn allocate_beyond_end(file: &File, len: u64) {
+    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, len).ok();
+}
+
 /// The free blocks of a file system that this process may fill.
 pub fn usable_blocks(stats: &StatVfs, device: u64) -> u64 {
     let for_root =

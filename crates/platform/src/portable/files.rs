@@ -41,6 +41,9 @@ pub fn try_ofd_lock(_: &File) -> io::Result<()> {
 /// Leaves the pages to the next fsync.
 pub fn start_writeback(_: &File) {}
 
+/// Leaves the allocation to the writes.
+pub fn allocate_beyond_end(_: &File, _len: u64) {}
+
 /// Ignores any reserve for root.
 pub fn usable_blocks(stats: &StatVfs, _device: u64) -> u64 {
     stats.f_bavail

@@ -66,6 +66,13 @@ pub fn check(rng: &mut Rng) -> Result<(), String> {
             is_roomy && wal < budget.floor,
             !(plan.wants_checkpoint || plan.is_urgent || plan.drops_older_checkpoints),
         ),
+        (
+            "a full WAL volume does not wait for the backend to shrink",
+            wal_free == Some(0)
+                && free > 2 * owed + budget.reserve
+                && wal_older + wal_closed + uncommitted_bytes == 0,
+            !plan.expects_free_space,
+        ),
         ("a large segment is cut", wal_open > wal_capacity / 32, plan.cuts_segment),
         ("a small segment stays open", is_roomy && wal_open <= wal_capacity / 128, !plan.cuts_segment),
         (
