@@ -288,8 +288,9 @@ impl<R: Runtime> BackendWriter<R> {
         let (started_at, mut written, mut wal_bytes) = (rt.now(), 0, meters.wal_bytes.get());
         Box::new(move |bytes| {
             written = bytes_max.min(written + bytes as u64);
-            // What was written without a pause is not made up for by a long one.
-            let end = (started_at + Span(time * written / bytes_max)).min(rt.now() + Span(time / 128));
+            // No pause is long, so that a stop or a shortage takes effect soon.
+            let end = (started_at + Span(time.saturating_mul(written) / bytes_max))
+                .min(rt.now() + Span(time / 128));
             let is_ahead = rt.now() < end && may_pause.load(Relaxed);
             let is_wal_busy = is_ahead && mem::replace(&mut wal_bytes, meters.wal_bytes.get()) < wal_bytes;
             let rt = rt.clone();

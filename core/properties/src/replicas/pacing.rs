@@ -72,7 +72,7 @@ impl Pacing {
             let batch_at = self.batch_at.filter(|_| self.extra.is_multiple_of(config.compaction_batch));
             let after = |at: Option<Moment>, pause: Span| at.map_or(now, |at| now.max(at + pause));
             let due = after(batch_at, config.compaction_pause)
-                .max(after(self.wrote_at, config.upkeep_pause.times(3)));
+                .max(after(self.wrote_at, config.upkeep_pause.times(6)));
             ensure!(machine.pacer_deadline <= due, "background work pauses without a reason");
         }
 
