@@ -27,7 +27,8 @@ pub fn run(load: &Load, request: Request, shared: &Shared, number: u32) -> Resul
     // The connections take turns. In step, their requests would share each fsync.
     next_at += interval.unwrap_or_default() * number / load.connections;
     loop {
-        if let Some(interval) = interval {
+        // etcd sends a window update ahead of its response. A pause after that would count as latency.
+        if let Some(interval) = interval.filter(|_| idle > 0) {
             std::thread::sleep(next_at.saturating_duration_since(Instant::now()));
             next_at += interval * idle;
         }
