@@ -5,6 +5,8 @@ use alloc::{string::String, vec::Vec};
 /// The default keyspace size from which small values move to disk. A smaller keyspace saves too little memory to
 /// justify the risk of waiting for the disk.
 pub const COLD_THRESHOLD_BYTES: u64 = 64 << 20;
+/// The default of [`Config::segment_bytes`].
+pub const SEGMENT_BYTES: u64 = 64_000_000;
 
 /// A cluster member, as recorded in the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,7 +161,7 @@ impl Config {
             log_memory_bytes: 2 << 20,
             decides_as_layout_8: true,
             has_live_backend: true,
-            segment_bytes: 64_000_000,
+            segment_bytes: SEGMENT_BYTES,
             max_write_bytes: 1 << 20,
             max_message_bytes: 512 * 1024,
             max_inflight_messages: 512,

@@ -4,7 +4,7 @@ use crate::{checkpoint::PADDING_DIVISOR, quota};
 
 /// A WAL segment is cut once it exceeds 1/`SEGMENT_SHARE_DIVISOR` of the disk, because only closed segments can be
 /// deleted. This matters on small disks.
-const SEGMENT_SHARE_DIVISOR: u64 = 64;
+pub const SEGMENT_SHARE_DIVISOR: u64 = 64;
 /// The pages that even a compact backend has beyond an image: the small buckets, and the copies of the last commits.
 pub const COPIED_BYTES: u64 = 80 << 10;
 

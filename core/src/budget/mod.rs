@@ -4,7 +4,9 @@ mod memory;
 #[cfg(test)]
 mod tests;
 
-pub use disk::{BackendLoad, COPIED_BYTES, DiskBudget, DiskDemand, DiskPlan, DiskUsage};
+pub use disk::{
+    BackendLoad, COPIED_BYTES, DiskBudget, DiskDemand, DiskPlan, DiskUsage, SEGMENT_SHARE_DIVISOR,
+};
 pub use memory::MemoryBudget;
 
 /// The NOSPACE alarm is cleared once usage falls below this percentage of the budget.

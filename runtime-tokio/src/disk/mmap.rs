@@ -74,10 +74,11 @@ impl Drop for Mapping {
         SLOTS[self.slot].end.store(0, Ordering::Release);
         paths()[self.slot] = None;
         let (address, len) = (self.address.expose_provenance(), self.len);
-        // SAFETY: the range is mapped, and the advice changes no content.
-        unsafe { libc::madvise(self.address.cast_mut().cast(), len, FAST_UNMAP) };
-        // SAFETY: no reference to the memory is left.
-        let unmap = move || unsafe { libc::munmap(ptr::with_exposed_provenance_mut(address), len) };
+        // SAFETY: the range is mapped until the second call, and no reference to the memory is left.
+        let unmap = move || unsafe {
+            libc::madvise(ptr::with_exposed_provenance_mut(address), len, FAST_UNMAP);
+            libc::munmap(ptr::with_exposed_provenance_mut(address), len)
+        };
         // `munmap` is slow for a large file, especially if it frees an unlinked file's blocks, and the caller may be
         // the consensus thread.
         if thread::Builder::new().name("unmap".to_string()).spawn(unmap).is_err() {
@@ -271,6 +272,23 @@ unsafe fn forward_signal(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_file_stays_readable_after_it_is_prepared_for_the_exit() {
+        let dir = detcd_test_cluster::TempDir::new("mmap");
+        let path = dir.path().join("db");
+        std::fs::write(&path, "rows").unwrap();
+        let mapped = map(&File::open(&path).unwrap(), &path).unwrap();
+        let is_advised = || {
+            let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
+            let mut lines = maps.split_once(path.to_str().unwrap()).unwrap().1.lines();
+            lines.find(|line| line.starts_with("VmFlags:")).unwrap().contains(" rr")
+        };
+        assert!(!is_advised());
+        prepare_exit();
+        assert!(is_advised() && mapped == "rows");
+    }
 
     #[test]
     fn a_page_is_resident_once_it_was_touched() {

@@ -371,7 +371,9 @@ impl File for DataFile {
         if self.unsynced.try_buffer(&bytes) {
             return Ok(());
         }
-        self.preallocation.append(&mut self.file, &self.path, &bytes).map_err(with_path(&self.path))
+        let volume =
+            || Ok((usage::total_and_free_bytes(&self.path)?.1, detcd_platform::is_in_memory(&self.path)?));
+        self.preallocation.append(&mut self.file, &bytes, volume).map_err(with_path(&self.path))
     }
 
     async fn truncate(&mut self, len: u64) -> io::Result<()> {

@@ -3,26 +3,24 @@
 //! An fdatasync of a file that has grown must also write its inode, which costs another disk round trip. Overwriting
 //! durable zeros avoids that, but writes each byte twice. So only small appends get zeros, and large ones get etcd's
 //! `fallocate`. Every reader treats a zero length word as the end.
+use detcd_core::{budget::SEGMENT_SHARE_DIVISOR, config::SEGMENT_BYTES};
 use std::{
     fs::File,
     io::{self, Seek as _, Write as _},
     mem,
     os::unix::fs::FileExt as _,
-    path::Path,
 };
 
-/// Up to this size, an append's zeros are less than the block of metadata that they save.
-const SMALL_APPEND_BYTES_MAX: usize = 4 << 10;
+/// Up to this size, an append's zeros are less than the commit to the file system's journal that they save.
+const SMALL_APPEND_BYTES_MAX: usize = 16 << 10;
 /// A preallocation fits this many usual appends.
 const APPENDS_PER_PREALLOCATION: usize = 32;
 /// An fsync of this many bytes takes hardly longer than an fsync of a single record.
 const PREALLOCATION_BYTES_MIN: usize = 64 << 10;
 /// Linux sizes a page cache folio by the write that creates it, and each later append dirties the whole folio.
 static ZEROS: [u8; 8 << 10] = [0; 8 << 10];
-/// A segment is allocated in one piece: with more than four extents, each fdatasync on ext4 writes another block.
-const SEGMENT_BYTES: u64 = 64_000_000;
 /// The disk budget does not count allocated blocks beyond a file's end, and cuts segments early on smaller disks.
-const FREE_BYTES_MIN: u64 = 64 * SEGMENT_BYTES;
+const FREE_BYTES_MIN: u64 = SEGMENT_SHARE_DIVISOR * SEGMENT_BYTES;
 
 /// Tracks the preallocated space at the end of one file.
 #[derive(Debug)]
@@ -50,8 +48,14 @@ impl Preallocation {
         self.bytes_left = 0;
     }
 
-    /// Writes at the file's position, which is the end of the content.
-    pub fn append(&mut self, file: &mut File, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    /// Writes at the file's position, which is the end of the content. `volume` returns the free bytes, and whether they
+    /// are memory.
+    pub fn append(
+        &mut self,
+        file: &mut File,
+        bytes: &[u8],
+        volume: impl FnOnce() -> io::Result<(u64, bool)>,
+    ) -> io::Result<()> {
         // After a failed write the whole file counts as content, so that a truncation removes what was written.
         let bytes_left = mem::take(&mut self.bytes_left);
         file.write_all(bytes)?;
@@ -64,7 +68,11 @@ impl Preallocation {
         if self.usual_bytes <= SMALL_APPEND_BYTES_MAX {
             return self.write_zeros(file);
         }
-        if !mem::replace(&mut self.has_tried_fallocate, true) && has_ample_disk(path) {
+        // A tmpfs would charge the blocks to the memory limit.
+        if !mem::replace(&mut self.has_tried_fallocate, true)
+            && matches!(volume(), Ok((FREE_BYTES_MIN.., false)))
+        {
+            // In one piece: with more than four extents, each fdatasync on ext4 writes another block.
             detcd_platform::allocate_beyond_end(file, SEGMENT_BYTES);
         }
         Ok(())
@@ -81,10 +89,4 @@ impl Preallocation {
         }
         Ok(())
     }
-}
-
-/// A tmpfs would charge the blocks to the memory limit.
-fn has_ample_disk(path: &Path) -> bool {
-    super::usage::total_and_free_bytes(path).is_ok_and(|(_, free)| free >= FREE_BYTES_MIN)
-        && detcd_platform::is_in_memory(path).is_ok_and(|is_in_memory| !is_in_memory)
 }

@@ -52,19 +52,16 @@ fn records_overwrite_a_segments_preallocated_zeros() {
             whole.len()
         };
         let first = append(&mut file, 100).await;
-        assert!(first > 10_000);
+        assert_eq!(first, 100 + (64 << 10));
         assert_eq!(append(&mut file, 200).await, first);
         assert_eq!(append(&mut file, first - 301).await, first, "one byte of the reserve is left");
         let second = append(&mut file, 100_000).await;
-        assert!(second > first + 150_000, "a long append among short ones gets zeros");
-        append(&mut file, 200_000).await;
-        let end = append(&mut file, 6000).await;
-        assert_eq!(end, first + 305_999, "long appends get none");
+        assert_eq!(second, first + 99_999 + (488 << 10), "a long append among short ones gets zeros");
+        let end = append(&mut file, 500_000).await;
+        assert_eq!(end, first + 599_999, "long appends get none");
         assert_eq!(append(&mut file, 1).await, end + 1, "nor does a short one among them");
-        for _ in 0..3 {
-            append(&mut file, 1).await;
-        }
-        assert!(append(&mut file, 1).await > end + (64 << 10), "short appends get them again");
+        assert_eq!(append(&mut file, 1).await, end + 2);
+        assert_eq!(append(&mut file, 1).await, end + 3 + (456 << 10), "short appends get them again");
 
         file.truncate(50).await.unwrap();
         assert_eq!(fs::read(&path).unwrap().len(), 50);
@@ -78,6 +75,24 @@ fn records_overwrite_a_segments_preallocated_zeros() {
         reopened.append(Bytes::from_static(b"!")).await.unwrap();
         assert_eq!(&reopened.read_at(50, 9).await.unwrap()[..], b"end!");
     });
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn long_appends_allocate_a_segment_only_on_an_ample_disk() {
+    use std::os::unix::fs::MetadataExt as _;
+    let (dir, segment) = (TempDir::new("disk"), detcd_core::config::SEGMENT_BYTES);
+    for (free, is_in_memory, allocates) in
+        [(64 * segment, false, true), (64 * segment - 1, false, false), (u64::MAX, true, false)]
+    {
+        let mut file = fs::File::create(dir.path().join("0.wal")).unwrap();
+        let mut preallocation = Preallocation::new(true);
+        for _ in 0..8 {
+            preallocation.append(&mut file, &[1; 100_000], || Ok((free, is_in_memory))).unwrap();
+        }
+        let metadata = file.metadata().unwrap();
+        assert_eq!((metadata.len(), metadata.blocks() * 512 >= segment), (800_000, allocates));
+    }
 }
 
 #[test]
