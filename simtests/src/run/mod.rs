@@ -97,10 +97,11 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
     ALLOCATOR_RESET.get().inspect(|reset| reset());
     let (seed, branches) = (plan.seed, plan.branches);
     plan.settings.bugs = options.bugs;
-    let broken = |why| {
-        let outcome = Outcome { seed, branches, verdict: Verdict::Broken(why), ..Outcome::default() };
+    let ended = |verdict| {
+        let outcome = Outcome { seed, branches, verdict, ..Outcome::default() };
         RecordedRun { outcome, choices: None, diverged: None }
     };
+    let broken = |why| ended(Verdict::Broken(why));
     if let Err(gap) = plan.check() {
         return broken(format!("the plan cannot be run: {gap}"));
     }
@@ -133,6 +134,10 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
     };
     let (mut outcome, evidence, recorded) = match ran {
         Ok(ran) => ran,
+        // A checker has read the value from a member's view, as a client could have.
+        Err(text) if text.contains(detcd_core::store::CORRUPT_VALUE_MESSAGE) => {
+            return ended(Verdict::Fail { checker: "damage".into(), text });
+        }
         Err(panic) => return broken(panic),
     };
     let before = thread_cpu_ns();

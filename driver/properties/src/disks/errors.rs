@@ -260,6 +260,7 @@ impl Sweep {
             && !first.path.ends_with(".broken");
         ensure!(!(is_wal_write && may_halt(first)), "the member goes on after a failed WAL write");
         let is_best_effort = match first.method {
+            "mmap" if self.activity == Load => *error == ErrorKind::Unsupported,
             "mmap" | "mmap_for_random_reads" | "usage" => true,
             "remove" => !self.is_boot() && (*error == ErrorKind::NotFound || first.path.contains("tmp")),
             // The next commit truncates again, and a missing backend is created.
