@@ -319,8 +319,9 @@ impl Committer {
             self.relocations.push_back(relocation);
             self.relocation_len = self.relocations.iter().map(|it| it.records.len() as u64).sum();
             // A relocation ends well before the writes make the next commit due.
-            self.relocation_price = (self.config.commit_bytes().saturating_sub(self.new_bytes) / 2).max(1);
-            self.relocation_credit = if self.relocation_price == 1 { self.relocation_len } else { 0 };
+            let bytes_until_due = self.config.commit_bytes().saturating_sub(self.new_bytes);
+            self.relocation_price = (bytes_until_due / 2).max(1);
+            self.relocation_credit = if bytes_until_due == 0 { self.relocation_len } else { 0 };
         }
     }
 

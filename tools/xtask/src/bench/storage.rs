@@ -17,7 +17,7 @@ use super::limits::{quoted, write_script};
 use super::table::Values;
 
 const VALUE_BYTES: u32 = 6000;
-/// Puts per second. If the other server takes fewer, ours gets as many.
+/// Puts per second. If the other server takes fewer, ours gets as many. Below half, the rows fail.
 const RATE: u32 = 1000;
 const CLIENTS: u32 = 20;
 const HOT_KEYS: u32 = 1000;
@@ -50,7 +50,8 @@ impl Bench {
         let text = format!(
             "puts per second, hot, uniform and one client: {rates:?}, the other server {their_rates:?}"
         );
-        if rates.iter().zip(their_rates).any(|(ours, theirs)| *ours < theirs * 9 / 10) {
+        let is_slow = rates[..2].iter().any(|rate| *rate < RATE / 2);
+        if is_slow || rates.iter().zip(their_rates).any(|(ours, theirs)| *ours < theirs * 9 / 10) {
             return Err(text);
         }
         println!("{text}");
@@ -123,6 +124,12 @@ impl Bench {
                 ("disk", disk),
             ];
             values.extend(measures.map(|(name, value)| (format!("{load}-{name}"), value)));
+            if load == "hot" {
+                // A server that falls behind shares fsyncs among clients, and so writes less. With one client, neither can.
+                let single = self.overwrite(&cluster, keys, 1, *single_rate)?;
+                *single_rate = single.rate;
+                values.push(("single-written".to_owned(), single.written_per_byte));
+            }
         }
         cluster.kill_all();
         cluster.spawn_all()?;
@@ -132,10 +139,6 @@ impl Bench {
         let stop = milliseconds(|| cluster.terminate())?;
         cluster.start_again()?;
         cluster.wait_idle()?;
-        // A server that falls behind shares fsyncs among clients, and so writes less. With one client, neither can.
-        let single = self.overwrite(&cluster, HOT_KEYS, 1, *single_rate)?;
-        *single_rate = single.rate;
-        values.push(("single-written".to_owned(), single.written_per_byte));
         // Without writes, etcd's learner sometimes never becomes healthy.
         let _writes = self.generator.begin(&cluster, &format!("put keys={HOT_KEYS} rate=200 seconds=600"))?;
         let join = milliseconds(|| cluster.add_learner())?;
