@@ -17,6 +17,7 @@ use crate::{
     plan::{
         auto_compaction::AutoCompaction,
         faults::{Ailment, FinalFault},
+        operation::Operation,
     },
     world::{client::events::Finding, membership, nemesis, workload::Workload},
 };
@@ -113,7 +114,15 @@ pub async fn check(harness: &Harness) -> Verdict {
         + pace::backlog_ns(&harness.plan)
         + if cluster.settings().quota_bytes > 0 { auto_compaction.patience_ns() } else { 0 };
     if !cluster.settings().sizes.is_empty() {
-        cluster.handle().spawn(nemesis::enlarge_stuck_machines(cluster.clone(), patience_ns / 4));
+        let fills = harness.plan.operations.iter().map(|planned| match planned.operation {
+            Operation::Fill { keys, value_bytes, .. } => keys * value_bytes as u64,
+            _ => 0,
+        });
+        cluster.handle().spawn(nemesis::enlarge_stuck_machines(
+            cluster.clone(),
+            fills.sum(),
+            patience_ns / 4,
+        ));
     }
     let run = FinalChecks {
         harness,

@@ -1,6 +1,8 @@
 //! The oracle for reads, writes and renewals: admission, prompt proposal, and etcd's error at the request timeout.
 use super::machine::{Machine, Oracle, Turn};
-use detcd_core::{ClientError, Effect, Effects, Input, Moment, Reply, Span, Ticket, saved::collection_sizes};
+use detcd_core::{
+    ClientError, Effect, Effects, Input, Moment, Note, Reply, Span, Ticket, saved::collection_sizes,
+};
 use detcd_testkit::property::{Checked, same};
 use std::{collections::BTreeMap, iter};
 
@@ -193,7 +195,9 @@ impl Requests {
             ClientError::NoSpace => {
                 let has_alarm =
                     [&turn.before, &machine.state].iter().any(|state| !state.update.view.alarms.is_empty());
-                let raises_alarm = turn.requests.iter().any(|request| request.alarm.is_some());
+                // One turn may apply an alarm, the put, and the end of the alarm.
+                let raises_alarm = turn.requests.iter().any(|request| request.alarm.is_some())
+                    || turn.out.notes.iter().any(|note| matches!(note, Note::AlarmRaised { .. }));
                 has_alarm || raises_alarm || !machine.state.leads() || machine.may_drop(turn, LARGE_BYTES)
             }
             ClientError::ProposalDropped => {

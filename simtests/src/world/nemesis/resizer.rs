@@ -35,7 +35,7 @@ fn raise_memory_limit(cluster: &Cluster, member: Slot, world: &mut World) {
 
 /// Deleting keys does not help a member whose WAL took the next checkpoint's room during a fault, or one that lacks
 /// the memory for the tombstones of its larger peers. A learner needs no fault for that, because its disk raises no alarm.
-pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
+pub async fn enlarge_stuck_machines(cluster: Cluster, fill_bytes: u64, interval_ns: u64) {
     let is_short = |slot: &Slot| {
         cluster.has_raised_nospace(*slot)
             || cluster.booted(*slot).is_some_and(|(node, _)| node.is_disk_full())
@@ -45,11 +45,12 @@ pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
         cluster.handle().sleep(interval_ns).await;
         for slot in short.into_iter().filter(is_short) {
             let lacks_memory = cluster.has_larger_peer(slot) && cluster.has_raised_nospace(slot);
-            let is_full_learner = cluster
-                .booted(slot)
-                .is_some_and(|(node, _)| node.is_disk_full() && node.latest().raft_status.is_learner);
+            let is_outgrown = cluster.booted(slot).is_some_and(|(node, _)| {
+                node.is_disk_full()
+                    && (node.latest().raft_status.is_learner || only_peers_fit(&cluster, slot, fill_bytes))
+            });
             cluster.handle().enter(|world| {
-                if world.disk(slot).space.was_crowded || is_full_learner {
+                if world.disk(slot).space.was_crowded || is_outgrown {
                     enlarge_disk(slot, world);
                 }
                 if lacks_memory {
@@ -58,6 +59,14 @@ pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
             });
         }
     }
+}
+
+/// Whether two peers can commit a fill that exceeds this member's disk, with a fifth for padding. Its deletion comes later in
+/// the log.
+fn only_peers_fit(cluster: &Cluster, slot: Slot, fill_bytes: u64) -> bool {
+    let fits =
+        |slot: &Slot| cluster.settings().sizes[*slot].disk_bytes.is_none_or(|size| fill_bytes / 5 * 6 < size);
+    !fits(&slot) && (0..cluster.len()).filter(fits).count() >= 2
 }
 
 /// Enlarges a machine that cannot hold the data of its peers.
