@@ -24,7 +24,7 @@ use crate::{
 use detcd_core::Limits;
 use detcd_jepsen_like::history::Request;
 use detcd_runtime_sim::{Event, Slot};
-use detcd_testkit::keys;
+use detcd_testkit::{keys, wal};
 use std::{
     cell::Cell,
     future::{Future, ready},
@@ -56,6 +56,7 @@ const CHECKS: &[Check] = &[
     |run| Box::pin(watchers_heard_everything(run)),
     |run| Box::pin(compactions_end(run)),
     |run| Box::pin(archive_restores(run)),
+    |run| Box::pin(backends_catch_up(run)),
     |run| Box::pin(learners_serve(run)),
     |run| Box::pin(ready(named("salvage", salvage::check(&run.cluster, &run.written_logs, run.plan.seed)))),
     // Last, because it ends the watchers and steps the clocks.
@@ -73,6 +74,8 @@ struct FinalChecks<'a> {
     /// How long the cluster may need to recover from a fault.
     patience_ns: u64,
     healed_ns: u64,
+    /// The highest applied index at that time.
+    healed_index: u64,
     /// How long a request of a check may take.
     timeout_ns: u64,
 }
@@ -129,6 +132,7 @@ pub async fn check(harness: &Harness) -> Verdict {
         deadline: Cell::new(cluster.handle().now() + patience_ns),
         patience_ns,
         healed_ns: cluster.handle().now(),
+        healed_index: cluster.updates().map(|(_, update)| update.raft_status.applied).max().unwrap_or(0),
         timeout_ns: 3 * election_ns + 200_000_000,
     };
     for check in CHECKS {
@@ -468,6 +472,24 @@ async fn watchers_heard_everything(run: &FinalChecks<'_>) -> Option<Finding> {
 
 async fn compactions_end(run: &FinalChecks<'_>) -> Option<Finding> {
     named("compaction", checkers::all_removed(&run.cluster).await)
+}
+
+/// Tools read `member/snap/db` without a stop, so it must get the storm's entries by itself.
+async fn backends_catch_up(run: &FinalChecks<'_>) -> Option<Finding> {
+    let (cluster, handle) = (&run.cluster, run.cluster.handle());
+    let deadline = run.plan.faults_end_ns().max(handle.now()) + run.patience_ns;
+    loop {
+        let text = cluster.updates().find_map(|(slot, update)| {
+            let stored = handle.enter(|world| wal::position_of(wal::backend(world, slot)))?.index;
+            let applied = update.raft_status.applied.min(run.healed_index);
+            (stored < applied)
+                .then(|| format!("m{} has applied {applied}, and its db stays at {stored}", slot + 1))
+        })?;
+        if handle.now() >= deadline {
+            return Some(("convergence", text));
+        }
+        handle.sleep(cluster.settings().election.as_nanos() / 2).await;
+    }
 }
 
 async fn archive_restores(run: &FinalChecks<'_>) -> Option<Finding> {
