@@ -173,7 +173,13 @@ impl Committer {
     }
 
     /// Call this before the turn's effects are executed. Returns when the next turn is needed.
-    pub fn after_turn(&mut self, now: Moment, replica: &mut Replica, effects: &Effects) -> Option<Moment> {
+    pub fn after_turn(
+        &mut self,
+        now: Moment,
+        replica: &mut Replica,
+        effects: &Effects,
+        are_writes_held: bool,
+    ) -> Option<Moment> {
         if self.is_staged && replica.can_commit() {
             self.end_staging(
                 effects
@@ -185,6 +191,10 @@ impl Committer {
         if written > 0 {
             (self.new_bytes, self.busy_until) = (self.new_bytes + written, now + self.config.busy_time());
             self.relocation_credit += self.relocation_len * written / self.relocation_price;
+        }
+        // Held writes may be waiting for the relocation, so a pause would not spare them.
+        if are_writes_held {
+            (self.busy_until, self.next_slice_at) = (now, now);
         }
         // During a backoff, the WAL would take the room that has come back.
         let lacks_room = self.budgets.disk_free.load(Relaxed) < COPIED_BYTES;

@@ -124,7 +124,7 @@ impl<R: Runtime> EventLoop<R> {
             meter::unmetered(|| recorder.end_turn(&self.effects, before, wake, &self.replica));
         }
         let retry = self.governor.as_ref().and_then(|governor| governor.retry_deadline(started_at));
-        let commit = self.committer.after_turn(started_at, &mut self.replica, &self.effects);
+        let commit = self.committer.after_turn(started_at, &mut self.replica, &self.effects, retry.is_some());
         self.next_deadline = wake
             .into_iter()
             .chain(retry)
