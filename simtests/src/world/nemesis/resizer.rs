@@ -3,8 +3,9 @@
 use crate::world::cluster::Cluster;
 use detcd_runtime_sim::{Slot, World, observer};
 
-/// A purge may still make room after the first refusals.
-const REFUSED_SNAPSHOTS_MAX: u32 = 5;
+/// A purge may still make room after the first refusals. On a lossy link, each takes seconds, so time counts too.
+const REFUSED_SNAPSHOTS_MAX: usize = 5;
+const REFUSED_NS_MAX: u64 = 2_000_000_000;
 
 /// Whether an error says that a member's data exceeds its memory limit.
 pub fn lacks_memory(why: &str) -> bool {
@@ -72,21 +73,23 @@ fn only_peers_fit(cluster: &Cluster, slot: Slot, fill_bytes: u64) -> bool {
 /// Enlarges a machine that cannot hold the data of its peers.
 pub struct Resizer {
     cluster: Cluster,
-    refused_snapshots: Vec<u32>,
+    /// The times of each member's refusals.
+    refused_snapshots: Vec<Vec<u64>>,
 }
 
 impl Resizer {
     pub fn new(cluster: &Cluster) -> Resizer {
-        Resizer { cluster: cluster.clone(), refused_snapshots: vec![0; cluster.len()] }
+        Resizer { cluster: cluster.clone(), refused_snapshots: vec![Vec::new(); cluster.len()] }
     }
 
     fn noted(&mut self, member: Slot, line: &str, world: &mut World) {
         if line.contains("failed to apply snapshot") && lacks_memory(line) {
             raise_memory_limit(&self.cluster, member, world);
         } else if lacks_snapshot_room(line) && !world.disk(member).knobs.full {
-            self.refused_snapshots[member] += 1;
-            if self.refused_snapshots[member] > REFUSED_SNAPSHOTS_MAX {
-                self.refused_snapshots[member] = 0;
+            let refused = &mut self.refused_snapshots[member];
+            refused.push(world.now());
+            if refused.len() > REFUSED_SNAPSHOTS_MAX || world.now() - refused[0] > REFUSED_NS_MAX {
+                refused.clear();
                 enlarge_disk(member, world);
             }
         }
