@@ -4,7 +4,7 @@ use crate::{
     damage::write_all,
     files::{BACKEND, Files, contents},
 };
-use detcd_core::Span;
+use detcd_core::{MemoryBudget, Span};
 use detcd_proto::etcdserverpb as pb;
 
 /// An operator restores a backup too early: with `mv`, or with `cp`, which keeps the inode.
@@ -34,6 +34,32 @@ fn a_member_halts_and_leaves_a_replaced_backend_alone() {
             assert!(cluster.files(id)[BACKEND] == backup);
         });
     }
+}
+
+#[test]
+fn a_relocation_does_not_pause_for_a_write_that_waits_for_it() {
+    simulate(async |cluster| {
+        let mut config = configs(1).remove(0);
+        config.memory = Some(MemoryBudget { hot: 10_000, ..MemoryBudget::from_limit(1 << 30) });
+        (config.relocation_batch, config.upkeep_pause) = (1, Span::secs(1));
+        let node = cluster.ready(&config).await;
+        cluster.sleep(Span::secs(5)).await;
+        let put = |key: u8| {
+            let put =
+                pb::PutRequest { key: vec![key].into(), value: vec![0; 3000].into(), ..Default::default() };
+            pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
+        };
+        node.txn(pb::TxnRequest { success: (1..=30).map(put).collect(), ..Default::default() })
+            .await
+            .unwrap();
+        cluster.sleep(Span::millis(200)).await;
+        assert!(
+            node.meters().spilled_bytes.get() > 0 && node.latest().view.keyspace.hot_records().count() > 20
+        );
+        let sent_at = cluster.now();
+        cluster.put(&node, "held", "v").await.unwrap();
+        assert!(cluster.now() - sent_at < Span::millis(200));
+    });
 }
 
 #[test]
