@@ -1,6 +1,6 @@
 //! The world of the story, and the invariant that neither limit is exceeded.
 use super::{CHECKER, Draw};
-use detcd_core::replica::RESTART_FOR_SNAPSHOT;
+use detcd_core::{checkpoint::snap, replica::RESTART_FOR_SNAPSHOT};
 use detcd_runtime_sim::{Nodes, Observer, World, WorldEvent};
 use detcd_testkit::property::Stage;
 
@@ -57,7 +57,9 @@ impl Observer for WithinLimits {
             // A snapshot does not announce its size, and can arrive before a purge. A resend after it must fit.
             let applied =
                 self.nodes.running(world, member).map_or(0, |node| node.latest().raft_status.applied);
+            let snap_file = name.strip_prefix("member/snap/tmp.").and_then(snap::parse_name);
             let is_receiving = name.contains("tmp.received.")
+                || snap_file.is_some_and(|(_, index)| index > applied)
                 || name.ends_with("/db")
                     && world
                         .disk(member)
