@@ -17,7 +17,6 @@ use crate::{
     plan::{
         auto_compaction::AutoCompaction,
         faults::{Ailment, FinalFault},
-        operation::Operation,
     },
     world::{client::events::Finding, membership, nemesis, workload::Workload},
 };
@@ -117,15 +116,7 @@ pub async fn check(harness: &Harness) -> Verdict {
         + pace::backlog_ns(&harness.plan)
         + if cluster.settings().quota_bytes > 0 { auto_compaction.patience_ns() } else { 0 };
     if !cluster.settings().sizes.is_empty() {
-        let fills = harness.plan.operations.iter().map(|planned| match planned.operation {
-            Operation::Fill { keys, value_bytes, .. } => keys * value_bytes as u64,
-            _ => 0,
-        });
-        cluster.handle().spawn(nemesis::enlarge_stuck_machines(
-            cluster.clone(),
-            fills.sum(),
-            patience_ns / 4,
-        ));
+        cluster.handle().spawn(nemesis::enlarge_stuck_machines(cluster.clone(), patience_ns / 4));
     }
     let run = FinalChecks {
         harness,
@@ -480,10 +471,13 @@ async fn backends_catch_up(run: &FinalChecks<'_>) -> Option<Finding> {
     let deadline = run.plan.faults_end_ns().max(handle.now()) + run.patience_ns;
     loop {
         let text = cluster.updates().find_map(|(slot, update)| {
-            let stored = handle.enter(|world| wal::position_of(wal::backend(world, slot)))?.index;
             let applied = update.raft_status.applied.min(run.healed_index);
-            (stored < applied)
-                .then(|| format!("m{} has applied {applied}, and its db stays at {stored}", slot + 1))
+            let state = handle.enter(|world| match wal::position_of(wal::backend(world, slot)) {
+                Some(stored) => (stored.index < applied).then(|| format!("stays at {}", stored.index)),
+                None if world.disk(slot).damaged().any(|name| name.ends_with("/db")) => None,
+                None => Some("is missing or unreadable".into()),
+            })?;
+            Some(format!("m{} has applied {applied}, and its db {state}", slot + 1))
         })?;
         if handle.now() >= deadline {
             return Some(("convergence", text));

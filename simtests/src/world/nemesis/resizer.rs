@@ -36,7 +36,7 @@ fn raise_memory_limit(cluster: &Cluster, member: Slot, world: &mut World) {
 
 /// Deleting keys does not help a member whose WAL took the next checkpoint's room during a fault, or one that lacks
 /// the memory for the tombstones of its larger peers. A learner needs no fault for that, because its disk raises no alarm.
-pub async fn enlarge_stuck_machines(cluster: Cluster, fill_bytes: u64, interval_ns: u64) {
+pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
     let is_short = |slot: &Slot| {
         cluster.has_raised_nospace(*slot)
             || cluster.booted(*slot).is_some_and(|(node, _)| node.is_disk_full())
@@ -48,7 +48,7 @@ pub async fn enlarge_stuck_machines(cluster: Cluster, fill_bytes: u64, interval_
             let lacks_memory = cluster.has_larger_peer(slot) && cluster.has_raised_nospace(slot);
             let is_outgrown = cluster.booted(slot).is_some_and(|(node, _)| {
                 node.is_disk_full()
-                    && (node.latest().raft_status.is_learner || only_peers_fit(&cluster, slot, fill_bytes))
+                    && (node.latest().raft_status.is_learner || only_peers_fit(&cluster, slot))
             });
             cluster.handle().enter(|world| {
                 if world.disk(slot).space.was_crowded || is_outgrown {
@@ -62,18 +62,19 @@ pub async fn enlarge_stuck_machines(cluster: Cluster, fill_bytes: u64, interval_
     }
 }
 
-/// Whether two peers can commit a fill that exceeds this member's disk, with a fifth for padding. Its deletion comes later in
-/// the log.
-fn only_peers_fit(cluster: &Cluster, slot: Slot, fill_bytes: u64) -> bool {
-    let fits =
-        |slot: &Slot| cluster.settings().sizes[*slot].disk_bytes.is_none_or(|size| fill_bytes / 5 * 6 < size);
-    !fits(&slot) && (0..cluster.len()).filter(fits).count() >= 2
+/// Whether a quorum has committed a fill that exceeds this member's disk, with a fifth for padding. Its deletion comes later
+/// in the log.
+fn only_peers_fit(cluster: &Cluster, slot: Slot) -> bool {
+    let needed = *cluster.filled_bytes.lock() / 5 * 6;
+    let fits = |slot: &Slot| cluster.settings().sizes[*slot].disk_bytes.is_none_or(|size| needed < size);
+    let voters = Vec::from_iter((0..cluster.len()).filter(|slot| cluster.votes(*slot)));
+    !fits(&slot) && voters.iter().filter(|slot| fits(slot)).count() > voters.len() / 2
 }
 
 /// Enlarges a machine that cannot hold the data of its peers.
 pub struct Resizer {
     cluster: Cluster,
-    /// The times of each member's refusals.
+    /// The times of each member's refusals since its last snapshot.
     refused_snapshots: Vec<Vec<u64>>,
 }
 
@@ -85,6 +86,8 @@ impl Resizer {
     fn noted(&mut self, member: Slot, line: &str, world: &mut World) {
         if line.contains("failed to apply snapshot") && lacks_memory(line) {
             raise_memory_limit(&self.cluster, member, world);
+        } else if line.contains("applied snapshot") {
+            self.refused_snapshots[member].clear();
         } else if lacks_snapshot_room(line) && !world.disk(member).knobs.full {
             let refused = &mut self.refused_snapshots[member];
             refused.push(world.now());
