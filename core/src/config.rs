@@ -207,14 +207,14 @@ impl Config {
 
     /// New records of this size are committed to the backend without waiting for the interval.
     pub fn commit_bytes(&self) -> u64 {
-        (self.limits.checkpoint_read_bytes as u64 * 16)
+        (self.limits.backend.read_bytes as u64 * 16)
             .min(self.memory.map_or(u64::MAX, |budget| budget.hot / 2))
             .max(1)
     }
 
     /// A commit encodes this much at a time. Its scratch memory is a multiple of that.
     pub fn commit_chunk_bytes(&self) -> usize {
-        let usual = self.limits.checkpoint_read_bytes;
+        let usual = self.limits.backend.read_bytes;
         (self.commit_bytes() as usize / 8).clamp(usual / 8, usual).max(crate::checkpoint::page::PAGE_BYTES)
     }
 

@@ -158,6 +158,8 @@ errors! {
     Throttled: ResourceExhausted, "etcdserver: too many requests";
     /// Not `Canceled`: after that code, etcd's Go client repeats any unary call, even a write.
     Terminated: Aborted, "an admin ended this call";
+    /// Uses `Unavailable`, because clients repeat a read at another member after that code.
+    Outgrown: Unavailable, "this member lags, because the cluster's data exceeds its memory limit or its disk; its log says what it needs";
 }
 
 impl ClientError {

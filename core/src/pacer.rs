@@ -4,7 +4,7 @@
 //! the pacer does not affect replays. No client-visible result depends on it.
 //!
 //! A turn can apply a thousand writes, so fixed-size slices of work would let the backlog grow with the number of
-//! writers. Each write therefore earns credit for more work than it causes ([`Limits::upkeep`](crate::Limits)). The
+//! writers. Each write therefore earns credit for more work than it causes ([`upkeep`](crate::limits::StoreLimits::upkeep)). The
 //! credit is spent in the next turn, after the responses are sent. Additional slices are throttled while clients write.
 use crate::{Config, Moment, Pace, Replica, replica::CheckpointBacklog, seeded, store::WriteStats};
 
@@ -49,7 +49,7 @@ impl Pacer {
         // copy its tree paths. Under a memory limit, publish after compaction too, so that the last view does not pin
         // removed records.
         self.compacted_since_publish += if config.memory.is_some() { pace.compaction_visits } else { 0 };
-        let frees_memory = self.compacted_since_publish > config.limits.apply_slice_records;
+        let frees_memory = self.compacted_since_publish > config.limits.store.apply_slice_records;
         if frees_memory {
             self.compacted_since_publish = 0;
         }
@@ -92,7 +92,7 @@ impl Pacer {
             (self.batch_records_left, self.next_batch_at) =
                 (config.compaction_batch, now + config.compaction_pause);
         }
-        let visits = self.batch_records_left.min(config.limits.compaction_slice.saturating_sub(credit));
+        let visits = self.batch_records_left.min(config.limits.store.compaction_slice.saturating_sub(credit));
         self.batch_records_left -= visits;
         visits
     }
@@ -102,13 +102,13 @@ fn is_checkpoint_due(
     config: &Config,
     CheckpointBacklog { bytes, entries, log_bytes }: CheckpointBacklog,
 ) -> bool {
-    let is_worthwhile = bytes < config.limits.checkpoint_small_bytes as u64
+    let is_worthwhile = bytes < config.limits.backend.small_bytes as u64
         || log_bytes >= bytes.min(config.segment_bytes) / WAL_GROWTH_DIVISOR;
     entries > config.snapshot_count && is_worthwhile
         || config.memory.is_some_and(|budget| entries > budget.checkpoint_entries)
 }
 
 fn compaction_credit(config: &Config, written: WriteStats) -> usize {
-    let per_write = seeded!(config.limits.upkeep, config.bugs, WritersOutrunCompaction = 0);
+    let per_write = seeded!(config.limits.store.upkeep, config.bugs, WritersOutrunCompaction = 0);
     written.visit_cost.saturating_mul(per_write)
 }

@@ -148,8 +148,7 @@ fn check_estimates(shape: Shape, failures: &mut Vec<String>) -> i64 {
         }
     };
     check_estimate("the state", idle_bytes, heap.index_bytes, 70);
-    let (estimate_without_peers, estimate_with_peers) =
-        (MemoryBudget::peak_state_bytes(heap, false), MemoryBudget::peak_state_bytes(heap, true));
+    let peak_estimate = MemoryBudget::peak_state_bytes(heap);
     let load = |memory| {
         let image = files.last().unwrap();
         let mut loader = Loader::new(image.len() as u64, SeededBugs::NONE)
@@ -159,15 +158,14 @@ fn check_estimates(shape: Shape, failures: &mut Vec<String>) -> i64 {
         (loader.heap_if_over_limit(), loader.finish().unwrap())
     };
     let install_peak_bytes = peak_bytes_during(|| load(None));
-    check_estimate("a snapshot beside it", install_peak_bytes, estimate_with_peers, 50);
-    check_estimate("a start", install_peak_bytes - idle_bytes, estimate_without_peers, 25);
+    check_estimate("a start", install_peak_bytes - idle_bytes, peak_estimate, 25);
     let loaded = (load(None), ALLOCATED_AND_PEAK_BYTES.get().0 - idle_bytes).1;
     check_estimate("a state that is only counted", loaded, load(Some(0)).0.unwrap().index_bytes, 40);
     check_estimate("counting it", peak_bytes_during(|| load(Some(0))) - idle_bytes, heap.index_bytes / 3, 0);
     check_estimate(
         "a checkpoint",
         peak_bytes_during(|| files.push(write_checkpoint(&mut state))),
-        estimate_without_peers,
+        peak_estimate,
         30,
     );
     let mut request = InternalRaftRequest::default();
@@ -181,20 +179,20 @@ fn check_estimates(shape: Shape, failures: &mut Vec<String>) -> i64 {
     check_estimate(
         "deleting it",
         peak_bytes_during(|| (state.view(), apply(&mut state, request))),
-        estimate_without_peers,
+        peak_estimate,
         60,
     );
     state.store.compact(state.revision()).unwrap();
     check_estimate(
         "compacting it",
         peak_bytes_during(|| (state.view(), while !state.store.compact_step(32) {})),
-        estimate_without_peers,
+        peak_estimate,
         30,
     );
     check_estimate(
         "the next checkpoint",
         peak_bytes_during(|| files.push(write_checkpoint(&mut state))),
-        estimate_without_peers,
+        peak_estimate,
         0,
     );
     idle_bytes

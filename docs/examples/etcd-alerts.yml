@@ -67,6 +67,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the data at {{ $labels.instance }} and its next checkpoint need {{ $value | humanizePercentage }} of the disk"
+      - alert: EtcdMemberOutgrown
+        expr: etcd_server_outgrown == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} lags, because the data exceeds its memory limit or its disk"
       - alert: EtcdShedsRequests
         expr: rate(etcd_server_load_shed_requests_total[5m]) > 0
         for: 10m

@@ -47,10 +47,9 @@ pub use node::{Node, QueueLengths};
 pub use peer::incarnations::{OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
 pub use peer::snapshot_transfer;
 pub use runtime::archiving::{ArchiveSettings, ArchiveTarget};
-pub use runtime::milestones::Milestone;
 pub use runtime::{
     CallFailed, DirUsage, Disk, Fault, File, InboundSnapshot, Level, Net, PeerCall, PeerEvent, PeerResponse,
-    RequestStep, Runtime, StreamFailed, Versions,
+    RequestStep, Runtime, StreamFailed, TurnChecker, Versions,
 };
 pub use storage::recovery::owner;
 pub use storage::wal_writer::DISK_FULL;

@@ -110,6 +110,7 @@ fn message() {
             reject_hint: 8,
             context: Some("x".into()),
             vote: 9,
+            room: None,
             responses: vec![],
         },
         "08 03 10 02 18 01 20 03 28 04 30 05 3a 06 08 00 10 03 18 06 40 07 \

@@ -1,7 +1,7 @@
 //! Everything that can happen, in two forms: an [`Event`] is a line of the transcript; a [`WorldEvent`] is shown to
 //! observers, who may still prevent it.
+use crate::Milestone;
 use detcd_core::{Replica, raft::trace::Step};
-use detcd_driver::Milestone;
 use detcd_proto::raftpb;
 use serde::{Deserialize, Serialize};
 use std::fmt;

@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 pub mod chance;
+mod checker;
 pub mod choices;
 pub mod clock;
 mod counters;
@@ -36,6 +37,7 @@ pub mod transcript;
 pub mod world;
 
 pub use chance::{Concern, Latency, Rng};
+pub use checker::Milestone;
 pub use choices::RecordedChoices;
 pub use engine::{HAS_MADSIM, perform, perform_queued, perform_tasks};
 pub use event::{Event, WorldEvent};

@@ -1,5 +1,6 @@
 //! The driver's `Runtime` for one life of a simulated member.
 use crate::{
+    checker::Checker,
     disk::SimDisk,
     event::{Event, WorldEvent},
     net::SimNet,
@@ -8,9 +9,9 @@ use crate::{
     world::{Life, Serve, Stop, Thread, TransferLeadership, World, WorldHandle},
 };
 use bytes::Bytes;
-use detcd_core::{Line, Moment, Replica, raft::trace::Step};
+use detcd_core::{Line, Moment};
 use detcd_driver::{
-    ArchiveTarget, Fault, Level, Milestone, RequestStep, Runtime, recorder::RecordingOptions,
+    ArchiveTarget, Fault, Level, RequestStep, Runtime, TurnChecker, recorder::RecordingOptions,
 };
 use std::{
     future::{Future, pending},
@@ -48,6 +49,14 @@ pub struct Sim {
 }
 
 impl Sim {
+    pub(crate) fn observe(&self, event: &WorldEvent<'_>) {
+        self.handle.enter(|world| {
+            if world.is_alive(&self.life) {
+                world.observe(event);
+            }
+        });
+    }
+
     fn new(handle: WorldHandle, life: Arc<Life>) -> Sim {
         let disk = SimDisk { handle: handle.clone(), life: life.clone() };
         let net = SimNet { handle: handle.clone(), life: life.clone() };
@@ -204,12 +213,10 @@ impl Runtime for Sim {
         self.handle.enter(|world| world.overrides.memory_used)
     }
 
-    fn traces_raft(&self) -> bool {
-        self.handle.enter(|world| world.traces_raft)
-    }
-
-    fn checks_empty_turns(&self) -> bool {
-        true
+    fn checker(&self) -> Option<Box<dyn TurnChecker>> {
+        let (traces_raft, is_recorded) =
+            self.handle.enter(|world| (world.traces_raft, world.record_life.is_some()));
+        Some(Box::new(Checker { sim: self.clone(), traces_raft, is_recorded, changes: Vec::new() }))
     }
 
     fn recording(&self) -> Option<RecordingOptions> {
@@ -220,22 +227,6 @@ impl Runtime for Sim {
     fn archiving(&self) -> Option<ArchiveTarget> {
         let archive = self.handle.enter(|world| world.archive.clone());
         archive.map(|archive| archive(self.life.member))
-    }
-
-    fn on_raft_steps(&self, steps: &[Step]) {
-        self.handle.enter(|world| {
-            if world.is_alive(&self.life) {
-                world.observe(&WorldEvent::Stepped { member: self.life.member, steps });
-            }
-        });
-    }
-
-    fn on_milestone(&self, milestone: Milestone<'_>, replica: &Replica) {
-        self.handle.enter(|world| {
-            if world.is_alive(&self.life) {
-                world.observe(&WorldEvent::Reached { member: self.life.member, milestone, replica });
-            }
-        });
     }
 
     async fn halt(&self, why: Fault) {

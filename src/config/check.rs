@@ -41,7 +41,7 @@ pub fn run(command: Values) -> ExitCode {
 struct Report {
     /// A line for each setting.
     settings: String,
-    /// A line for each given setting that has no effect.
+    /// A line for each given setting that has no effect, and for each client limit.
     remarks: Vec<String>,
 }
 
@@ -64,6 +64,7 @@ fn report(mut command: Values, environment: Vec<(OsString, OsString)>) -> Result
             .chain(variables.filter(|name| *name != variable("config-file")));
         remarks
             .extend(others.map(|other| format!("{other}: ignored, because there is a configuration file")));
+        remarks.extend(client_limit_lines(&settings));
         let settings = lines(&file.values, &settings, |flag| file.place(flag));
         return Ok(Report { settings, remarks });
     }
@@ -75,8 +76,10 @@ fn report(mut command: Values, environment: Vec<(OsString, OsString)>) -> Result
         true => Some(format!("--{flag}")),
         false => command.is_set(flag).then(|| variable(flag)),
     };
-    let remarks = seen.unknown.iter().map(|name| format!("{name}: ignored: unknown")).collect();
-    Ok(Report { settings: lines(&command, &checked(&command)?, origin), remarks })
+    let (settings, unknown) = (checked(&command)?, seen.unknown.iter());
+    let remarks =
+        unknown.map(|name| format!("{name}: ignored: unknown")).chain(client_limit_lines(&settings));
+    Ok(Report { remarks: remarks.collect(), settings: lines(&command, &settings, origin) })
 }
 
 /// Checks all that a start checks before it writes or connects.
@@ -126,4 +129,11 @@ fn lines(values: &Values, settings: &Settings, origin: impl Fn(&str) -> Option<S
         line.trim_end().to_string() + "\n"
     };
     rows.iter().map(line).collect()
+}
+
+/// The client limits as they were parsed. They go to stderr, because scripts parse the settings.
+fn client_limit_lines(settings: &Settings) -> Vec<String> {
+    let limits =
+        settings.client_limits_file.iter().flat_map(|path| client_limits::load(path, settings.memory_limit));
+    limits.flat_map(|limits| client_limits::describe(&limits)).collect()
 }

@@ -116,7 +116,7 @@ fn every_flag_without_effect_is_accepted_and_named() {
 fn gates_switch_lease_checkpoints_and_the_priority_of_revocations() {
     let effects = |gates: &str| {
         let config = settings(&[&format!("--feature-gates={gates}")]).core_config(None).unwrap();
-        (config.lease_checkpoint_interval, config.limits.revocation_gaps)
+        (config.lease_checkpoint_interval, config.limits.requests.revocation_gaps)
     };
     assert_eq!(effects(""), (Span::secs(300), 1));
     assert_eq!(effects("LeaseCheckpoint=false,PriorityRequest=true"), (Span(u64::MAX), 2));

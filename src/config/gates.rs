@@ -19,18 +19,22 @@ const GATES: [(&str, &str, bool); 11] = [
     ("TxnModeWriteWithSharedBuffer", BETA, true),
 ];
 
-/// A gate that etcd lacks. The metric has it only if it is set.
-const LEARNER_READS: (&str, &str, bool) = ("LearnerReads", ALPHA, false);
-
-/// `AllAlpha` in an existing unit file must change neither the source address nor what learners do.
-const ONLY_BY_NAME: [&str; 2] = ["SetMemberLocalAddr", LEARNER_READS.0];
+/// Gates that etcd lacks. The metric has them only if they are set.
+const OWN_GATES: [(&str, &str, bool); 6] = [
+    ("DiskBudget", BETA, true),
+    ("FairSharing", BETA, true),
+    ("LearnerReads", ALPHA, false),
+    ("ResponseMemoryBudget", BETA, true),
+    ("StateMemoryBudget", BETA, true),
+    ("WriteMemoryBudget", BETA, true),
+];
 
 /// The gates that are set, by name or by their stage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gates(BTreeMap<&'static str, bool>);
 
 fn known() -> impl Iterator<Item = (&'static str, &'static str, bool)> {
-    GATES.into_iter().chain([LEARNER_READS])
+    GATES.into_iter().chain(OWN_GATES)
 }
 
 impl Gates {
@@ -46,7 +50,8 @@ impl Gates {
             let gate = known().find(|gate| gate.0 == name);
             given.insert(gate.ok_or_else(|| format!("unrecognized feature gate: {name}"))?.0, is_on);
         }
-        for (name, stage, _) in known().filter(|gate| !ONLY_BY_NAME.contains(&gate.0)) {
+        // `AllAlpha` or `AllBeta` in an existing unit file must change neither the source address nor detcd's own gates.
+        for (name, stage, _) in GATES.into_iter().filter(|gate| gate.0 != "SetMemberLocalAddr") {
             if let Some(&is_on) = given.get(if stage == ALPHA { "AllAlpha" } else { "AllBeta" }) {
                 given.entry(name).or_insert(is_on);
             }
@@ -67,7 +72,7 @@ impl Gates {
 
     /// Name, stage and state of each gate, for the metric.
     pub fn states(&self) -> Vec<(&'static str, &'static str, bool)> {
-        let shown = known().filter(|gate| *gate != LEARNER_READS || self.0.contains_key(gate.0));
+        let shown = known().filter(|gate| !OWN_GATES.contains(gate) || self.0.contains_key(gate.0));
         shown.map(|(name, stage, _)| (name, stage, self.is_on(name))).collect()
     }
 }

@@ -1,6 +1,6 @@
 //! `--memory-limit-bytes`.
-use super::Values;
-use detcd_core::{Config, DiskBudget, Limits, MemoryBudget};
+use super::{Values, gates::Gates};
+use detcd_core::{Config, DiskBudget, MemoryBudget};
 use detcd_driver::ArchiveSettings;
 
 /// The program and its buffers alone fill much of a lower limit.
@@ -32,19 +32,34 @@ pub fn within(limit: Option<u64>, config: Config) -> Config {
         max_apply_bytes: config.max_apply_bytes.min(hot / 2),
         // Messages to a slow follower keep their entries after the log has dropped them.
         max_inflight_messages: config.max_inflight_messages.min((hot / config.max_message_bytes).max(4)),
-        limits: Limits {
-            range_slice_bytes: limits.range_slice_bytes.min(slice),
-            watch_slice_bytes: limits.watch_slice_bytes.min(slice),
-            watch_slices_cached: limits.watch_slices_cached.min((hot >> 21).max(1)),
+        limits: limits.with(|it| {
+            it.reads.slice_bytes = limits.reads.slice_bytes.min(slice);
+            it.watch.slice_bytes = limits.watch.slice_bytes.min(slice);
+            it.watch.slices_cached = limits.watch.slices_cached.min((hot >> 21).max(1));
+
             // Each holds a view and its changes.
-            watch_updates_waiting: limits.watch_updates_waiting.min((hot >> 18).max(8)),
-            ..limits
-        },
+            it.watch.updates_waiting = limits.watch.updates_waiting.min((hot >> 18).max(8));
+        }),
         ..config
     }
 }
 
-/// The same for the buffers of the archive's uploader.
+/// Puts the limits of the protections that are switched off out of reach.
+pub fn switched(gates: &Gates, mut config: Config) -> Config {
+    const UNLIMITED: u64 = 1 << 60;
+    if let Some(MemoryBudget { state, writes, unread, .. }) = &mut config.memory {
+        let shares =
+            [("StateMemoryBudget", state), ("WriteMemoryBudget", writes), ("ResponseMemoryBudget", unread)];
+        shares.into_iter().filter(|(gate, _)| !gates.is_on(gate)).for_each(|(_, share)| *share = UNLIMITED);
+    }
+    config.disk.take_if(|_| !gates.is_on("DiskBudget"));
+    if !gates.is_on("FairSharing") {
+        config.limits.load.overload_cost = usize::MAX;
+    }
+    config
+}
+
+/// Fits the buffers of the archive's uploader to a limit.
 pub fn archive_within(limit: Option<u64>, settings: ArchiveSettings) -> ArchiveSettings {
     let Some(limit) = limit else { return settings };
     ArchiveSettings {
@@ -52,5 +67,26 @@ pub fn archive_within(limit: Option<u64>, settings: ArchiveSettings) -> ArchiveS
         file_bytes: settings.file_bytes.min(limit / 128),
         part_bytes: settings.part_bytes.min(usize::try_from(limit / 128).unwrap_or(usize::MAX)),
         ..settings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detcd_core::{ClusterId, Member};
+
+    #[test]
+    fn each_gate_turns_off_its_own_protection() {
+        const LIMIT: u64 = 1 << 30;
+        let gates =
+            ["StateMemoryBudget", "WriteMemoryBudget", "ResponseMemoryBudget", "DiskBudget", "FairSharing"];
+        for off in gates.into_iter().chain(["AllBeta"]) {
+            let usual = within(Some(LIMIT), Config::new(Member::default(), ClusterId(1), Vec::new()));
+            let config = switched(&Gates::parse(&format!("{off}=false")).unwrap(), usual);
+            let MemoryBudget { state, writes, unread, .. } = config.memory.unwrap();
+            let is_sharing = config.limits.load.overload_cost < usize::MAX;
+            let are_on = [state < LIMIT, writes < LIMIT, unread < LIMIT, config.disk.is_some(), is_sharing];
+            assert_eq!(are_on, gates.map(|gate| gate != off), "{off}");
+        }
     }
 }

@@ -317,6 +317,7 @@ impl Settings {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let given = |number: u64| (number > 0).then_some(number);
         let usual = memory::within(self.memory_limit, Config::new(me, cluster_id, bootstrap));
+        let usual = memory::switched(&self.gates, usual);
         Ok(Config {
             heartbeat_interval: Span::millis(self.heartbeat_ms),
             election_timeout: Span::millis(self.election_ms),
@@ -355,10 +356,9 @@ impl Settings {
                 // No lease outlasts this interval.
                 false => Span(u64::MAX),
             },
-            limits: detcd_core::Limits {
-                revocation_gaps: if self.gates.is_on("PriorityRequest") { 2 } else { 1 },
-                ..usual.limits
-            },
+            limits: usual.limits.with(|it| {
+                it.requests.revocation_gaps = if self.gates.is_on("PriorityRequest") { 2 } else { 1 }
+            }),
             bugs: seeded()?,
             ..usual
         })

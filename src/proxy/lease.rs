@@ -69,7 +69,7 @@ impl KeepAlives {
         let shared = self.stream(Caller::of(request.metadata()));
         let mut requests = request.into_inner();
         // Bounds the renewals of this client that are in flight or unread.
-        let (sender, answers) = channel(Limits::default().lease_renewals_in_flight);
+        let (sender, answers) = channel(Limits::default().leases.renewals_in_flight);
         let renewals = shared.clone();
         let task = tokio::spawn(async move {
             while let Ok(place) = sender.reserve().await

@@ -53,5 +53,12 @@ fn a_bad_file_fails_check_config_but_not_the_first_start() {
     member.wait_for_line("loaded the client limits");
     retry(&member, &["put", "a", "2"]);
     assert!(member.wait_for_line("would have refused").contains("127.0.0.1"));
+
+    fs::write(&path, "clients:\n  job: {bytes-per-second: 2kB, mode: report}").unwrap();
+    let checked =
+        Command::new(env!("CARGO_BIN_EXE_etcd")).args(["--check-config", "--config-file", &config]).output();
+    let parsed = String::from_utf8(checked.unwrap().stderr).unwrap();
+    let job = "\"job\": calls-per-second: unlimited, bytes-per-second: 2000, calls-in-flight: unlimited, watchers: unlimited";
+    assert!(parsed.contains(&format!("limits of client {job}, mode: report")), "{parsed}");
     assert_eq!(member.log_text().matches("no client is limited").count(), 1);
 }

@@ -1,7 +1,7 @@
 //! A member with more data than its memory limit. The limit is given by the flag, so no control group is needed.
 
 use crate::support::{
-    Member, TempDir, alone, error_of, hash_kv, in_time, json, put, retry, started, stdout_of,
+    Member, TempDir, alone, cluster, error_of, hash_kv, in_time, json, put, retry, started, stdout_of,
 };
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
 use detcd_runtime_tokio::api::grpc::clients::WatchClient;
@@ -56,7 +56,8 @@ async fn data_beyond_the_limit_is_written_read_and_recovered() {
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_that_are_not_read_are_cancelled_without_an_alarm() {
     let folder = TempDir::new("memory-unread");
-    let member = started(&folder, &[&format!("--memory-limit-bytes={LIMIT}")]);
+    // The streams' own buffers must exceed the free memory.
+    let member = started(&folder, &[&format!("--memory-limit-bytes={}", LIMIT / 2)]);
     let mut watches = Vec::new();
     for number in 0..8 {
         let create = pb::WatchCreateRequest { key: key(number).into(), ..Default::default() };
@@ -148,4 +149,39 @@ fn a_limit_that_no_member_fits_ends_the_start() {
     member.start();
     assert!(!member.wait_ended().success());
     assert!(member.log_text().contains("--memory-limit-bytes must be at least"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_voter_lags_and_its_clients_use_the_others() {
+    let folder = TempDir::new("memory-minority");
+    let mut members = cluster(&folder, 3);
+    members[0].flag(&format!("--memory-limit-bytes={}", 32 << 20));
+    members.iter_mut().for_each(Member::start);
+    members.iter_mut().for_each(Member::wait_healthy);
+    for first in (0..4_000).step_by(100) {
+        let op =
+            |number| pb::RequestOp { request: Some(Request::RequestPut(put(&key(number).repeat(700), ""))) };
+        let txn = pb::TxnRequest { success: (first..first + 100).map(op).collect(), ..Default::default() };
+        // A leader that gives way loses the write in flight.
+        while let Err(status) = members[1].kv().txn(txn.clone()).await {
+            assert_ne!(status.code(), tonic::Code::ResourceExhausted, "{status}");
+        }
+    }
+    let small = &members[0];
+    assert!(small.wait_for_line("this member lags until it has the memory").contains("needed-bytes"));
+    let (status, page) = small.http_get("/readyz").unwrap();
+    assert!(status == 503 && page.contains("this member lags"), "{page}");
+    assert_eq!(
+        (small.http_get("/livez").unwrap().0, small.metric("etcd_server_outgrown")),
+        (200, "1".into())
+    );
+    assert!(small.status().await.is_err(), "a balancer must find no connection");
+    assert_eq!(retry(&members[1], &["alarm", "list"]), "");
+
+    retry(&members[1], &["del", "k", "--prefix"]);
+    let revision =
+        json(&retry(&members[1], &["put", "a", "1", "-w", "json"]))["header"]["revision"].to_string();
+    retry(&members[1], &["compact", &revision, "--physical"]);
+    small.wait_for_line("this member has room for the cluster's data again");
+    assert_eq!(retry(small, &["get", "a", "--print-value-only"]), "1\n");
 }

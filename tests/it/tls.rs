@@ -91,7 +91,7 @@ fn a_certificate_names_its_user() {
 }
 
 #[test]
-fn load_is_accounted_to_the_name_in_a_certificate() {
+fn load_is_accounted_to_the_name_in_a_certificate_which_no_stranger_sees() {
     let directory = TempDir::new("tls-load");
     let mut member = secured(&directory, &["ann"]);
     let metrics = format!("127.0.0.1:{}", free_port());
@@ -99,8 +99,10 @@ fn load_is_accounted_to_the_name_in_a_certificate() {
     member.flag(&format!("--listen-metrics-urls=http://{metrics}"));
     member.start();
     assert!(etcdctl(&directory, &member, "ann", &["put", "a", "1"]).status.success());
+    let top = etcdctl(&directory, &member, "ann", &["top", "--once", "-w", "json"]);
+    assert!(String::from_utf8_lossy(&top.stdout).contains(r#""name":"ann""#), "{top:?}");
     member.client = metrics;
-    crate::accounting::wait_for_top_client(&member, "ann");
+    crate::accounting::wait_for_top_client(&member, "");
 }
 
 /// The first bytes of a TLS record that never becomes complete.

@@ -63,6 +63,7 @@ tests:
       - { series: 'etcd_disk_budget_needed_bytes', values: 89x15 91x15 }
       - { series: 'etcd_disk_budget_capacity_bytes', values: 100x30 }
       - { series: 'etcd_disk_wal_full', values: 0x25 1x5 }
+      - { series: 'etcd_server_outgrown', values: 0x25 1x5 }
       - { series: 'etcd_debugging_server_alarms', values: 0x25 1x5 }
     promql_expr_test:
       - { expr: *firing, eval_time: 25m, exp_samples: [] }
@@ -73,6 +74,7 @@ tests:
           - { labels: '{alertname="EtcdMemoryLow"}', value: 1 }
           - { labels: '{alertname="EtcdDiskLow"}', value: 1 }
           - { labels: '{alertname="EtcdDiskFull"}', value: 1 }
+          - { labels: '{alertname="EtcdMemberOutgrown"}', value: 1 }
           - { labels: '{alertname="EtcdAlarm"}', value: 1 }
 
   - name: overload lasts

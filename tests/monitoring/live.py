@@ -30,6 +30,7 @@ MAY_BE_ZERO = re.compile(r"- etcd_server_proposals_applied|pending|slow_watcher|
 NOT_PROVOKED = {
     "EtcdCertificateExpires": "(etcd_tls_cert_expiry_timestamp_seconds - time()) / 86400 > 360 < 370",
     "EtcdMemoryLow": "etcd_server_memory_index_bytes / etcd_server_memory_index_limit_bytes > 0 < 1",
+    "EtcdMemberOutgrown": "etcd_server_outgrown == 0",
     "EtcdShedsRequests": "etcd_server_load_shed_requests_total == 0",
     "EtcdDiskLow": "etcd_disk_budget_needed_bytes / etcd_disk_budget_capacity_bytes > 0 < 1",
     "EtcdArchiveFullCopyIsOld": "abs(time() - etcd_server_archive_last_full_copy_timestamp_seconds) < 600",

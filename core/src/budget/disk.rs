@@ -74,6 +74,8 @@ pub struct BackendLoad {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskPlan {
     pub fill: FillLevel,
+    /// Only the reserve is left, and nothing can be freed.
+    pub is_stuck: bool,
     /// The minimum disk capacity for the state, in bytes.
     pub required_capacity: u64,
     /// Bytes by which the files may grow before they use the reserved space.
@@ -97,6 +99,11 @@ fn page_bytes(rows: u64) -> u64 {
 }
 
 impl DiskBudget {
+    /// An upper bound on the size of a compact backend or a snapshot, for `data` bytes of rows.
+    pub fn image_bytes(data: u64) -> u64 {
+        quota::image_bytes(page_bytes(data)).unsigned_abs()
+    }
+
     /// The disk capacity at which writes never wait for space, for a state of `data` bytes. It has room for a leader's
     /// snapshot beside the backend.
     pub fn recommended_capacity(&self, data: u64) -> u64 {
@@ -114,7 +121,7 @@ impl DiskBudget {
         let reserve = self.reserve.min(usage.capacity / 8);
         let (uncommitted, deletion) =
             (page_bytes(backend.uncommitted_bytes), page_bytes(demand.deletion_bytes));
-        let compact_backend = quota::image_bytes(page_bytes(demand.data)).unsigned_abs() + COPIED_BYTES;
+        let compact_backend = DiskBudget::image_bytes(demand.data) + COPIED_BYTES;
         // On a very small disk, the copies of a commit exceed the reserve.
         let kept_free = reserve.max(COPIED_BYTES);
         let backend_allowance = usage.free.saturating_sub(uncommitted + deletion + kept_free);
@@ -148,6 +155,7 @@ impl DiskBudget {
             } else {
                 FillLevel::from_usage(required_capacity, usage.capacity)
             },
+            is_stuck,
             required_capacity,
             growth_allowance,
             wants_checkpoint,

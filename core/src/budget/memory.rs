@@ -1,5 +1,5 @@
 //! The parts into which a member divides its memory limit.
-use crate::{View, store::HeapUsage};
+use crate::store::HeapUsage;
 use alloc::{format, string::String};
 
 /// The process's fixed memory overhead: threads, buffers and metrics.
@@ -10,7 +10,7 @@ const PROCESS_OVERHEAD_BYTES: u64 = 12 << 20;
 pub struct MemoryBudget {
     /// The amount of unreclaimable memory at which the kernel OOM-kills the process.
     pub limit: u64,
-    /// The budget for [`MemoryBudget::peak_state_bytes`]. Beyond it, the member raises NOSPACE.
+    /// The budget for [`MemoryBudget::peak_state_bytes`]. Beyond it, the member is full.
     pub state: u64,
     /// The budget for values on the heap. Half of it makes a commit to the backend due.
     pub hot: u64,
@@ -21,8 +21,7 @@ pub struct MemoryBudget {
     pub checkpoint_entries: u64,
     /// The budget for writes that are proposed but not yet applied. Further writes wait.
     pub writes: u64,
-    /// The budget for responses and watch events that clients have not read. Beyond it, new responses wait and stalled
-    /// streams are cancelled.
+    /// The least budget for responses and watch events that clients have not read; see [`MemoryBudget::unread_limits`].
     pub unread: u64,
 }
 
@@ -48,16 +47,10 @@ impl MemoryBudget {
         }
     }
 
-    /// The peak memory that the state can reach without another put: while all keys are deleted in one revision, while
-    /// a view pins the old trees, or while a peer's snapshot is loaded alongside. Startup needs less than each of
-    /// these.
-    ///
-    /// Tombstones count only once: a compaction keeps the tombstones at its own revision, and NOSPACE must still clear.
-    pub fn peak_state_bytes(heap: HeapUsage, has_peers: bool) -> u64 {
-        // Loading a snapshot sorts the records, which takes about half as much memory as their trees.
-        let loaded_bytes = heap.index_bytes - heap.tombstone_bytes;
-        let snapshot = if has_peers { loaded_bytes + heap.tree_bytes.min(loaded_bytes) / 2 } else { 0 };
-        heap.index_bytes + heap.delete_all_bytes.max(heap.tree_bytes).max(snapshot)
+    /// The peak memory that the state can reach without another put: while all keys are deleted in one revision, or
+    /// while a start sorts the records. A snapshot that does not fit beside the state is loaded by a restart.
+    pub fn peak_state_bytes(heap: HeapUsage) -> u64 {
+        heap.index_bytes + heap.delete_all_bytes.max(heap.tree_bytes / 2)
     }
 
     /// The lowest memory limit, rounded up to a MiB, at which a member with these [`MemoryBudget::peak_state_bytes`]
@@ -68,10 +61,9 @@ impl MemoryBudget {
             .next_multiple_of(1 << 20)
     }
 
-    /// The error message for a state of size `heap` that exceeds the memory limit. `view` supplies the member count.
-    pub fn over_limit_message(&self, heap: HeapUsage, view: &View) -> String {
-        let peak_state_bytes =
-            MemoryBudget::peak_state_bytes(heap, view.members.len() > 1) + heap.value_bytes;
+    /// The error message for a state of size `heap` that exceeds the memory limit.
+    pub fn over_limit_message(&self, heap: HeapUsage) -> String {
+        let peak_state_bytes = MemoryBudget::peak_state_bytes(heap) + heap.value_bytes;
         format!(
             "the data needs a memory limit of about {} MiB, and the limit is {} MiB: raise the limit of the cgroup, or the server's --memory-limit-bytes",
             MemoryBudget::required_limit(peak_state_bytes) >> 20,
@@ -82,6 +74,20 @@ impl MemoryBudget {
     /// The maximum memory that loading a state may use, in bytes.
     pub fn loading_bytes_max(&self) -> u64 {
         self.state.midpoint(self.limit).min(self.limit)
+    }
+
+    /// From this [`MemoryBudget::peak_state_bytes`] on, a member that no quorum needs accepts no entries. Peers with the
+    /// same limit have raised NOSPACE before, and a restart still fits.
+    pub fn following_bytes_max(&self) -> u64 {
+        self.state + self.limit.saturating_sub(self.state) / 4
+    }
+
+    /// How many unread bytes all connections may have, and up to how many a connection without any is served.
+    /// `other_bytes` is the rest of the measured memory.
+    pub fn unread_limits(&self, other_bytes: u64, peak_state_bytes: u64) -> (u64, u64) {
+        let shared = self.admission_threshold().saturating_sub(other_bytes.max(peak_state_bytes)) / 2;
+        let first = (self.limit / 100 * 85).saturating_sub(other_bytes) / 4 * 3;
+        (shared.max(self.unread), first.max(shared).max(self.unread))
     }
 
     /// A large response is rejected if it would raise memory usage above this many bytes.

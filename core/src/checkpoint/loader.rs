@@ -153,7 +153,7 @@ impl<S: RowSink> PageWalker<S> {
             in_bucket: false,
             last_key: Vec::new(),
             pending_read: (0, META_BYTES),
-            read_bytes_max: Limits::default().checkpoint_read_bytes,
+            read_bytes_max: Limits::default().backend.read_bytes,
             sink,
         }
     }

@@ -69,6 +69,7 @@ impl ClientError {
         // it proposes.
         MemberNotEnoughStarted,
         NoPasswordUser,
+        Outgrown,
         PasswordTooLong,
         ProposalDropped,
         Stopped,

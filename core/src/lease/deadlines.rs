@@ -70,7 +70,7 @@ impl Deadlines {
     ) -> Deadlines {
         let mut ends: Vec<(Moment, i64)> =
             leases.map(|(lease, remaining)| (now + secs(remaining) + grace, lease)).collect();
-        if ends.len() >= limits.leases_spread {
+        if ends.len() >= limits.leases.spread {
             spread_deadlines(&mut ends);
         }
         // Built in bulk: this runs in one turn, and inserting each lease takes several times as long.
@@ -90,7 +90,7 @@ impl Deadlines {
     /// Tracks a new lease of `ttl` seconds. Each grant also shortens the pause between revocation batches, so that
     /// clients cannot grant leases faster than they are revoked.
     pub fn grant(&mut self, now: Moment, lease: i64, ttl: i64) {
-        let credit = Span::millis(self.limits.upkeep as u64);
+        let credit = Span::millis(self.limits.store.upkeep as u64);
         self.not_before = Moment(self.not_before.0.saturating_sub(credit.0));
         self.renew(now, lease, ttl);
     }
@@ -142,13 +142,13 @@ impl Deadlines {
         if now < self.not_before {
             return batch;
         }
-        while batch.len() < self.limits.lease_revocations
+        while batch.len() < self.limits.leases.revocations
             && let Some(lease) = self.expiries.peek_due(now)
         {
             batch.push(lease);
             self.reschedule_revocation(lease, now + retry);
         }
-        if batch.len() == self.limits.lease_revocations {
+        if batch.len() == self.limits.leases.revocations {
             self.not_before = now + Span::millis(batch.len() as u64);
         }
         batch
@@ -156,7 +156,7 @@ impl Deadlines {
 
     /// Schedules a retry of a lease revocation that could not be proposed.
     pub fn on_revocation_rejected(&mut self, now: Moment, lease: i64) {
-        self.reschedule_revocation(lease, now + Span::millis(self.limits.lease_revoke_retry_ms as u64));
+        self.reschedule_revocation(lease, now + self.limits.leases.revoke_retry);
     }
 
     fn reschedule_revocation(&mut self, lease: i64, at: Moment) {
@@ -169,7 +169,7 @@ impl Deadlines {
         if now < self.checkpoints_not_before {
             return batch;
         }
-        while batch.len() < self.limits.lease_checkpoints
+        while batch.len() < self.limits.leases.checkpoints
             && let Some(id) = self.checkpoints.peek_due(now)
         {
             let left = self.ends.0.get(&id).map_or(Span::ZERO, |end| *end - now);
@@ -180,7 +180,7 @@ impl Deadlines {
                 batch.push(LeaseCheckpoint { id, remaining_ttl });
             }
         }
-        if batch.len() == self.limits.lease_checkpoints {
+        if batch.len() == self.limits.leases.checkpoints {
             self.checkpoints_not_before = now + CHECKPOINT_PAUSE;
         }
         batch
@@ -385,11 +385,11 @@ mod tests {
             assert!(next >= now, "no deadline is skipped");
             now = next;
             let batch = deadlines.poll_expired(now, RETRY);
-            assert!(batch.len() <= limits.lease_revocations);
+            assert!(batch.len() <= limits.leases.revocations);
             expired_count += batch.len();
             batch.into_iter().for_each(|lease| deadlines.remove(lease));
             let batch = deadlines.checkpoints(now);
-            assert!(batch.len() <= limits.lease_checkpoints);
+            assert!(batch.len() <= limits.leases.checkpoints);
             checkpoints += batch.len();
         }
         assert_eq!(expired_count, 100_000);

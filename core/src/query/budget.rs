@@ -64,7 +64,7 @@ pub struct ReadBudget {
 impl ReadBudget {
     /// The budget for a read that runs entirely on the worker pool.
     pub fn pooled(limits: &Limits, cache: PageCache, progress: Arc<ReadProgress>) -> ReadBudget {
-        let budget = WorkAmount { records: limits.range_slice_pairs, bytes: limits.range_slice_bytes };
+        let budget = WorkAmount { records: limits.reads.slice_pairs, bytes: limits.reads.slice_bytes };
         let spent = WorkAmount::default();
         ReadBudget {
             spent,
@@ -80,8 +80,8 @@ impl ReadBudget {
     pub fn inline(limits: &Limits, cache: PageCache, progress: Arc<ReadProgress>) -> ReadBudget {
         let mut read_budget = ReadBudget::pooled(limits, cache, progress);
         read_budget.budget =
-            WorkAmount { records: limits.read_inline_records, bytes: limits.read_inline_bytes };
-        read_budget.residency_checks_left = Some(limits.read_residency_checks);
+            WorkAmount { records: limits.reads.inline_records, bytes: limits.reads.inline_bytes };
+        read_budget.residency_checks_left = Some(limits.reads.residency_checks);
         read_budget
     }
 

@@ -98,12 +98,11 @@ fn requests() -> impl Strategy<Value = RangeRequest> {
 }
 
 fn inline_budget(records: usize, is_resident: fn(&[u8]) -> bool, progress: Arc<ReadProgress>) -> ReadBudget {
-    let limits = Limits {
-        read_inline_records: records,
-        range_slice_pairs: records,
-        range_slice_bytes: 40 * records,
-        ..Limits::default()
-    };
+    let limits = Limits::default().with(|it| {
+        it.reads.inline_records = records;
+        it.reads.slice_pairs = records;
+        it.reads.slice_bytes = 40 * records;
+    });
     ReadBudget::inline(&limits, PageCache { is_resident, is_presumed_resident: true }, progress)
 }
 
@@ -201,7 +200,7 @@ fn paginated_and_thousand_key_ranges_finish_without_yielding() {
     for (keys, limit) in [(3000, 500), (1000, 0)] {
         let (keyspace, request) = (keyspace_with_keys(keys), RangeRequest { limit, ..all_keys_request() });
         let limits = Limits::default();
-        assert!(cost::estimate_range_visits(&keyspace, &request) <= limits.read_inline_records);
+        assert!(cost::estimate_range_visits(&keyspace, &request) <= limits.reads.inline_records);
         let cache = PageCache { is_resident: |_| false, is_presumed_resident: false };
         let mut budget = ReadBudget::inline(&limits, cache, Arc::default());
         assert!(

@@ -7,7 +7,7 @@ use super::{
 use crate::{ClientError, MemberId, Moment, Note, seeded};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
-use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType};
+use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType, Shortage};
 
 #[derive(Clone, Debug)]
 pub struct Leader {
@@ -196,7 +196,10 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(from) else { return };
         seeded!(progress.active = true, self.bugs, RecentActiveUnset = ());
-        progress.on_heartbeat_response(self.log.last_index(), self.bugs);
+        match m.room.as_ref().filter(|room| room.shortage() == Shortage::Outgrown) {
+            Some(room) => progress.on_outgrown(room.wants_snapshot),
+            None => progress.on_heartbeat_response(self.log.last_index(), self.bugs),
+        }
         let round =
             m.context.as_ref().and_then(|context| message::parse_read_round(context, self.ballot.term));
         if let Some(round) = round.filter(|round| leader.read_rounds.has_started_round(*round)) {

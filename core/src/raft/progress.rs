@@ -172,6 +172,17 @@ impl Progress {
         }
     }
 
+    /// Pauses until a heartbeat response says that the peer has room again, and keeps no WAL for it.
+    pub fn on_outgrown(&mut self, wants_snapshot: bool) {
+        if self.pending_snapshot_index().is_none() {
+            self.enter_probe();
+            self.mode = ProgressMode::Probe { waiting: true };
+            (self.needs_snapshot, self.catching_up_at) = (wants_snapshot, None);
+            // No probe is in flight, so no late ack may resume the appends.
+            self.probe_last_index = self.next;
+        }
+    }
+
     /// Falls back to probing, because appends in flight may have been lost.
     pub fn on_unreachable(&mut self) {
         if self.mode == ProgressMode::Replicate {

@@ -27,8 +27,11 @@ impl Replica {
             self.config.bugs,
             EntryAppliedInOneTurn = true
         );
-        let mut budget =
-            ApplyBudget::new(if is_unbounded { usize::MAX } else { self.config.limits.apply_slice_records });
+        let mut budget = ApplyBudget::new(if is_unbounded {
+            usize::MAX
+        } else {
+            self.config.limits.store.apply_slice_records
+        });
         let mut bytes_left = self.config.max_apply_bytes;
         if let Some(entry) = self.paused_entry.take() {
             self.apply_slice(now, entry, &mut budget, effects);

@@ -64,7 +64,8 @@ impl Replica {
         }
         let records = store.keyspace().record_count();
         while visits > 0 && store.is_compacting() {
-            visits = store.compact_merged(visits, self.config.limits.compactions_joined).min(carry_over_max);
+            visits =
+                store.compact_merged(visits, self.config.limits.store.compactions_joined).min(carry_over_max);
         }
         let (is_done, removed) = (!store.is_compacting(), records - store.keyspace().record_count());
         // Publish only when the compaction is done. Reads cannot see the removed records anyway, and each published

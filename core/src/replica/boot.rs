@@ -16,7 +16,7 @@ use super::{
     wal_writes::{WalWrites, WritePurpose},
 };
 use crate::{
-    Config, Effects, Moment, Note, Pace, Rng, Span,
+    Config, Effects, Moment, Note, Pace, Rng,
     checkpoint::LogPosition,
     raft::{Raft, RaftSetup},
     seeded,
@@ -235,7 +235,7 @@ impl Replica {
             peers_connected_since: BTreeMap::new(),
             fast_election_until: config
                 .advance_first_election
-                .then(|| now + Span::millis(config.limits.first_election_window_ms as u64)),
+                .then(|| now + config.limits.cluster.first_election_window),
             applied: log_position.index,
             applied_term: log_position.term,
             paused_entry: None,

@@ -286,7 +286,7 @@ impl Replica {
             matches!(&self.checkpoints.phase, Phase::Writing { log_position, .. } if log_position.index == index),
             "only a checkpoint that is being written can fail"
         );
-        let doublings = self.checkpoints.failures.min(self.config.limits.checkpoint_backoff_doublings as u32);
+        let doublings = self.checkpoints.failures.min(self.config.limits.backend.backoff_doublings as u32);
         let wait = self.config.election_timeout.times(BACKOFF_ELECTION_TIMEOUTS << doublings);
         self.checkpoints.failures = self.checkpoints.failures.saturating_add(1);
         self.checkpoints.phase = Phase::Backoff { until: now + wait };

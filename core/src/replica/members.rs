@@ -102,7 +102,7 @@ impl Replica {
             Err(ClientError::NoLeader) if ticket.is_some() => self.reconfig.changes.queue(id, data),
             Err(error) => return Err(error),
         }
-        let limit = self.config.limits.member_changes_waiting;
+        let limit = self.config.limits.requests.member_changes_waiting;
         if let Some(displaced) =
             ticket.and_then(|ticket| self.reconfig.changes.register_waiter(id, ticket, limit))
         {
@@ -196,7 +196,7 @@ impl Replica {
         Ok(())
     }
 
-    fn voters(&self) -> impl Iterator<Item = &Member> {
+    pub fn voters(&self) -> impl Iterator<Item = &Member> {
         self.state.members.iter().filter(|member| !member.is_learner)
     }
 

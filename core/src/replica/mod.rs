@@ -305,9 +305,9 @@ impl Replica {
         wake_at(self.proposals.oldest_arrival().map(|since| since + timeout));
         wake_at(self.reads.oldest_arrival().map(|since| since + timeout));
         wake_at(
-            self.reads.requested_at().map(|requested_at| {
-                requested_at + Span::millis(self.config.limits.read_index_retry_ms as u64)
-            }),
+            self.reads
+                .requested_at()
+                .map(|requested_at| requested_at + self.config.limits.requests.read_index_retry),
         );
         wake_at(self.lease_deadline());
         wake_at(self.promotion_due());
@@ -414,7 +414,7 @@ impl Replica {
 
     /// Whether the number of pending proposals and reads has reached its limit.
     fn is_at_request_limit(&self) -> bool {
-        self.proposals.len() + self.reads.len() >= self.config.limits.requests_waiting
+        self.proposals.len() + self.reads.len() >= self.config.limits.requests.pending
     }
 
     /// The timeout cutoff: requests that arrived at or before the returned time have timed out.

@@ -7,7 +7,7 @@ use super::{
     old_spills::{MemoryState, SpillPhase},
 };
 use crate::{
-    Config, Limits, Moment,
+    Config, Limits, Moment, Span,
     saved::{Reader, SavedStateError, saved},
     seeded,
     store::WriteStats,
@@ -50,36 +50,34 @@ impl GrowthSampler {
 /// The default limits for a recording's layout version. Layouts 1 to 4 omit limits that have their default value, and
 /// never split an entry across turns.
 pub fn limits_of_layout(layout: u32) -> Limits {
-    let limits = Limits {
-        requests_waiting: 1 << 16,
-        apply_gap: 5000,
-        member_changes_waiting: 256,
-        lease_revocations: 500,
-        lease_checkpoints: 1000,
-        leases_spread: 1000,
-        compaction_hashes: 10,
-        compaction_slice: 32,
-        compactions_joined: 1 << 16,
-        upkeep: 3,
-        checkpoint_small_bytes: 4 << 20,
-        checkpoint_backoff_doublings: 6,
-        spill_backoff_timeouts: 5,
-        read_index_retry_ms: 500,
-        first_election_window_ms: 5000,
-        lease_revoke_retry_ms: 500,
-        apply_slice_records: usize::MAX,
-        ..Limits::default()
-    };
+    let limits = Limits::default().with(|it| {
+        it.requests.pending = 1 << 16;
+        it.requests.apply_gap = 5000;
+        it.requests.member_changes_waiting = 256;
+        it.leases.revocations = 500;
+        it.leases.checkpoints = 1000;
+        it.leases.spread = 1000;
+        it.store.compaction_hashes = 10;
+        it.store.compaction_slice = 32;
+        it.store.compactions_joined = 1 << 16;
+        it.store.upkeep = 3;
+        it.backend.small_bytes = 4 << 20;
+        it.backend.backoff_doublings = 6;
+        it.backend.backoff_intervals = 5;
+        it.requests.read_index_retry = Span::millis(500);
+        it.cluster.first_election_window = Span::millis(5000);
+        it.leases.revoke_retry = Span::millis(500);
+        it.store.apply_slice_records = usize::MAX;
+    });
     if layout >= 2 {
         return limits;
     }
-    Limits {
-        compaction_slice: usize::MAX,
-        compactions_joined: 1,
-        upkeep: 0,
-        checkpoint_small_bytes: 0,
-        ..limits
-    }
+    limits.with(|it| {
+        it.store.compaction_slice = usize::MAX;
+        it.store.compactions_joined = 1;
+        it.store.upkeep = 0;
+        it.backend.small_bytes = 0;
+    })
 }
 
 /// Whether the recording predates layout 3, so small values stay on the heap and large values relocate at another rate.
@@ -141,11 +139,11 @@ impl Replica {
         if pacer.compaction_visits_left == 0 && pacer.compaction_due <= now {
             (pacer.compaction_visits_left, pacer.compaction_due) = (compaction_batch, now + compaction_pause);
         }
-        let per_write = seeded!(limits.upkeep, bugs, WritersOutrunCompaction = 0);
+        let per_write = seeded!(limits.store.upkeep, bugs, WritersOutrunCompaction = 0);
         let earned_visits = written.visit_cost.saturating_mul(per_write);
         pacer.compaction_visits_left = pacer.compaction_visits_left.saturating_add(earned_visits);
         let visits = pacer.compaction_visits_left.min(earned_visits.max(if has_slice {
-            limits.compaction_slice
+            limits.store.compaction_slice
         } else {
             0
         }));
@@ -159,7 +157,8 @@ impl Replica {
     fn run_legacy_relocation(&mut self, has_slice: bool, written: WriteStats) {
         let batch = if has_slice { self.config.relocation_batch } else { 0 };
         if is_before_layout_3(&self.config) {
-            let visits = if written.bytes > 0 && self.config.limits.upkeep > 0 { usize::MAX } else { batch };
+            let visits =
+                if written.bytes > 0 && self.config.limits.store.upkeep > 0 { usize::MAX } else { batch };
             return self.continue_relocation(visits, written, false);
         }
         let keyspace = self.state.store.keyspace();
@@ -188,7 +187,7 @@ impl Replica {
             (self.memory.spill_file_count, self.state.store.checkpoint_relocation.is_some());
         let (Some(pacer), config) = (&mut self.legacy_pacer, &self.config) else { return false };
         let can_start = entries > config.snapshot_count && (!is_relocating || is_before_layout_3(config));
-        let is_urgent = bytes < config.limits.checkpoint_small_bytes as u64
+        let is_urgent = bytes < config.limits.backend.small_bytes as u64
             || log_bytes >= bytes / if pacer.waits_for_write_burst_end { 2 } else { 4 }
             || spill_file_count >= 64
             || config.memory.is_some_and(|budget| entries > budget.checkpoint_entries);

@@ -162,7 +162,7 @@ impl Replica {
             None => {
                 self.memory.hot_bytes += bytes;
                 let until = now
-                    + self.config.election_timeout.times(self.config.limits.spill_backoff_timeouts as u64);
+                    + self.config.election_timeout.times(self.config.limits.backend.backoff_intervals as u64);
                 self.memory.spill = SpillPhase::Backoff { until };
             }
         }

@@ -17,8 +17,9 @@ pub struct ResourceDemand {
     /// The number of puts applied since this process started.
     pub puts: u64,
     pub leases: usize,
+    /// Whether a NOSPACE alarm is active, and whether it names this member.
     pub has_alarm: bool,
-    pub has_peers: bool,
+    pub has_own_alarm: bool,
     pub is_learner: bool,
     /// The index of the newest checkpoint; 0 if there is none.
     pub checkpoint_index: u64,
@@ -58,11 +59,11 @@ impl Replica {
 
             puts: self.state.tally.puts,
             leases,
-            has_alarm: self
+            has_alarm: self.state.alarms.has_type(AlarmType::Nospace),
+            has_own_alarm: self
                 .state
                 .alarms
                 .has(&AlarmMember { member_id: me.0, alarm: AlarmType::Nospace.into() }),
-            has_peers: self.state.members.iter().nth(1).is_some(),
             is_learner: self.state.members.get(me).is_none_or(|me| me.is_learner),
             checkpoint_index: self.checkpoints.newest_index(),
 

@@ -19,9 +19,10 @@ impl Replica {
         ticket: Ticket,
         request: Box<InternalRaftRequest>,
     ) {
-        let gaps = if request.lease_revoke.is_some() { self.config.limits.revocation_gaps } else { 1 };
-        let is_behind =
-            self.raft.commit() - self.applied > self.config.limits.apply_gap.saturating_mul(gaps) as u64;
+        let gaps =
+            if request.lease_revoke.is_some() { self.config.limits.requests.revocation_gaps } else { 1 };
+        let is_behind = self.raft.commit() - self.applied
+            > self.config.limits.requests.apply_gap.saturating_mul(gaps) as u64;
         if is_behind || self.is_at_request_limit() {
             return self.reply(ticket, Err(ClientError::TooManyRequests));
         }

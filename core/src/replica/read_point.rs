@@ -1,7 +1,7 @@
 //! Linearizable reads: one ReadIndex request confirms the leader for all reads that wait. `raft::read_index` has the
 //! protocol.
 use super::{Replica, reads::ReadWaiter};
-use crate::{ClientError, Moment, Reply, Span};
+use crate::{ClientError, Moment, Reply};
 use alloc::vec::Vec;
 
 impl Replica {
@@ -80,9 +80,11 @@ impl Replica {
                 self.reply(reader.ticket(), Err(ClientError::Timeout));
             }
         }
-        if self.reads.requested_at().is_some_and(|requested_at| {
-            requested_at + Span::millis(self.config.limits.read_index_retry_ms as u64) <= now
-        }) {
+        if self
+            .reads
+            .requested_at()
+            .is_some_and(|requested_at| requested_at + self.config.limits.requests.read_index_retry <= now)
+        {
             self.retry_read_round(now);
         }
     }

@@ -39,18 +39,17 @@ since 6 { disk } since 8 { decides_as_layout_8 } since 9 { has_live_backend });
 /// Every limit is saved with its name, so adding or removing a limit, or changing a default, needs no new layout.
 impl Saved for Limits {
     fn save(&self, to: &mut Writer<'_>) {
-        let mut limits = *self;
         to.write_varint(Limits::ALL.len() as u64);
         for limit in Limits::ALL {
             to.bytes(limit.name.as_bytes());
-            (limit.of)(&mut limits).save(to);
+            (limit.get)(self).save(to);
         }
     }
     fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         let mut limits = limits_of_layout(from.layout);
         for (name, value) in Vec::<(String, usize)>::load(from)? {
             if let Some(limit) = Limits::ALL.iter().find(|limit| limit.name == name) {
-                *(limit.of)(&mut limits) = value;
+                (limit.set)(&mut limits, value);
             }
         }
         Ok(limits)

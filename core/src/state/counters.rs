@@ -31,6 +31,13 @@ pub struct ApplyCounters {
     pub compactions: u64,
 }
 
+impl ApplyCounters {
+    /// The applied puts, transactions and deletes: the first three of [`OPERATIONS`].
+    pub fn key_writes(&self) -> u64 {
+        self.applied[..3].as_flattened().iter().sum()
+    }
+}
+
 /// The number of finite buckets in the lease TTL histogram: 1, 2, 4 … seconds.
 pub const LEASE_TTL_BUCKETS: usize = 24;
 

@@ -15,7 +15,7 @@ pub(super) struct Compactions {
 
 impl Default for Compactions {
     fn default() -> Compactions {
-        let hashes_max = Limits::default().compaction_hashes;
+        let hashes_max = Limits::default().store.compaction_hashes;
         Compactions { pending: VecDeque::new(), hashes: Vec::new(), hashes_max }
     }
 }

@@ -52,10 +52,10 @@ impl Store {
     }
 
     pub fn with_limits_of(mut self, config: &Config) -> Store {
-        Arc::make_mut(&mut self.keyspace.compactions).hashes_max = config.limits.compaction_hashes;
+        Arc::make_mut(&mut self.keyspace.compactions).hashes_max = config.limits.store.compaction_hashes;
         if config.decides_as_layout_8 {
             // So a write adds at most two slices to the next compaction.
-            self.stable_runs = StableRuns::new(config.limits.compaction_slice.saturating_mul(2));
+            self.stable_runs = StableRuns::new(config.limits.store.compaction_slice.saturating_mul(2));
         }
         self
     }

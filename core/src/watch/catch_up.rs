@@ -74,12 +74,12 @@ impl CatchUp {
 impl Hub {
     pub(super) fn serve_lagging(&mut self, sink: &mut impl ResponseSink) {
         let mut budget = TurnBudget(self.changes_max());
-        for _ in 0..self.config.limits.watch_slices {
+        for _ in 0..self.config.limits.watch.slices {
             let Some(watcher) = self.next_lagging_watcher(&mut budget, sink) else { break };
             let (sent_bytes, cost) = budget.measure(|budget| self.serve_watcher(watcher, budget, sink));
             sink.charge_catch_up(watcher.0, cost);
             // A cached or deferred batch is cheap for the hub, but workers and connections handle all its bytes.
-            self.charge_and_reschedule(watcher.0, cost + sent_bytes / self.config.limits.watch_unit_bytes);
+            self.charge_and_reschedule(watcher.0, cost + sent_bytes / self.config.limits.watch.unit_bytes);
             if budget.is_spent() {
                 break;
             }
@@ -93,7 +93,7 @@ impl Hub {
     }
 
     fn changes_max(&self) -> usize {
-        self.config.catch_up_changes_max.clamp(1, self.config.limits.watch_fan_out_changes)
+        self.config.catch_up_changes_max.clamp(1, self.config.limits.watch.fan_out_changes)
     }
 
     fn watcher(&self, (stream, id): WatcherId) -> Option<&Watcher> {
@@ -142,7 +142,7 @@ impl Hub {
             return None;
         };
         let events = unencoded::events_from_history(scan.batch.changes, &self.config, budget, sink);
-        self.catch_up.cache_batch(scan.query, &events, next_revision, self.config.limits.watch_slices_cached);
+        self.catch_up.cache_batch(scan.query, &events, next_revision, self.config.limits.watch.slices_cached);
         Some((events, next_revision))
     }
 
@@ -171,7 +171,7 @@ impl Hub {
         let needs_same_events =
             |id: &i64| stream.watchers.get(id).is_some_and(|other| other.can_share_reply_with(watcher));
         let following =
-            stream.lagging_watchers.range(id..).copied().take(self.config.limits.watch_fan_out_changes);
+            stream.lagging_watchers.range(id..).copied().take(self.config.limits.watch.fan_out_changes);
         let mut watch_ids: Vec<i64> = following.take_while(needs_same_events).collect();
         budget.spend(watch_ids.len());
         let has_events = batch.as_ref().is_some_and(|(events, _)| !events.is_empty());

@@ -101,7 +101,7 @@ impl EncodingCache {
         if let Some(foreign) = foreign.filter(|foreign| self.by_selection.contains_key(foreign)) {
             selection = foreign;
         }
-        if self.by_selection.len() > config.limits.watch_fan_out_changes {
+        if self.by_selection.len() > config.limits.watch.fan_out_changes {
             self.by_selection.clear();
         }
         let encode = |selection: &ChangeSelection| {
@@ -141,7 +141,7 @@ impl Hub {
                     )
                 }
                 Some(_) if job.batch.is_empty() => {
-                    job.fill_batch(&mut self.index, self.config.limits.watch_fan_out_changes, budget);
+                    job.fill_batch(&mut self.index, self.config.limits.watch.fan_out_changes, budget);
                 }
                 Some(revision) => self.deliver(job, revision, budget, sink),
             }

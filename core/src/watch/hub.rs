@@ -134,7 +134,7 @@ impl Hub {
     }
 
     /// Handles inputs, serves some slow watchers, and returns when to run next. The work is a small multiple of
-    /// `Limits::watch_fan_out_changes`, whatever the inputs.
+    /// `limits.watch.fan_out_changes`, whatever the inputs.
     pub fn turn(
         &mut self,
         now: Moment,
@@ -142,7 +142,7 @@ impl Hub {
         sink: &mut impl ResponseSink,
     ) -> Option<Moment> {
         let budget = &mut TurnBudget(seeded!(
-            self.config.limits.watch_fan_out_changes,
+            self.config.limits.watch.fan_out_changes,
             self.config.bugs,
             FanOutInOneTurn = usize::MAX
         ));

@@ -72,7 +72,7 @@ pub struct HubConfig {
     /// The interval of progress notifications to idle watchers.
     pub progress_interval: Span,
     pub election_timeout: Span,
-    /// The maximum number of changes read per turn for lagging watchers. `Limits::watch_fan_out_changes` also caps it.
+    /// The maximum number of changes read per turn for lagging watchers. `limits.watch.fan_out_changes` also caps it.
     pub catch_up_changes_max: usize,
     pub limits: Limits,
     pub bugs: SeededBugs,

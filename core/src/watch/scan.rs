@@ -82,8 +82,8 @@ impl<'a> ScanStep<'a> {
         let mut last = self.resume_at.map(|(main, _)| main);
         for (visited, record) in changes.enumerate() {
             let (revision, is_spent) = (record.mod_revision(), visited == self.changes_max);
-            let is_full = *revision_count == self.limits.watch_slice_revisions
-                || *bytes >= self.limits.watch_slice_bytes;
+            let is_full = *revision_count == self.limits.watch.slice_revisions
+                || *bytes >= self.limits.watch.slice_bytes;
             if last.is_some_and(|last| last != revision) && (is_full || is_spent || self.resume_at.is_some())
             {
                 return Some(revision);

@@ -63,7 +63,7 @@ impl ChangeSelection {
         config: &HubConfig,
         budget: &mut TurnBudget,
     ) -> Result<Events, (usize, usize)> {
-        let inline_cost_max = config.limits.watch_fan_out_changes;
+        let inline_cost_max = config.limits.watch.fan_out_changes;
         let len: usize = self.index_ranges.iter().map(|(start, end)| end - start).sum();
         let (mut sampled, mut size, mut cold_values) = (0, 0, 0);
         for (record, prev) in self.events(changes).take(inline_cost_max) {
@@ -73,8 +73,8 @@ impl ChangeSelection {
                 + usize::from(prev.is_some_and(Record::is_cold));
         }
         budget.spend(sampled);
-        let cost = size / config.limits.watch_unit_bytes
-            + cold_values * (inline_cost_max / config.limits.watch_cold_values);
+        let cost = size / config.limits.watch.unit_bytes
+            + cold_values * (inline_cost_max / config.limits.watch.cold_values);
         if seeded!(len + cost > inline_cost_max, config.bugs, FanOutInOneTurn = false) {
             return Err((len, size + size / sampled * (len - sampled)));
         }
@@ -160,7 +160,7 @@ impl UnencodedEvents {
         // The estimate is extrapolated from the first events, and may be too large to allocate.
         self.encoded.try_reserve_exact(core::mem::take(&mut self.estimated_bytes)).ok();
         let mut encoded = core::mem::take(&mut self.encoded);
-        self.encode_into(&mut encoded, limits.watch_slice_bytes, limits);
+        self.encode_into(&mut encoded, limits.watch.slice_bytes, limits);
         self.encoded = encoded;
         self.peek().is_none().then(|| core::mem::take(&mut self.encoded).into())
     }
@@ -168,7 +168,7 @@ impl UnencodedEvents {
     /// Appends events to `into` until it has grown by `bytes`, or `watch_fan_out_changes` events are encoded.
     pub fn encode_into(&mut self, into: &mut Vec<u8>, bytes: usize, limits: &Limits) {
         let (start_len, mut visited) = (into.len(), 0);
-        while visited < limits.watch_fan_out_changes
+        while visited < limits.watch.fan_out_changes
             && into.len() - start_len < bytes
             && self.advance(Some(into))
         {

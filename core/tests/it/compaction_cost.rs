@@ -10,7 +10,7 @@ fn skipping_store(compaction_slice: usize) -> Store {
         is_learner: false,
     };
     let mut config = Config::new(me, ClusterId(1), Vec::new());
-    config.limits.compaction_slice = compaction_slice;
+    config.limits.store.compaction_slice = compaction_slice;
     Store::default().with_limits_of(&config)
 }
 

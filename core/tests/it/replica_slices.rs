@@ -18,7 +18,7 @@ fn member_with_leased_keys() -> ReplicaHarness {
 
 fn member_with_limits(limits: Limits) -> ReplicaHarness {
     let mut node = ReplicaHarness::boot_with_config(1, SeededBugs::NONE, |config| {
-        config.limits = Limits { apply_slice_records: RECORDS_PER_TURN, ..limits }
+        config.limits = limits.with(|it| it.store.apply_slice_records = RECORDS_PER_TURN)
     });
     for id in [LEASE_WITH_KEYS, EMPTY_LEASE] {
         let lease_grant = Some(LeaseGrantRequest { id, ttl: 5 });
@@ -167,7 +167,10 @@ fn only_a_revocation_with_priority_passes_the_apply_gap() {
         (2, put("c", 0), &[ClientError::TooManyRequests]),
         (2, revoke(EMPTY_LEASE), &[]),
     ] {
-        let mut node = member_with_limits(Limits { apply_gap: 2, revocation_gaps, ..Limits::default() });
+        let mut node = member_with_limits(Limits::default().with(|it| {
+            it.requests.apply_gap = 2;
+            it.requests.revocation_gaps = revocation_gaps;
+        }));
         node.start_applying([delete_all(), put("a", 0), put("b", 0)]);
         node.start_applying([request]);
         assert_eq!(node.errors, errors);

@@ -72,8 +72,8 @@ fn a_compaction_finishes_before_writes_double_the_store() {
         let mut config = ReplicaHarness::boot_with(1, SeededBugs::NONE).config;
         config.compaction_batch = pick(&[1, 10, 1000]);
         config.compaction_pause = Span::secs(pick(&[0, 1, 1000]) as u64);
-        config.limits.compaction_slice = pick(&[1, 32]);
-        config.limits.upkeep = pick(&[2, 3]);
+        config.limits.store.compaction_slice = pick(&[1, 32]);
+        config.limits.store.upkeep = pick(&[2, 3]);
         let mut node = ReplicaHarness::start(config, Vec::new());
         let write_weight = |value: usize| 1 + value as u64 / 4096;
         // `deadlines` holds each unfinished compaction's revision, and the value of `written` by which it must finish.

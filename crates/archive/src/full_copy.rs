@@ -127,7 +127,7 @@ impl Manifest {
         let (excess, loaded) =
             (loader.heap_if_over_limit(), loader.finish().map_err(|why| Error::damaged(&name, why))?);
         if let Some((heap, budget)) = excess.zip(memory) {
-            return Err(Error::Io(budget.over_limit_message(heap, &loaded.view)));
+            return Err(Error::Io(budget.over_limit_message(heap)));
         }
         if (loaded.log_position.index, loaded.view.keyspace.revision()) != (self.index, self.revision) {
             return Err(Error::damaged(&name, "its parts hold another state than its name says"));

@@ -44,7 +44,7 @@ pub fn spill_if_due(replay: &mut Replay, scratch: &mut dyn Scratch) -> Result<()
         return Ok(());
     }
     if let Some(budget) = scratch.memory().filter(|budget| keyspace.heap_usage().index_bytes > budget.state) {
-        return Err(Error::Io(budget.over_limit_message(keyspace.heap_usage(), &replay.view())));
+        return Err(Error::Io(budget.over_limit_message(keyspace.heap_usage())));
     }
     let (mut packer, mut row, mut offset) =
         (BlockPacker::new(true).sharing_keys_with(keyspace.clone()), Vec::new(), 0);

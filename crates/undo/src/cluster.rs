@@ -45,8 +45,8 @@ impl CallError {
 
     /// The request had no effect, and may succeed later.
     pub(crate) fn is_busy(&self) -> bool {
-        use ClientError::{DiskBusy, MemoryBusy, ProposalDropped, Stopped, TooManyRequests};
-        self.is_any(&[DiskBusy, MemoryBusy, ProposalDropped, Stopped, TooManyRequests])
+        use ClientError::{DiskBusy, MemoryBusy, Outgrown, ProposalDropped, Stopped, TooManyRequests};
+        self.is_any(&[DiskBusy, MemoryBusy, Outgrown, ProposalDropped, Stopped, TooManyRequests])
     }
 
     /// The request had no effect, and would fail again.

@@ -1,27 +1,29 @@
 //! Accounting for a member's memory and disk budgets (ADR 18).
 //!
-//! `unread` bounds the responses that clients have not read, and `node::admission` the requests in flight; both use
-//! `semaphore`. `member::monitor` measures memory and disk usage, `member::governor` compares it with the
-//! budgets before each turn, and `member::throttle` holds back inputs that would exceed a budget.
+//! `unread` bounds the responses that clients have not read, and `node::admission` the requests in flight.
+//! `member::monitor` measures memory and disk usage, `member::governor` compares it with the budgets before each turn, and
+//! `member::throttle` holds back inputs that would exceed a budget.
 pub mod semaphore;
 mod unread;
 
 pub use semaphore::{Charge, Waiter};
 pub use unread::{StreamAccount, UnreadBudget};
 
-use crate::DirUsage;
+use crate::{
+    DirUsage,
+    sync::{activity::Activity, latch::Latch},
+};
 use detcd_core::Config;
-use semaphore::ByteSemaphore;
 use std::sync::{
     Arc, Mutex, MutexGuard,
-    atomic::{AtomicBool, AtomicU64},
+    atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
 /// The budget accounting shared by a member's tasks. Sizes are in bytes.
+#[derive(Default)]
 pub struct Budgets {
     pub unread: Arc<UnreadBudget>,
-    pub writes_in_flight: ByteSemaphore,
-    /// Memory of the requests that are being received or wait for a semaphore: `[small requests, large requests]`.
+    /// Memory of the requests that are being received or have to wait: `[small requests, large requests]`.
     pub incoming_request_bytes: [AtomicU64; 2],
     /// The memory that large requests are about to use.
     pub reserved_bytes: AtomicU64,
@@ -41,6 +43,12 @@ pub struct Budgets {
     pub is_disk_starved: AtomicBool,
     pub needs_pinned_space: AtomicBool,
     pub is_disk_tight: AtomicBool,
+    /// Work wakes the monitors.
+    pub memory_activity: Activity,
+    pub disk_activity: Activity,
+    /// Whether this member lags for lack of room. The latch opens then, and is replaced afterwards.
+    pub is_outgrown: AtomicBool,
+    pub outgrown: Mutex<Latch>,
 }
 
 /// The disk usage of the snap and WAL directories at one time.
@@ -56,21 +64,20 @@ impl Budgets {
     pub fn new(config: &Config) -> Budgets {
         Budgets {
             unread: Arc::new(UnreadBudget::new(config)),
-            writes_in_flight: ByteSemaphore::new(config.memory.map_or(u64::MAX, |budget| budget.writes)),
-            incoming_request_bytes: Default::default(),
-            reserved_bytes: AtomicU64::default(),
-            memory_used: AtomicU64::default(),
-            tmpfs_bytes: AtomicU64::default(),
-            disk_sample: Mutex::default(),
-            is_full: AtomicBool::default(),
             disk_free: AtomicU64::new(u64::MAX),
-            is_memory_tight: AtomicBool::default(),
-            is_disk_low: AtomicBool::default(),
-            defragments: AtomicBool::default(),
-            is_disk_starved: AtomicBool::default(),
-            needs_pinned_space: AtomicBool::default(),
-            is_disk_tight: AtomicBool::default(),
+            ..Budgets::default()
         }
+    }
+
+    /// Returns the previous value.
+    pub fn set_outgrown(&self, is_outgrown: bool) -> bool {
+        let mut latch = lock(&self.outgrown);
+        if is_outgrown {
+            latch.open();
+        } else if latch.is_open() {
+            *latch = Latch::default();
+        }
+        self.is_outgrown.swap(is_outgrown, Relaxed)
     }
 }
 

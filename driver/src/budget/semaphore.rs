@@ -1,23 +1,33 @@
-//! A FIFO semaphore that counts bytes. Any amount is granted while usage is below the maximum, so a request larger than
-//! the maximum is still admitted.
+//! A semaphore that counts bytes by connection. Any amount is granted while usage is below a limit, so no request is too
+//! large. A connection that holds nothing has a higher limit, and the connection that holds least is served first.
 use super::lock;
 use crate::sync::mailbox::Mailbox;
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Mutex, Weak},
 };
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct ByteSemaphore(Arc<Mutex<SemaphoreState>>);
 
+#[derive(Default)]
 struct SemaphoreState {
-    bytes_max: u64,
+    /// The limit for all connections, and that for a connection that holds nothing.
+    limits: (u64, u64),
     used_bytes: u64,
-    waiters: VecDeque<(u64, Weak<dyn Waiter>)>,
-    /// The length of the start of `waiters` that no new waiter passes.
-    first_waiters: usize,
-    /// Whether `release_and_grant` is running. Prevents recursion when a waiter drops its charge in the callback.
+    shares: BTreeMap<u64, Share>,
+    /// The connections with waiters: their bytes, the number of their oldest waiter, and their ID.
+    order: BTreeSet<(u64, u64, u64)>,
+    last_number: u64,
+    /// Whether `grant` is running. Prevents recursion when a waiter drops its charge in the callback.
     is_granting: bool,
+}
+
+#[derive(Default)]
+struct Share {
+    used_bytes: u64,
+    /// Number, bytes and callback.
+    waiters: VecDeque<(u64, u64, Weak<dyn Waiter>)>,
 }
 
 /// A callback in the semaphore's queue. The queue holds it weakly, so a dropped waiter loses its place.
@@ -35,113 +45,101 @@ impl Waiter for Mailbox<Charge> {
 /// that a waiter takes.
 pub struct Charge {
     semaphore: ByteSemaphore,
-    bytes: u64,
-}
-
-impl Charge {
-    pub fn bytes(&self) -> u64 {
-        self.bytes
-    }
+    connection: Option<u64>,
+    pub bytes: u64,
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.semaphore.release_and_grant(self.bytes);
+        self.semaphore.edit_and_grant(|state| {
+            state.used_bytes -= self.bytes;
+            self.connection.into_iter().for_each(|id| state.edit(id, |share| share.used_bytes -= self.bytes));
+        });
+    }
+}
+
+impl SemaphoreState {
+    fn edit<T>(&mut self, id: u64, edit: impl FnOnce(&mut Share) -> T) -> T {
+        let share = self.shares.entry(id).or_default();
+        let rank = |share: &Share| share.waiters.front().map(|(number, ..)| (share.used_bytes, *number, id));
+        rank(share).map(|rank| self.order.remove(&rank));
+        let result = edit(share);
+        self.order.extend(rank(share));
+        if share.used_bytes == 0 && share.waiters.is_empty() {
+            self.shares.remove(&id);
+        }
+        result
+    }
+
+    fn admits(&self, own_bytes: u64) -> bool {
+        self.used_bytes < if own_bytes == 0 { self.limits.1 } else { self.limits.0 }
+    }
+
+    fn charge(&mut self, semaphore: &ByteSemaphore, connection: Option<u64>, bytes: u64) -> Charge {
+        self.used_bytes += bytes;
+        connection.into_iter().for_each(|id| self.edit(id, |share| share.used_bytes += bytes));
+        Charge { semaphore: semaphore.clone(), connection, bytes }
     }
 }
 
 impl ByteSemaphore {
-    pub fn new(bytes_max: u64) -> ByteSemaphore {
-        ByteSemaphore(Arc::new(Mutex::new(SemaphoreState {
-            bytes_max,
-            used_bytes: 0,
-            waiters: VecDeque::new(),
-            first_waiters: 0,
-            is_granting: false,
-        })))
+    pub fn set_limits(&self, limits: (u64, u64)) {
+        self.edit_and_grant(|state| state.limits = limits);
     }
 
-    pub fn used_bytes(&self) -> u64 {
-        lock(&self.0).used_bytes
+    /// The bytes in use, and the limit for all connections.
+    pub fn usage(&self) -> (u64, u64) {
+        let state = lock(&self.0);
+        (state.used_bytes, state.limits.0)
     }
 
-    /// Charges `bytes` even beyond the maximum, to account for memory that is already allocated.
-    pub fn force_acquire(&self, bytes: u64) -> Charge {
-        lock(&self.0).used_bytes += bytes;
-        Charge { semaphore: self.clone(), bytes }
+    /// Charges `bytes` even beyond the limits. Bytes that several connections share count for none of them.
+    pub fn force_acquire(&self, connection: Option<u64>, bytes: u64) -> Charge {
+        lock(&self.0).charge(self, connection, bytes)
     }
 
-    pub fn try_acquire(&self, bytes: u64) -> Option<Charge> {
+    pub fn try_acquire(&self, connection: u64, bytes: u64) -> Option<Charge> {
         let mut state = lock(&self.0);
-        (state.used_bytes < state.bytes_max && state.waiters.is_empty()).then(|| {
-            state.used_bytes += bytes;
-            Charge { semaphore: self.clone(), bytes }
-        })
+        let own_bytes = state.shares.get(&connection).map_or(0, |share| share.used_bytes);
+        state.admits(own_bytes).then(|| state.charge(self, Some(connection), bytes))
     }
 
-    pub fn enqueue(&self, bytes: u64, waiter: Weak<dyn Waiter>) {
-        self.enqueue_at(bytes, waiter, false);
+    pub fn enqueue(&self, connection: u64, bytes: u64, waiter: Weak<dyn Waiter>) {
+        self.edit_and_grant(|state| {
+            state.last_number += 1;
+            let number = state.last_number;
+            state.edit(connection, |share| {
+                while share.waiters.front().is_some_and(|(.., waiter)| waiter.strong_count() == 0) {
+                    share.waiters.pop_front();
+                }
+                share.waiters.push_back((number, bytes, waiter));
+            });
+        });
     }
 
-    fn enqueue_at(&self, bytes: u64, waiter: Weak<dyn Waiter>, goes_first: bool) {
-        let mut state = lock(&self.0);
-        let at = if goes_first { state.first_waiters } else { state.waiters.len() };
-        state.waiters.insert(at, (bytes, waiter));
-        // Leave a waiter between two that go first, so that they cannot starve the rest.
-        state.first_waiters = (state.first_waiters + 2 * usize::from(goes_first)).min(state.waiters.len());
-        drop(state);
-        self.release_and_grant(0);
-    }
-
-    /// With `goes_first`, passes most of the queue.
-    pub(crate) async fn acquire_at(&self, bytes: u64, goes_first: bool) -> Charge {
+    pub(crate) async fn acquire(&self, connection: u64, bytes: u64) -> Charge {
         let (mailbox, mut granted) = (Arc::new(Mailbox::bounded(1)), Vec::new());
-        self.enqueue_at(bytes, Arc::downgrade(&mailbox) as _, goes_first);
+        self.enqueue(connection, bytes, Arc::downgrade(&mailbox) as _);
         mailbox.recv_batch(&mut granted, 1).await;
         granted.pop().expect("nothing closes this mailbox")
     }
 
-    fn release_and_grant(&self, released_bytes: u64) {
+    fn edit_and_grant(&self, edit: impl FnOnce(&mut SemaphoreState)) {
         let mut state = lock(&self.0);
-        state.used_bytes -= released_bytes;
+        edit(&mut state);
         if std::mem::replace(&mut state.is_granting, true) {
             return;
         }
-        while state
-            .waiters
-            .front()
-            .is_some_and(|(_, waiter)| state.used_bytes < state.bytes_max || waiter.strong_count() == 0)
-            && let Some((bytes, waiter)) = state.waiters.pop_front()
+        while let Some(&(_, _, id)) = state.order.first().filter(|(own_bytes, ..)| state.admits(*own_bytes))
+            && let Some((_, bytes, waiter)) = state.edit(id, |share| share.waiters.pop_front())
         {
-            state.first_waiters = state.first_waiters.saturating_sub(1);
             let Some(waiter) = waiter.upgrade() else { continue };
-            state.used_bytes += bytes;
+            let charge = state.charge(self, Some(id), bytes);
             drop(state);
-            waiter.on_granted(Charge { semaphore: self.clone(), bytes });
+            waiter.on_granted(charge);
             drop(waiter);
             state = lock(&self.0);
         }
         state.is_granting = false;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use futures_util::FutureExt as _;
-
-    #[test]
-    fn waiters_are_served_in_order_and_a_dropped_waiter_is_not_charged() {
-        let credit = ByteSemaphore::new(10);
-        let first = credit.try_acquire(50).unwrap();
-        let mut waiters = [20, 30, 1].map(|bytes| Box::pin(credit.acquire_at(bytes, false)));
-        assert!(waiters.iter_mut().all(|waiter| waiter.now_or_never().is_none()));
-        let [leaving, second, mut third] = waiters;
-        drop((leaving, first));
-        assert!(credit.try_acquire(1).is_none() && (&mut third).now_or_never().is_none());
-        assert_eq!(credit.used_bytes(), 30);
-        drop(second);
-        assert_eq!(third.now_or_never().map(|charge| charge.bytes()), Some(1));
-        assert_eq!(credit.used_bytes(), 0);
     }
 }

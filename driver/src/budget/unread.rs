@@ -1,7 +1,7 @@
 //! The memory budget shared by all responses and watch events that clients have not read yet.
 //!
-//! Large responses wait while the budget is exhausted. A stream whose client keeps reading soon releases its share.
-//! Streams that stall for an election timeout are cancelled, largest first.
+//! The budget follows the free memory. While it is exhausted, a large response waits until its own connection has nothing
+//! unread, and streams that stall for an election timeout are cancelled, largest first.
 use super::{
     lock,
     semaphore::{ByteSemaphore, Charge},
@@ -17,9 +17,10 @@ use std::{
     },
 };
 
+#[derive(Default)]
 pub struct UnreadBudget {
     pub(crate) semaphore: ByteSemaphore,
-    /// The size of the budget. `None` without a memory limit: streams are then cancelled only to release the files that
+    /// The least size of the budget. `None` without a memory limit: streams are then cancelled only to release the files that
     /// they pin.
     pub(crate) bytes_max: Option<u64>,
     stall_timeout: Span,
@@ -31,6 +32,7 @@ pub struct UnreadBudget {
 pub struct StreamAccount {
     unread: Arc<UnreadBudget>,
     id: u64,
+    pub(crate) connection: u64,
     state: Mutex<AccountState>,
 }
 
@@ -52,17 +54,19 @@ impl UnreadBudget {
         let bytes_max = config.memory.map(|budget| budget.unread);
         let bytes_max =
             bytes_max.map(|bytes_max| seeded!(bytes_max, config.bugs, UnreadWithoutBound = u64::MAX));
-        UnreadBudget {
-            semaphore: ByteSemaphore::new(bytes_max.unwrap_or(u64::MAX)),
-            bytes_max,
-            stall_timeout: config.election_timeout,
-            accounts: Mutex::default(),
-            next_id: AtomicU64::default(),
-        }
+        let budget = UnreadBudget { bytes_max, stall_timeout: config.election_timeout, ..Default::default() };
+        budget.set_limits((0, 0));
+        budget
+    }
+
+    /// See [`MemoryBudget::unread_limits`](detcd_core::MemoryBudget::unread_limits).
+    pub fn set_limits(&self, (shared, first): (u64, u64)) {
+        let least = self.bytes_max.unwrap_or(u64::MAX);
+        self.semaphore.set_limits((shared.max(least), first.max(least)));
     }
 
     pub fn used_bytes(&self) -> u64 {
-        self.semaphore.used_bytes()
+        self.semaphore.usage().0
     }
 
     pub fn account_count(&self) -> usize {
@@ -74,9 +78,10 @@ impl UnreadBudget {
         self.bytes_max.is_none_or(|bytes_max| bytes <= bytes_max / 512)
     }
 
-    pub fn open_account(self: &Arc<UnreadBudget>) -> Arc<StreamAccount> {
+    pub fn open_account(self: &Arc<UnreadBudget>, connection: u64) -> Arc<StreamAccount> {
         let id = self.next_id.fetch_add(1, Relaxed);
-        let account = Arc::new(StreamAccount { unread: self.clone(), id, state: Mutex::default() });
+        let account =
+            Arc::new(StreamAccount { unread: self.clone(), id, connection, state: Mutex::default() });
         lock(&self.accounts).insert(id, Arc::downgrade(&account));
         account
     }
@@ -84,8 +89,8 @@ impl UnreadBudget {
     /// Cancels stalled streams until half of the budget is free, and returns how many it cancelled. With `cancels_all`,
     /// cancels every stalled stream, to release the old views and files that they pin.
     pub fn sweep(&self, now: Moment, cancels_all: bool) -> u64 {
-        let bytes_max = self.bytes_max.unwrap_or(u64::MAX);
-        if !cancels_all && self.used_bytes() < bytes_max {
+        let (used_bytes, bytes_max) = self.semaphore.usage();
+        if !cancels_all && used_bytes < bytes_max {
             return 0;
         }
         let accounts: Vec<Arc<StreamAccount>> =
@@ -98,7 +103,7 @@ impl UnreadBudget {
         stalled.sort_by_key(|(bytes, _)| Reverse(*bytes));
         // Count the freed bytes here: waiters acquire them immediately, so the semaphore's total may not drop.
         let (mut excess, mut cancelled) =
-            (if cancels_all { u64::MAX } else { self.used_bytes().saturating_sub(bytes_max / 2) }, 0);
+            (if cancels_all { u64::MAX } else { used_bytes.saturating_sub(bytes_max / 2) }, 0);
         for (bytes, account) in stalled {
             if excess == 0 {
                 break;
@@ -128,7 +133,7 @@ impl StreamAccount {
     /// memory separately, and must not block all other responses.
     pub fn set_transport_bytes(&self, bytes: u64) {
         let bytes = bytes.min(self.unread.bytes_max.map_or(u64::MAX, |bytes_max| bytes_max / 4));
-        let charge = (bytes > 0).then(|| self.unread.semaphore.force_acquire(bytes));
+        let charge = (bytes > 0).then(|| self.unread.semaphore.force_acquire(Some(self.connection), bytes));
         let before = mem::replace(&mut lock(&self.state).transport_charge, charge);
         drop(before);
     }
@@ -147,7 +152,7 @@ impl StreamAccount {
 
     fn stalled_bytes(&self, now: Moment) -> u64 {
         let mut state = lock(&self.state);
-        let bytes = state.queued_bytes + state.transport_charge.as_ref().map_or(0, Charge::bytes);
+        let bytes = state.queued_bytes + state.transport_charge.as_ref().map_or(0, |charge| charge.bytes);
         let since = (bytes > 0 || state.prepaid_charge.is_some()).then(|| state.stalled_since.unwrap_or(now));
         state.stalled_since = since;
         if since.is_none_or(|since| now - since < self.unread.stall_timeout) {

@@ -92,12 +92,12 @@ impl<R: Runtime> Node<R> {
 }
 
 impl<R: Runtime> KeepAliveRequests<R> {
-    /// Starts a renewal. Waits while `Limits::lease_renewals_in_flight` responses are outstanding, so the responses
+    /// Starts a renewal. Waits while `limits.leases.renewals_in_flight` responses are outstanding, so the responses
     /// must be read concurrently. Returns false if the stream is closed; the receiving half then yields the reason.
     pub async fn send(&mut self, request: LeaseKeepAliveRequest) -> bool {
         let (config, renewals) = (self.node.config(), &self.node.inner.renewals);
         let in_flight_max =
-            seeded!(config.limits.lease_renewals_in_flight, config.bugs, RenewalsOneByOne = 1);
+            seeded!(config.limits.leases.renewals_in_flight, config.bugs, RenewalsOneByOne = 1);
         let has_room = poll_fn(|cx| match renewals.lock().streams.get_mut(&self.stream) {
             Some(stream) if !stream.is_closed && stream.slots.len() >= in_flight_max => {
                 stream.sender_waker = Some(cx.waker().clone());

@@ -3,13 +3,12 @@
 //! Writes are validated, checked against the quota, and proposed. Serializable reads use this member's latest state.
 //! Linearizable reads first wait for a ReadIndex round, unless this member has no peers.
 use super::{expect_reply, reads::ReadPlacement};
-use crate::{Node, RequestStep, Runtime, node::sharing::end_turn};
+use crate::{Node, RequestStep, Runtime, budget::Charge};
 use detcd_core::{
-    ClientError, KeyRange, Moment, StateUpdate,
-    auth::Principal,
+    ClientError, Moment,
     command::check,
     query::{self, EncodedRange, RangePieces, RangeSink, cost},
-    quota, seeded,
+    quota,
     store::Keyspace,
 };
 use detcd_proto::etcdserverpb::{
@@ -18,7 +17,7 @@ use detcd_proto::etcdserverpb::{
     RangeStreamResponse, ResponseHeader, TxnRequest, TxnResponse, alarm_request::AlarmAction,
     request_op::Request,
 };
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The remaining responses of a RangeStream call.
 pub struct RangeStream<R: Runtime> {
@@ -96,7 +95,7 @@ impl<R: Runtime> Node<R> {
         read_sliced: impl FnOnce(&'a Node<R>, Keyspace, RangeRequest) -> F,
     ) -> Result<(A, Moment), ClientError> {
         // Wait for admission before taking a view, so that a queued read does not pin an old view.
-        let _admitted = self.admit_response(|| self.first_slice_bytes(request)).await?;
+        let _admitted = self.admit_range(request).await?;
         let (principal, update) = self.state_for_read(request.serializable).await?;
         update.view.auth.permit_range(&principal, request)?;
         update.view.auth.require_current_revision(&principal)?;
@@ -126,6 +125,16 @@ impl<R: Runtime> Node<R> {
         Ok((response, read))
     }
 
+    fn admit_range(
+        &self,
+        request: &RangeRequest,
+    ) -> impl Future<Output = Result<Option<Charge>, ClientError>> {
+        self.admit_response(
+            |view, caller| view.auth.permit_range(caller, request),
+            || self.first_slice_bytes(request),
+        )
+    }
+
     /// Estimates the bytes that a range buffers until its client reads. For a single-key get, skips the lookup while no
     /// responses are unread.
     fn first_slice_bytes(&self, request: &RangeRequest) -> u64 {
@@ -133,7 +142,7 @@ impl<R: Runtime> Node<R> {
             return 0;
         }
         cost::range_memory(&self.latest().view.keyspace, request, 1)
-            .min(self.config().limits.range_slice_bytes as u64)
+            .min(self.config().limits.reads.slice_bytes as u64)
     }
 
     /// Streams a range from one revision, in responses of about the maximum request size.
@@ -142,7 +151,7 @@ impl<R: Runtime> Node<R> {
         check::range(&request)?;
         self.note_key(&request.key);
         query::check_streamable(&request)?;
-        let _admitted = self.admit_response(|| self.first_slice_bytes(&request)).await?;
+        let _admitted = self.admit_range(&request).await?;
         let (principal, update) = self.state_for_read(request.serializable).await?;
         update.view.auth.permit_range(&principal, &request)?;
         update.view.auth.require_current_revision(&principal)?;
@@ -153,7 +162,7 @@ impl<R: Runtime> Node<R> {
         })?;
         keyspace.check_readable(request.revision)?;
         let start = self.place_range(keyspace, &request);
-        let (pairs, bytes) = (self.config().limits.range_first_pairs, self.config().max_request_bytes);
+        let (pairs, bytes) = (self.config().limits.reads.first_pairs, self.config().max_request_bytes);
         let pieces = Some(RangePieces::new(keyspace.clone(), request, pairs, bytes));
         let mut stream =
             RangeStream { node: self.clone(), header: self.header(&update), first_response: None, pieces };
@@ -164,14 +173,11 @@ impl<R: Runtime> Node<R> {
     pub async fn put(&self, request: PutRequest) -> Result<PutResponse, ClientError> {
         self.require_non_learner()?;
         self.note_key(&request.key);
-        let cost = quota::put_cost(&request);
-        self.check_quota(cost).await?;
+        self.check_quota(quota::put_cost(&request)).await?;
         check::put(&request)?;
-        let turn = self.wait_for_write_turn(cost, || 0).await?;
-        let _admitted = self.admit_write(&request, cost).await?;
         // Build the request in a separate statement, or the future would reserve space for the unused default fields.
         let request = InternalRaftRequest { put: Some(request), ..Default::default() };
-        expect_reply!(end_turn(turn, self.propose(request).await), Put)
+        expect_reply!(self.write(request).await, Put)
     }
 
     pub async fn delete_range(
@@ -181,66 +187,49 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         check::delete_range(&request)?;
         self.note_key(&request.key);
-        let turn = self.wait_for_write_turn(0, || self.keys_deleted_by(&request)).await?;
-        let _reserved =
-            self.reserve_memory(|keyspace, samples| cost::delete_memory(keyspace, &request, samples))?;
         let request = InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        expect_reply!(end_turn(turn, self.propose(request).await), DeleteRange)
+        expect_reply!(self.write(request).await, DeleteRange)
     }
 
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
         let is_read_only = check::is_read_only(&request);
         if is_read_only { self.require_may_serve_reads() } else { self.require_non_learner() }?;
-        let cost = quota::txn_cost(&request);
-        self.check_quota(cost).await?;
+        self.check_quota(quota::txn_cost(&request)).await?;
         check::txn(&request, self.config().max_txn_ops)?;
-        let keys_deleted = if self.caller.call().is_some() { self.note_txn(&request) } else { 0 };
-        let turn = if is_read_only { None } else { self.wait_for_write_turn(cost, || keys_deleted).await? };
-        let _admitted = self.admit_write(&request, cost).await?;
-        let _reserved =
-            self.reserve_memory(|keyspace, samples| cost::txn_memory(keyspace, &request, samples))?;
+        if self.caller.call().is_some() {
+            self.note_txn(&request);
+        }
         if is_read_only {
-            let _admitted = self
-                .admit_response(|| {
-                    cost::txn_memory(&self.latest().view.keyspace, &request, 1)
-                        .min(self.config().limits.range_slice_bytes as u64)
-                })
-                .await?;
             // Boxed to keep the future of a write txn small.
             return Box::pin(self.read_txn(request)).await;
         }
         let request = InternalRaftRequest { txn: Some(request), ..Default::default() };
-        expect_reply!(end_turn(turn, self.propose(request).await), Txn)
+        expect_reply!(self.write(request).await, Txn)
     }
 
-    /// Notes the keys of a transaction for the accounting, and returns how many keys it may delete.
-    fn note_txn(&self, request: &TxnRequest) -> usize {
-        let mut keys_deleted = 0;
+    /// Notes the keys of a transaction for the accounting.
+    fn note_txn(&self, request: &TxnRequest) {
         for op in request.success.iter().chain(&request.failure).filter_map(|op| op.request.as_ref()) {
             match op {
                 Request::RequestRange(range) => self.note_key(&range.key),
                 Request::RequestPut(put) => self.note_key(&put.key),
-                Request::RequestTxn(txn) => keys_deleted += self.note_txn(txn),
-                Request::RequestDeleteRange(delete) => {
-                    self.note_key(&delete.key);
-                    keys_deleted += self.keys_deleted_by(delete);
-                }
+                Request::RequestTxn(txn) => self.note_txn(txn),
+                Request::RequestDeleteRange(delete) => self.note_key(&delete.key),
             }
         }
         if request.success.is_empty() && request.failure.is_empty() {
             request.compare.iter().for_each(|compare| self.note_key(&compare.key));
         }
-        keys_deleted
-    }
-
-    fn keys_deleted_by(&self, request: &DeleteRangeRequest) -> usize {
-        if request.range_end.is_empty() {
-            return 1;
-        }
-        self.latest().view.keyspace.count(&KeyRange::new(request.key.clone(), request.range_end.clone()), 0)
     }
 
     async fn read_txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
+        let slice_bytes = self.config().limits.reads.slice_bytes as u64;
+        let _admitted = self
+            .admit_response(
+                |view, caller| view.auth.permit_txn(caller, &view.leases, &request),
+                || cost::txn_memory(&self.latest().view.keyspace, &request, 1).min(slice_bytes),
+            )
+            .await?;
         let (principal, update) = self.state_for_read(check::is_serializable(&request)).await?;
         let (started_at, header, view) = (self.inner.rt.now(), self.header(&update), &update.view);
         let (compares, keyspace) = (request.compare.len(), view.keyspace.clone());
@@ -249,8 +238,10 @@ impl<R: Runtime> Node<R> {
         drop(update);
         let outcome = async {
             permitted?;
+            let _reserved =
+                self.reserve_memory(|keyspace, samples| cost::txn_memory(keyspace, &request, samples))?;
             let is_light =
-                cost::txn_fits_budget(&keyspace, &request, self.config().limits.read_inline_records);
+                cost::txn_fits_budget(&keyspace, &request, self.config().limits.reads.inline_records);
             let read = |mut pace| async move { query::read_txn(&keyspace, &request, &mut pace).await };
             self.run_read(self.place_read(is_light, false), false, read).await?
         };
@@ -272,24 +263,6 @@ impl<R: Runtime> Node<R> {
         expect_reply!(self.propose(request).await, Compaction)
     }
 
-    /// Returns the caller's principal and this member's latest state. A linearizable read first waits for a ReadIndex
-    /// round, unless this member has no peers.
-    async fn state_for_read(&self, serializable: bool) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
-        let is_current = || {
-            !self.inner.stopping.is_open()
-                && self.inner.latest_state.inspect(|update| update.can_skip_read_index(self.config().me.id))
-        };
-        let may_be_stale = seeded!(
-            serializable,
-            self.config().bugs,
-            LearnerReadsLocally = serializable || self.latest().raft_status.is_learner
-        );
-        if !may_be_stale && !is_current() {
-            self.wait_for_read_index().await?;
-        }
-        self.principal().await
-    }
-
     /// Fails with NOSPACE, and raises the alarm, if a request of this cost exceeds the quota.
     pub(crate) async fn check_quota(&self, cost: i64) -> Result<(), ClientError> {
         let update = self.latest();
@@ -300,7 +273,7 @@ impl<R: Runtime> Node<R> {
             // and disk only to be rejected on apply.
             let is_full = cost > 0
                 && self.inner.budgets.is_full.load(Relaxed)
-                && view.alarms.contains(&AlarmMember { member_id, alarm });
+                && view.alarms.iter().any(|active| active.alarm == alarm);
             return if is_full { Err(ClientError::NoSpace) } else { Ok(()) };
         }
         if view.alarms.contains(&AlarmMember { member_id, alarm }) {

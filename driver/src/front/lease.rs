@@ -1,12 +1,9 @@
 //! The Lease service. Grants and revocations go through the log. Only the leader tracks the remaining TTLs, so renewals
 //! and TimeToLive are forwarded to it.
 use super::expect_reply;
-use crate::{
-    CallFailed, Net, Node, PeerCall, PeerResponse, Runtime, node::sharing::end_turn,
-    sync::leadership::Leadership,
-};
+use crate::{CallFailed, Net, Node, PeerCall, PeerResponse, Runtime, sync::leadership::Leadership};
 use bytes::Bytes;
-use detcd_core::{ClientError, Input, Reply, Span, quota};
+use detcd_core::{ClientError, Input, Reply, quota};
 use detcd_proto::{
     etcdserverpb::{
         InternalRaftRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse,
@@ -22,11 +19,8 @@ impl<R: Runtime> Node<R> {
         self.require_non_learner()?;
         self.check_quota(quota::LEASE_GRANT_COST).await?;
         self.require_authenticated().await?;
-        let turn = self.wait_for_write_turn(quota::LEASE_GRANT_COST, || 0).await?;
-        let _admitted = self.admit_write(&request, quota::LEASE_GRANT_COST).await?;
         let request = InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
-        let response: LeaseGrantResponse =
-            expect_reply!(end_turn(turn, self.propose(request).await), LeaseGrant)?;
+        let response: LeaseGrantResponse = expect_reply!(self.write(request).await, LeaseGrant)?;
         self.caller.call().iter().for_each(|call| call.own_lease(response.id));
         Ok(response)
     }
@@ -37,15 +31,8 @@ impl<R: Runtime> Node<R> {
     ) -> Result<LeaseRevokeResponse, ClientError> {
         self.require_non_learner()?;
         self.require_authenticated().await?;
-        let keys_deleted = || {
-            let update = self.latest();
-            let Some(lease) = update.view.leases.get(request.id) else { return 0 };
-            lease.keys().take(1).for_each(|key| self.note_key(key));
-            lease.keys().len()
-        };
-        let turn = self.wait_for_write_turn(0, keys_deleted).await?;
         let request = InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
-        expect_reply!(end_turn(turn, self.propose(request).await), LeaseRevoke)
+        expect_reply!(self.write(request).await, LeaseRevoke)
     }
 
     /// Authorizes a renewal, and returns its response with the TTL unset. The header is taken before the renewal, so
@@ -137,7 +124,7 @@ impl<R: Runtime> Node<R> {
         records: usize,
         job: impl Future<Output = Result<T, ClientError>> + Send + 'static,
     ) -> Result<T, ClientError> {
-        if records <= self.config().limits.read_inline_records {
+        if records <= self.config().limits.reads.inline_records {
             job.await
         } else {
             self.offload(job).await?
@@ -150,7 +137,7 @@ impl<R: Runtime> Node<R> {
         items: impl Iterator<Item = T>,
         mut visit: impl FnMut(T) -> Result<(), E>,
     ) -> Result<(), E> {
-        let slice = self.config().limits.read_inline_records;
+        let slice = self.config().limits.reads.inline_records;
         for (at, item) in items.enumerate() {
             visit(item)?;
             if (at + 1) % slice == 0 {
@@ -205,9 +192,8 @@ impl<R: Runtime> Node<R> {
     /// Backs off before the next attempt to reach the leader. A leader change cuts the wait short. Returns false if the
     /// member is stopping.
     pub(super) async fn pause_before_retry(&self, leadership: &Leadership) -> bool {
-        let pause = self.inner.rt.sleep_until(
-            self.inner.rt.now() + Span::millis(self.config().limits.lease_forward_retry_ms as u64),
-        );
+        let pause =
+            self.inner.rt.sleep_until(self.inner.rt.now() + self.config().limits.leases.forward_retry);
         self.inner.stopping.run_until_open(leadership.changed.run_until_open(pause)).await.is_some()
     }
 

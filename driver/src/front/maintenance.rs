@@ -34,6 +34,7 @@ impl<R: Runtime> Node<R> {
             errors: no_leader
                 .into_iter()
                 .chain(self.is_disk_full().then(|| DISK_FULL.to_string()))
+                .chain(self.is_outgrown().then(|| ClientError::Outgrown.to_string()))
                 .chain(self.inner.incarnations.status_errors(&view.members))
                 .chain(view.alarms.iter().map(alarm_text))
                 .collect(),
@@ -166,7 +167,7 @@ impl<R: Runtime> Node<R> {
         let view = update.view.clone();
         // Offload the constructor too: for a past revision, it counts the keys.
         let mut hasher = self.offload(async move { query::HashKvJob::new(&view, revision) }).await??;
-        let changes = self.config().limits.hash_step;
+        let changes = self.config().limits.pool.hash_step;
         let mut response = run_in_time_slices(self, move || hasher.step(changes)).await?;
         self.inner.meters.hash_kv_duration.observe(self.inner.rt.now() - started_at);
         response.header = self.header(update);
@@ -180,7 +181,7 @@ impl<R: Runtime> Node<R> {
         let update = self.latest();
         let started_at = self.inner.rt.now();
         let mut hasher = checkpoint::BackendHasher::new(update.view.clone(), &update.log_position);
-        let changes = self.config().limits.hash_step;
+        let changes = self.config().limits.pool.hash_step;
         let hash = run_in_time_slices(self, move || hasher.step(changes)).await?;
         self.inner.meters.hash_duration.observe(self.inner.rt.now() - started_at);
         let header = self.header(&update);

@@ -19,7 +19,7 @@ pub mod watch;
 pub mod watch_parts;
 
 use crate::{Node, Runtime};
-use detcd_core::{ClientError, Span};
+use detcd_core::ClientError;
 
 /// Unwraps the `Reply` variant that the request must produce. Panics on any other variant.
 macro_rules! expect_reply {
@@ -33,13 +33,13 @@ macro_rules! expect_reply {
 pub(crate) use expect_reply;
 
 /// Repeats a short step on the worker pool until it returns a result. Yields after a time slice, because steps can be
-/// slower than expected, or after `Limits::steps` steps, because a simulated clock may stand still.
+/// slower than expected, or after `limits.pool.steps` steps, because a simulated clock may stand still.
 async fn run_in_time_slices<R: Runtime, T: Send + 'static>(
     node: &Node<R>,
     mut step: impl FnMut() -> Option<T> + Send + 'static,
 ) -> Result<T, ClientError> {
-    let (rt, steps) = (node.inner.rt.clone(), node.config().limits.steps);
-    let time_slice = Span::micros(node.config().limits.job_slice_us as u64);
+    let (rt, steps) = (node.inner.rt.clone(), node.config().limits.pool.steps);
+    let time_slice = node.config().limits.pool.time_slice;
     let slices = async move {
         loop {
             let started_at = rt.now();

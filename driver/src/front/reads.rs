@@ -53,13 +53,13 @@ impl<R: Runtime> Node<R> {
     /// Stops trusting the page cache if a slow inline read had a page fault. The kernel is queried because preemption
     /// also makes a read slow.
     pub(super) fn note_inline_read(&self, took: Span) {
-        if took > Span::micros(self.config().limits.slow_read_us as u64) && self.inner.rt.had_page_fault() {
+        if took > self.config().limits.reads.slow && self.inner.rt.had_page_fault() {
             self.distrust_page_cache();
         }
     }
 
     fn distrust_page_cache(&self) {
-        self.inner.pool.page_cache_checks_left.store(self.config().limits.reads_after_cache_miss, Relaxed);
+        self.inner.pool.page_cache_checks_left.store(self.config().limits.reads.after_cache_miss, Relaxed);
     }
 
     /// Chooses where a read starts. `is_light`: it is estimated to visit at most `read_inline_records` records.
@@ -74,7 +74,7 @@ impl<R: Runtime> Node<R> {
     }
 
     pub(super) fn place_range(&self, keyspace: &Keyspace, request: &RangeRequest) -> ReadPlacement {
-        let inline_records_max = self.config().limits.read_inline_records;
+        let inline_records_max = self.config().limits.reads.inline_records;
         // Most paginated reads are bounded by their limit, which saves the tree search for a cost estimate.
         let is_plain = query::check_divisible(request).is_ok();
         let is_page = is_plain
@@ -165,9 +165,9 @@ impl<R: Runtime> Node<R> {
         if request.count_only || query::check_divisible(&request).is_err() {
             return self.read_buffered(keyspace, request).await;
         }
-        let slice = self.config().limits.range_slice_bytes;
+        let slice = self.config().limits.reads.slice_bytes;
         let buffered_bytes_max = slice
-            * if self.config().memory.is_some() { 1 } else { self.config().limits.range_buffered_slices };
+            * if self.config().memory.is_some() { 1 } else { self.config().limits.reads.buffered_slices };
         let placement = self.place_range(&keyspace, &request);
         let read = |mut pace| async move {
             EncodedRange::read_prefix(keyspace, request, (buffered_bytes_max, slice), &mut pace).await
@@ -192,7 +192,7 @@ impl<R: Runtime> Node<R> {
     /// Evaluates the reads that were deferred when a write was applied. The write has taken effect, so they are never
     /// rejected for overload.
     pub(crate) async fn read_deferred(&self, deferred: DeferredReply) -> Outcome {
-        let is_light = cost::reads_fit_budget(&deferred.reads, self.config().limits.read_inline_records);
+        let is_light = cost::reads_fit_budget(&deferred.reads, self.config().limits.reads.inline_records);
         let read = |mut pace| async move { query::read_deferred(deferred, &mut pace).await };
         self.run_read(self.place_read(is_light, true), true, read).await
     }

@@ -102,10 +102,11 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
         let single_call_window = if is_local {
             // Renewals may fill only half of the core's queues. A renewal older than an election timeout no longer
             // counts: it is waiting for a revocation, outside the queues.
-            let size = limits.lease_renewals_in_flight.min(limits.inbox.min(limits.requests_waiting) / 2);
+            let size =
+                limits.leases.renewals_in_flight.min(limits.requests.inbox.min(limits.requests.pending) / 2);
             InFlightWindow::new(size, config.election_timeout)
         } else {
-            InFlightWindow::new(limits.lease_renewal_calls, config.request_timeout())
+            InFlightWindow::new(limits.leases.renewal_calls, config.request_timeout())
         };
         Dispatcher {
             node,
@@ -113,7 +114,7 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
             calls: FuturesUnordered::new(),
             last_call_number: 0,
             single_call_window,
-            batch_window: InFlightWindow::new(limits.lease_renewal_batches, config.heartbeat_interval),
+            batch_window: InFlightWindow::new(limits.leases.renewal_batches, config.heartbeat_interval),
             is_batching: !is_local,
             slow_renewals: VecDeque::new(),
             failed_renewals: Vec::new(),
@@ -154,7 +155,7 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
     fn start_calls(&mut self, cx: &Context<'_>) -> bool {
         let node = self.node;
         let (renewals, now) = (&node.inner.renewals, node.inner.rt.now());
-        let batch_len_max = node.config().limits.lease_renewals_forwarded;
+        let batch_len_max = node.config().limits.leases.renewals_forwarded;
         if self.retry_at.take_if(|at| *at <= now).is_some() {
             renewals.retry(std::mem::take(&mut self.failed_renewals));
         }
@@ -212,7 +213,7 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
     /// Handles a bounded number of finished calls. Returns true if any call finished, which frees a slot.
     fn finish_calls(&mut self, cx: &mut Context<'_>) -> bool {
         let mut finished = 0;
-        while finished < self.node.config().limits.lease_renewals_forwarded
+        while finished < self.node.config().limits.leases.renewals_forwarded
             && let Poll::Ready(Some(done)) = self.calls.poll_next_unpin(cx)
         {
             self.finish_call(done);
@@ -243,10 +244,7 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
             RenewalOutcome::Batch(batch, _) => self.failed_renewals.extend(batch),
         }
         if !self.failed_renewals.is_empty() && self.retry_at.is_none() {
-            self.retry_at = Some(
-                self.node.inner.rt.now()
-                    + Span::millis(self.node.config().limits.lease_forward_retry_ms as u64),
-            );
+            self.retry_at = Some(self.node.inner.rt.now() + self.node.config().limits.leases.forward_retry);
         }
     }
 }

@@ -38,7 +38,7 @@ impl<R: Runtime> Node<R> {
         let update = self.latest();
         let version = update.view.storage_version().unwrap_or_default().to_string();
         let mut planning = Some(ImagePlanner::new(update.view.clone(), &update.log_position));
-        let rows = self.config().limits.layout_step;
+        let rows = self.config().limits.pool.layout_step;
         let step = move || planning.take_if(|planning| !planning.step(rows)).map(ImagePlanner::finish);
         let image = run_in_time_slices(self, step).await?;
         let total_bytes = image.len();
@@ -66,7 +66,9 @@ impl<R: Runtime> SnapshotResponses<R> {
     pub fn next_piece(&mut self) -> Option<SnapshotResponse> {
         let digest = self.digest.as_mut()?;
         if self.buffer.is_empty() {
-            let bytes = self.node.config().limits.backup_buffered_blobs * BLOB_BYTES_MAX;
+            let bytes = (self.node.config().limits.reads.slice_bytes / 4)
+                .next_multiple_of(BLOB_BYTES_MAX)
+                .max(BLOB_BYTES_MAX);
             let mut pages = Vec::with_capacity(bytes + BLOB_BYTES_MAX);
             self.image.write_next(bytes, &mut pages);
             self.buffer = pages.into();

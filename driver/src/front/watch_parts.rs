@@ -52,7 +52,7 @@ impl LargeResponseEncoder {
     ) -> Option<ResponsePart> {
         if *remaining_bytes > 0 {
             let mut events = Vec::new();
-            self.draft.encode_into(&mut events, limits.watch_slice_bytes.min(*remaining_bytes), limits);
+            self.draft.encode_into(&mut events, limits.watch.slice_bytes.min(*remaining_bytes), limits);
             *remaining_bytes -= events.len();
             return Some(ResponsePart::Events(events.into()));
         }
@@ -67,7 +67,7 @@ impl LargeResponseEncoder {
                 break;
             }
             (*remaining_bytes, visited) = (*remaining_bytes + len, visited + 1);
-            if visited % limits.watch_fan_out_changes == 0 {
+            if visited % limits.watch.fan_out_changes == 0 {
                 rt.yield_now().await;
             }
         }

@@ -145,7 +145,7 @@ impl CallGuard {
 
     /// Must precede the end of the response, or the client's next call could find this call still in flight.
     pub fn end(&self) {
-        let CallState { session, method, is_limited, counters, .. } = &*self.call.0;
+        let CallState { session, method, is_limited, counters, started_at, .. } = &*self.call.0;
         let mut state = lock(&session.state);
         if self.has_ended.load(Relaxed) {
             return;
@@ -164,12 +164,14 @@ impl CallGuard {
                 EndedCallStaysInFlight = u64::from(!self.call.0.is_terminated.load(Relaxed))
             );
         }
-        if method.is_protected && counters.refused.load(Relaxed) == 0 {
-            for resource in Resource::ALL {
-                if session.light_demand(resource).is_some() {
-                    session.load.share(resource);
-                }
-            }
+        // Heavy reads delay a call in its socket, where that cannot be measured. A client that comes back counts as
+        // delayed; a health probe does not come back.
+        if counters.refused.load(Relaxed) == 0
+            && self.call.is_behind_backlog(Resource::HeavyReads)
+            && let last @ 1.. = session.last_delayed_at.swap(started_at.0, Relaxed)
+            && started_at.0.saturating_sub(last) < session.load.tick_interval().0
+        {
+            session.load.share(Resource::HeavyReads);
         }
     }
 }
@@ -284,6 +286,17 @@ impl Call {
         ClientError::Throttled
     }
 
+    pub fn connection_id(&self) -> u64 {
+        self.0.session.id
+    }
+
+    /// Whether this is a light client's call, and heavier clients have a backlog in flight right now.
+    pub(crate) fn is_behind_backlog(&self, resource: Resource) -> bool {
+        self.0.method.is_protected
+            && self.light_demand(resource).is_some()
+            && self.0.session.load.has_backlog(resource)
+    }
+
     pub(crate) fn share_key(&self) -> ShareKey {
         ShareKey { client: self.0.session.client.id, connection: self.0.session.id }
     }
@@ -318,7 +331,7 @@ impl Call {
 
     pub(crate) fn own_lease(&self, id: i64) {
         let session = &self.0.session;
-        let samples_max = 4 * session.load.config.limits.load_flows;
+        let samples_max = 4 * session.load.config.limits.load.flows;
         lock(&session.load.leases).add(id, session.source("LeaseGrant", Prefix::EMPTY), samples_max);
     }
 

@@ -4,10 +4,12 @@
 /// Decoding a request and sending its response.
 pub const CALL: u64 = 5;
 /// Logging, replicating and applying an entry.
-const PROPOSAL: u64 = 15;
+pub const PROPOSAL: u64 = 12;
 /// Deleting a key, or creating a watcher.
 pub const RECORD_CHANGED: u64 = 5;
-pub const WRITE_MIN: u64 = CALL + PROPOSAL;
+pub const WRITE_MIN: u64 = 20;
+/// A write in flight takes this many bytes of memory for each microsecond of its cost.
+pub const BYTES_PER_COST: u64 = 128;
 /// The demand of a call that needs the worker pool, whose real cost is known only afterwards.
 pub const HEAVY_READ: u64 = 1500;
 /// The least that a slice of a job costs, because a simulated clock stands still during a slice.
@@ -18,9 +20,10 @@ pub fn transfer(bytes: u64) -> u64 {
     bytes / 1024
 }
 
-/// A proposal with this quota cost, which counts both keys and bytes.
-pub fn proposal(quota_bytes: u64) -> u64 {
-    PROPOSAL + quota_bytes / 128
+/// Adding a key or a lease. As memory, this is a multiple of what the state gains, because the writes in flight on all
+/// members are still applied after the state is full.
+pub fn record_added(key_bytes: usize, value_bytes: u64) -> u64 {
+    (640 + 4 * key_bytes as u64 + value_bytes) / BYTES_PER_COST
 }
 
 pub fn records_read(records: usize) -> u64 {

@@ -62,6 +62,10 @@ impl Demand {
         self.current.fetch_sub(cost, Relaxed);
     }
 
+    pub fn current(&self) -> u64 {
+        self.current.load(Relaxed)
+    }
+
     pub fn peak(&self) -> u64 {
         self.peak.get()
     }

@@ -9,6 +9,8 @@ use std::{
 
 /// The claims that go first share a lane at this low price. They are not free, or they could starve all other claims.
 const URGENT_COST_MAX: u64 = 4;
+/// A huge claim does not wait for thousands of cheaper claims.
+const ORDER_COST_MAX: u64 = 5_000;
 
 #[derive(Clone)]
 pub struct FairQueue(Arc<Mutex<QueueState>>);
@@ -91,7 +93,7 @@ impl FairQueue {
             let (lane, cost) = if goes_first {
                 (ShareKey::default(), bid.cost.min(URGENT_COST_MAX))
             } else {
-                (bid.key, bid.cost)
+                (bid.key, bid.cost.min(ORDER_COST_MAX))
             };
             queue.order.push(lane, id, cost);
             queue.waiters.insert(id, Waiter { bid, lane, since_tick, waker: Waker::noop().clone() });
@@ -126,8 +128,8 @@ impl FairQueue {
     }
 
     /// Sheds the claims that have waited for more than `ticks_max` ticks. If the queue stood still for the whole tick,
-    /// its holders stop counting: a proposal that was lost on its way holds its claim until it times out.
-    pub fn tick(&self, ticks_max: u64) {
+    /// its holders stop counting, given `may_write_off`: a lost proposal holds its claim until it times out.
+    pub fn tick(&self, ticks_max: u64, may_write_off: bool) {
         let mut guard = lock(&self.0);
         let queue = &mut *guard;
         queue.ticks += 1;
@@ -138,7 +140,7 @@ impl FairQueue {
             wakers.extend(queue.dequeue(id));
             queue.decided.insert(id, ClaimState::Shed);
         }
-        if !std::mem::take(&mut queue.has_granted_in_tick) && !queue.waiters.is_empty() {
+        if !std::mem::take(&mut queue.has_granted_in_tick) && !queue.waiters.is_empty() && may_write_off {
             queue.write_off_holders();
         }
         grant_and_wake(guard, wakers);

@@ -87,9 +87,15 @@ pub struct Excesses {
     ticks_until_log: u64,
 }
 
-/// Writes never fill the core's queues, so that renewals and health checks always find room.
+/// The cost of the writes in flight that fit their share of the memory limit.
+fn writes_memory_max(config: &Config) -> u64 {
+    config.memory.map_or(u64::MAX, |budget| budget.writes.div_ceil(cost::BYTES_PER_COST))
+}
+
+/// Writes never fill the core's queues either, so that renewals and health checks always find room.
 fn writes_cost_max(config: &Config) -> u64 {
-    config.limits.inbox.min(config.limits.requests_waiting) as u64 / 2 * cost::WRITE_MIN
+    (config.limits.requests.inbox.min(config.limits.requests.pending) as u64 / 2 * cost::WRITE_MIN)
+        .min(writes_memory_max(config))
 }
 
 impl Load {
@@ -98,7 +104,7 @@ impl Load {
             last_id: AtomicU64::new(first_id),
             clients: Mutex::default(),
             sessions: Mutex::default(),
-            ledger: Mutex::new(Ledger::new(now, config.limits.load_flows)),
+            ledger: Mutex::new(Ledger::new(now, config.limits.load.flows)),
             leases: Mutex::default(),
             demand: Default::default(),
             sharing_ticks: Default::default(),
@@ -114,7 +120,7 @@ impl Load {
     }
 
     pub fn tick_interval(&self) -> Span {
-        Span::millis(self.config.limits.load_tick_ms as u64)
+        self.config.limits.load.tick
     }
 
     pub(super) fn next_id(&self) -> u64 {
@@ -149,7 +155,7 @@ impl Load {
         if *sessions > 0 {
             return;
         }
-        let has_room = clients.without_session < 16 * self.config.limits.load_flows
+        let has_room = clients.without_session < 16 * self.config.limits.load.flows
             || clients.limits.by_name.contains_key(&*client.name.name);
         if client.limits_calls.load(Relaxed) && has_room {
             clients.without_session += 1;
@@ -190,14 +196,23 @@ impl Load {
     }
 
     pub fn is_overloaded(&self, resource: Resource) -> bool {
-        resource.of(&self.demand).peak() >= self.config.limits.overload_us as u64
+        resource.of(&self.demand).peak() >= self.config.limits.load.overload_cost as u64
+    }
+
+    pub(super) fn has_backlog(&self, resource: Resource) -> bool {
+        resource.of(&self.demand).current() >= self.config.limits.load.overload_cost as u64 / 4
+    }
+
+    /// Whether it is the memory limit that makes writes wait.
+    pub fn do_writes_wait_for_memory(&self) -> bool {
+        writes_cost_max(&self.config) == writes_memory_max(&self.config) && !self.is_sharing(Resource::Writes)
     }
 
     pub fn is_sharing(&self, resource: Resource) -> bool {
         resource.of(&self.sharing_ticks).load(Relaxed) > 0
     }
 
-    /// Holds heavy clients back, because a light client is active under overload.
+    /// Holds heavy clients back, because a light client has had to wait for them.
     pub fn share(&self, resource: Resource) {
         if resource.of(&self.sharing_ticks).swap(SHARING_TICKS, Relaxed) == 0 {
             self.resize_window();
@@ -206,7 +221,7 @@ impl Load {
 
     fn resize_window(&self) {
         let (mut window, cost_max) = (lock(&self.window), writes_cost_max(&self.config));
-        let fresh = || WriteWindow::new(self.config.limits.write_window_us as u64, cost_max);
+        let fresh = || WriteWindow::new(self.config.limits.load.write_window_cost as u64, cost_max);
         *window = self.is_sharing(Resource::Writes).then(|| window.take().unwrap_or_else(fresh));
         let capacity = window.as_ref().map_or(cost_max, WriteWindow::size);
         // Waking a waiter can drop its call, which may come here again. A race is repaired by the next tick.
@@ -231,7 +246,7 @@ impl Load {
     }
 
     /// Ends a tick, after the sessions were harvested. Returns warnings to log.
-    pub fn tick(&self, now: Moment) -> Vec<Line> {
+    pub fn tick(&self, now: Moment, has_free_memory: bool) -> Vec<Line> {
         lock(&self.ledger).rotate(now);
         for resource in Resource::ALL {
             resource.of(&self.demand).tick(None);
@@ -241,7 +256,7 @@ impl Load {
         }
         self.tick_clients(now);
         self.resize_window();
-        self.writes.tick(self.config.request_timeout().0.div_ceil(self.tick_interval().0));
+        self.writes.tick(self.config.request_timeout().0.div_ceil(self.tick_interval().0), has_free_memory);
         self.take_warnings()
     }
 

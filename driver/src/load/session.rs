@@ -13,7 +13,7 @@ use detcd_proto::detcdpb::{Usage, source::Kind};
 use std::{
     borrow::Cow,
     collections::VecDeque,
-    sync::{Arc, Mutex, OnceLock},
+    sync::{Arc, Mutex, OnceLock, atomic::AtomicU64},
 };
 
 /// Tokens whose users a connection remembers, because verifying a signed token is expensive.
@@ -101,6 +101,7 @@ impl Connection {
             address: self.address,
             terminated: self.terminated.clone(),
             demand: Default::default(),
+            last_delayed_at: AtomicU64::new(0),
             state: Mutex::default(),
         });
         lock(&self.load.sessions).insert(session.id, Arc::downgrade(&session));
@@ -116,6 +117,8 @@ pub struct Session {
     address: Option<SocketAddr>,
     pub terminated: Latch,
     pub demand: [Demand; 2],
+    /// The start of the last call that ran beside a backlog of heavy reads; 0 for none.
+    pub last_delayed_at: AtomicU64,
     pub state: Mutex<SessionState>,
 }
 

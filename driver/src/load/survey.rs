@@ -108,7 +108,7 @@ impl Load {
     }
 
     pub async fn report(&self, rt: &impl Runtime, window: Span) -> TopResponse {
-        let flows_kept = self.config.limits.load_flows;
+        let flows_kept = self.config.limits.load.flows;
         let (mut table, mut calls, mut call_count) = (FlowTable::new(flows_kept), Vec::new(), 0);
         let visit = |call: &Call, usage: &Usage| {
             let Usage { running, watchers, unread_bytes, .. } = *usage;

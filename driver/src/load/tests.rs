@@ -24,7 +24,7 @@ fn new_load() -> Arc<Load> {
         is_learner: false,
     };
     let mut config = Config::new(me, ClusterId(7), Vec::new());
-    config.limits.load_flows = 32;
+    config.limits.load.flows = 32;
     Arc::new(Load::new(Arc::new(config), Moment(0), 0))
 }
 
@@ -42,7 +42,7 @@ fn put(connection: &Connection, key: &str) {
 
 fn calls_of(load: &Load, is_counted: impl Fn(&Source) -> bool) -> u64 {
     let ledger = lock(&load.ledger);
-    assert!(ledger.current.iter().count() <= 4 * load.config.limits.load_flows);
+    assert!(ledger.current.iter().count() <= 4 * load.config.limits.load.flows);
     ledger.current.iter().filter(|(source, _)| is_counted(source)).map(|(_, usage)| usage.calls).sum()
 }
 
@@ -111,7 +111,7 @@ fn many_leases_are_sampled_and_their_end_is_charged() {
     for id in 0..10_000 {
         if id % 1000 == 0 { &few } else { &many }.call().own_lease(id);
     }
-    assert!(lock(&load.leases).0.len() <= 4 * load.config.limits.load_flows);
+    assert!(lock(&load.leases).0.len() <= 4 * load.config.limits.load.flows);
     load.forget_ended_leases(|| |_| false);
     let clients = load.summary(Moment(0), Span::ZERO).clients;
     let leases = Vec::from_iter(clients.iter().map(|(_, usage)| usage.cost / super::cost::WRITE_MIN));
@@ -142,18 +142,29 @@ fn waiters_for_a_lock_leave_room_for_its_holder() {
 }
 
 #[test]
-fn sharing_needs_both_overload_and_a_light_client() {
-    for (heavy_demand, other_demand, is_sharing) in
-        [(5000, 20, false), (60_000, 40_000, false), (60_000, 20, true)]
-    {
+fn reads_are_shared_for_a_light_client_that_comes_back_during_a_backlog() {
+    let cases = [
+        (5000, 20, 2, 100, false),
+        (60_000, 40_000, 2, 100, false),
+        (60_000, 0, 1, 100, false),
+        (60_000, 0, 5, 2_000, false),
+        (60_000, 0, 2, 100, true),
+    ];
+    for (heavy_demand, other_demand, calls, interval_ms, is_sharing) in cases {
         for other_host in [1, 2] {
             let load = new_load();
-            let [heavy, other] = [1, other_host].map(|host| begin(&connect(&load, host), Moment(0)).unwrap());
-            heavy.call().add_demand(Resource::Writes, heavy_demand);
-            other.call().add_demand(Resource::Writes, other_demand);
-            drop((heavy, other));
-            assert_eq!(load.is_sharing(Resource::Writes), is_sharing, "{heavy_demand} {other_demand}");
-            assert!(!load.is_sharing(Resource::HeavyReads));
+            let (heavy, other) = (begin(&connect(&load, 1), Moment(0)).unwrap(), connect(&load, other_host));
+            Resource::ALL.into_iter().for_each(|resource| heavy.call().add_demand(resource, heavy_demand));
+            for number in 1..=calls {
+                let call = begin(&other, Moment(0) + Span::millis(number * interval_ms)).unwrap();
+                call.call().add_demand(Resource::HeavyReads, other_demand);
+            }
+            assert_eq!(
+                load.is_sharing(Resource::HeavyReads),
+                is_sharing,
+                "{heavy_demand} {other_demand} {calls}"
+            );
+            assert!(!load.is_sharing(Resource::Writes), "no write has waited");
         }
     }
 }
@@ -214,10 +225,15 @@ fn ticks_shed_late_waiters_and_write_off_stuck_holders() {
     let queue = FairQueue::new(1);
     let claim = || queue.claim(bid(1, 1, 1), 9).unwrap();
     let (stuck, mut late) = (claim(), claim());
-    queue.tick(1);
+    queue.tick(9, false);
+    queue.tick(9, false);
+    assert!(poll(&mut late).is_pending(), "without free memory, stuck holders count");
+    drop((stuck, late));
+    let (stuck, mut late) = (claim(), claim());
+    queue.tick(1, true);
     let mut recent = claim();
     assert!(poll(&mut late).is_pending());
-    queue.tick(1);
+    queue.tick(1, true);
     assert_eq!((poll(&mut late), poll(&mut recent)), (Poll::Ready(false), Poll::Ready(true)));
     drop((stuck, late));
     assert!(claim().is_waiting(), "the recent claim counts");

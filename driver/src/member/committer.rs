@@ -154,8 +154,9 @@ impl Committer {
             return (0, false);
         }
         let limits = &self.config.limits;
-        let mut count =
-            self.relocation_credit.min(limits.upkeep.saturating_mul(limits.apply_slice_records) as u64);
+        let mut count = self
+            .relocation_credit
+            .min(limits.store.upkeep.saturating_mul(limits.store.apply_slice_records) as u64);
         self.relocation_credit -= count;
         if self.next_slice_at <= now {
             count = count.max(self.config.relocation_batch as u64);
@@ -296,7 +297,7 @@ impl Committer {
             + self
                 .config
                 .commit_interval()
-                .times(self.failures.clamp(1, self.config.limits.spill_backoff_timeouts as u64));
+                .times(self.failures.clamp(1, self.config.limits.backend.backoff_intervals as u64));
         let is_short_of_memory = self
             .config
             .memory

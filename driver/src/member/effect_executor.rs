@@ -1,11 +1,8 @@
 //! Starts the effects of a turn without waiting for them. Results come back as inputs.
 use crate::{
-    Fault, Level, Net, Runtime,
+    Fault, Net, Runtime,
     node::{archiver::FeedWriter, credentials::Credentials},
-    observe::{
-        logging::{self, TurnStats},
-        meters::Meters,
-    },
+    observe::{logging, meters::Meters},
     peer::{
         incarnations::Incarnations,
         snapshot_transfer::{SenderCommand, SnapshotDecision},
@@ -21,7 +18,7 @@ use crate::{
     watch::hubs::WatchHubs,
 };
 use detcd_core::{
-    ClientError, Effect, Input, MemberId, Moment, Note, Span,
+    ClientError, Effect, Input, MemberId, Note,
     raft::{ACK_BEYOND_LOG_REASON, WalRead},
 };
 use std::{sync::Arc, task::Waker};
@@ -43,9 +40,6 @@ pub struct EffectExecutor<R: Runtime> {
     pub watch_hubs: WatchHubs,
     pub pending_requests: PendingRequests,
     pub meters: Arc<Meters>,
-    pub heartbeat_interval: Span,
-    /// An apply that takes longer than this per entry logs a warning.
-    pub slow_apply_threshold: Span,
     pub retired_states: RetiredUpdates,
     pub credentials: Arc<Credentials>,
     /// Opened when this member has been removed from the cluster.
@@ -142,18 +136,6 @@ impl<R: Runtime> EffectExecutor<R> {
                     logging::announce_version(&self.rt, version, &self.latest_state.latest().view);
                 }
             }
-        }
-    }
-
-    /// Counts and logs late heartbeats: the turn that was due at `wake` begins at `now`.
-    pub fn report_late_heartbeat(&self, wake: Option<Moment>, now: Moment, last_turn: &TurnStats) {
-        if let Some(late) =
-            wake.map(|wake| now - wake).filter(|late| *late > self.heartbeat_interval.times(2))
-            && self.latest_state.latest().raft_status.leader == Some(self.me)
-        {
-            self.meters.late_heartbeats.add(1);
-            self.rt
-                .log(Level::Warn, logging::late_heartbeat_warning(self.heartbeat_interval, late, last_turn));
         }
     }
 

@@ -1,22 +1,25 @@
 //! Enforces the memory and disk budgets before each turn.
 //!
-//! NOSPACE stops writes on the whole cluster, so it is raised only when the replicated state does not fit. Any other
-//! shortage is handled locally: the member frees space, holds back new entries meanwhile, and transfers leadership if
-//! that takes long. The decisions reach the core as inputs ([`Pressure`]), so a recording replays without the
-//! measurements.
-use super::throttle::{AppendAllowance, InputThrottle};
+//! A passing shortage is handled locally: the member frees space, holds back new entries meanwhile, and transfers
+//! leadership if that takes long. [`Room`] decides what follows if the replicated state does not fit. The decisions reach
+//! the core as inputs ([`Pressure`]), so a recording replays without the measurements.
+use super::{
+    room::{OwnRoom, Room},
+    throttle::{AppendAllowance, InputThrottle},
+};
 use crate::{
     Level, Runtime,
     budget::{Budgets, DiskSample, lock},
     observe::meters::Meters,
 };
 use detcd_core::{
-    ClientError, Config, DiskBudget, Effects, Input, Line, MemoryBudget, Moment, Pressure, Span,
+    ClientError, Config, DiskBudget, Effects, Input, Line, MemberId, MemoryBudget, Moment, Pressure, Span,
     budget::{BackendLoad, DiskPlan, FillLevel},
     quota,
     replica::ResourceDemand,
     seeded,
 };
+use detcd_proto::raftpb::{MessageType, Shortage};
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 /// Worst-case space amplification of a log byte: it can be in the WAL, the backend and a tombstone, with their framing.
@@ -33,12 +36,14 @@ pub struct Governor<R> {
     budgets: Arc<Budgets>,
     meters: Arc<Meters>,
     intake: InputThrottle,
+    pub room: Room<R>,
     /// The last `Pressure` sent to the core, without its one-shot requests.
     last_pressure: Pressure,
     disk: Option<DiskState>,
     /// The peak disk capacity in the current and the previous window, and the end of the current window. Peaks are used
     /// because file systems report the space of a removed file late.
     peak_capacities: (u64, u64, Moment),
+    last_wal_bytes: u64,
     last_put_count: u64,
     last_lease_count: usize,
     /// The state has grown since the last sample of the disk.
@@ -59,8 +64,7 @@ struct DiskState {
     plan: DiskPlan,
     capacity: u64,
     wal_bytes_written: u64,
-    /// Other programs' files take much of the disk, so the peers' disks may have room.
-    is_shared: bool,
+    free: u64,
 }
 
 /// Even compacted records stay on the heap until a commit has them.
@@ -69,22 +73,18 @@ fn heap_value_bytes(state_bytes: u64, backend: &BackendLoad) -> u64 {
 }
 
 impl<R: Runtime> Governor<R> {
-    /// Returns `None` if the member has neither a memory nor a disk budget.
-    pub fn new(
-        rt: &R,
-        config: &Arc<Config>,
-        budgets: &Arc<Budgets>,
-        meters: &Arc<Meters>,
-    ) -> Option<Governor<R>> {
-        (config.memory.is_some() || config.disk.is_some()).then(|| Governor {
+    pub fn new(rt: &R, config: &Arc<Config>, budgets: &Arc<Budgets>, meters: &Arc<Meters>) -> Governor<R> {
+        Governor {
             rt: rt.clone(),
             config: config.clone(),
             budgets: budgets.clone(),
             meters: meters.clone(),
             intake: InputThrottle::new(config),
+            room: Room::new(rt, config, budgets),
             last_pressure: Pressure::default(),
             disk: None,
             peak_capacities: (0, 0, Moment(0)),
+            last_wal_bytes: 0,
             last_put_count: 0,
             last_lease_count: usize::MAX,
             has_grown: false,
@@ -94,7 +94,7 @@ impl<R: Runtime> Governor<R> {
             last_transfer_at: None,
             was_full: false,
             was_leader: false,
-        })
+        }
     }
 
     /// The deadline for retrying held inputs, if there are any. `now` is the start of the last turn.
@@ -109,6 +109,7 @@ impl<R: Runtime> Governor<R> {
         now: Moment,
         mut demand: ResourceDemand,
         backend: BackendLoad,
+        voters: impl Iterator<Item = MemberId>,
         batch: &mut Vec<Input>,
         effects: &mut Effects,
     ) {
@@ -119,6 +120,12 @@ impl<R: Runtime> Governor<R> {
         let grows = demand.puts > self.last_put_count || demand.leases > self.last_lease_count;
         (self.last_put_count, self.last_lease_count, self.has_grown) =
             (demand.puts, demand.leases, self.has_grown || grows);
+        if std::mem::replace(&mut self.last_wal_bytes, demand.wal_bytes) != demand.wal_bytes
+            || self.intake.oldest_arrival().is_some()
+        {
+            self.budgets.disk_activity.note();
+            self.budgets.memory_activity.note();
+        }
         let memory_needed = self.memory_needed(&demand, &backend);
         let sample = lock(&self.budgets.disk_sample).take();
         if let (Some(budget), Some(sample)) = (self.config.disk, &sample) {
@@ -127,17 +134,23 @@ impl<R: Runtime> Governor<R> {
             pressure.spares_wal_for_peers = pressure.drops_older && plan.spares_wal_for_peers;
             pressure.checkpoint = plan.wants_checkpoint;
         }
-        let (memory, for_memory) = self.plan_memory(&demand, &backend, memory_needed, &mut pressure);
-        self.raise_nospace_if_full(now, &demand, memory, &mut pressure);
+        let for_memory = self.plan_memory(&demand, &backend, memory_needed, &mut pressure);
+        let own = self.own_room(&demand, memory_needed);
+        let quorum = self.room.update(now, &own, &demand, voters, batch);
+        self.handle_shortage(now, &demand, own.fill, quorum, &mut pressure);
         self.has_grown &= sample.is_none() && self.disk.is_some();
 
         let for_disk = self.disk_allowance(&demand);
-        let allowance: AppendAllowance = if for_disk < for_memory {
-            (for_disk, ClientError::DiskBusy)
-        } else {
-            (for_memory, ClientError::MemoryBusy)
+        let allowance: AppendAllowance = match self.room.shortage_error() {
+            Some(error) => {
+                let is_append = |input: &Input| matches!(input, Input::Receive { message, .. } if message.r#type() == MessageType::MsgApp);
+                batch.retain(|input| demand.is_leader || !is_append(input));
+                (0, error)
+            }
+            None if for_disk < for_memory => (for_disk, ClientError::DiskBusy),
+            None => (for_memory, ClientError::MemoryBusy),
         };
-        self.intake.throttle(now, allowance, self.config.limits.inputs_per_turn, batch, effects);
+        self.intake.throttle(now, allowance, self.config.limits.requests.inputs_per_turn, batch, effects);
         // Release held proposals that cannot grow this log: a former leader forwards them, and a leader with a full WAL
         // disk rejects its clients' proposals.
         let (is_leader, is_wal_full) = (demand.is_leader, self.meters.wal_full.get() > 0);
@@ -146,11 +159,15 @@ impl<R: Runtime> Governor<R> {
         }
         let waited = self.intake.oldest_arrival().map(|since| now - since);
         if sample.is_some() {
-            let is_starved = for_disk == 0 && waited.is_some() || is_wal_full;
+            let is_starved = for_disk == 0 && waited.is_some()
+                || is_wal_full
+                || self.room.shortage_error() == Some(ClientError::DiskBusy);
             self.budgets.is_disk_starved.store(is_starved, Relaxed);
             self.budgets.needs_pinned_space.store(is_starved && self.files_pinned_since.is_some(), Relaxed);
         }
-        if is_wal_full || waited.is_some_and(|waited| waited > self.config.election_timeout.times(2)) {
+        let is_blocked =
+            is_wal_full || waited.is_some_and(|waited| waited > self.config.election_timeout.times(2));
+        if is_blocked && (self.config.disk.is_some() || self.config.memory.is_some()) {
             self.try_transfer_leadership(now, &demand, &mut pressure);
         }
         if pressure != self.last_pressure {
@@ -165,11 +182,7 @@ impl<R: Runtime> Governor<R> {
     }
 
     /// The worst-case memory demand of the state, in bytes.
-    fn memory_needed(
-        &self,
-        ResourceDemand { heap, has_peers, .. }: &ResourceDemand,
-        backend: &BackendLoad,
-    ) -> u64 {
+    fn memory_needed(&self, ResourceDemand { heap, .. }: &ResourceDemand, backend: &BackendLoad) -> u64 {
         seeded!((), self.config.bugs, DeletionNotAdmitted = return heap.index_bytes);
         let hot = self.config.memory.map_or(0, |budget| budget.hot);
         let held_bytes = if backend.holds_values {
@@ -177,24 +190,24 @@ impl<R: Runtime> Governor<R> {
         } else {
             0
         };
-        MemoryBudget::peak_state_bytes(*heap, *has_peers) + held_bytes * (1 + u64::from(*has_peers))
+        MemoryBudget::peak_state_bytes(*heap) + held_bytes
     }
 
-    /// Returns how full the state's memory budget is, and how many bytes of entries may be appended.
+    /// Returns how many bytes of entries may be appended.
     fn plan_memory(
         &mut self,
         demand: &ResourceDemand,
         backend: &BackendLoad,
         memory_needed: u64,
         pressure: &mut Pressure,
-    ) -> (FillLevel, u64) {
+    ) -> u64 {
         self.meters.memory_needed.set(memory_needed);
         // Writers must not outrun the commits, or the heap would grow without a bound.
         let is_draining = backend.is_busy && !backend.holds_values;
         let is_far_ahead =
-            is_draining && backend.uncommitted_bytes > 128 * self.config.limits.checkpoint_read_bytes as u64;
+            is_draining && backend.uncommitted_bytes > 128 * self.config.limits.backend.read_bytes as u64;
         let Some(budget) = self.config.memory else {
-            return (FillLevel::HasRoom, if is_far_ahead { 0 } else { u64::MAX });
+            return if is_far_ahead { 0 } else { u64::MAX };
         };
         let heap = demand.heap;
         self.meters.memory_accounted.set(
@@ -212,10 +225,7 @@ impl<R: Runtime> Governor<R> {
         let must_wait = is_far_ahead
             || is_draining
                 && heap.value_bytes > budget.hot + (spare / 4).clamp(budget.hot / 2, 3 * budget.hot);
-        let allowance = if must_wait { 0 } else { budget.writes.saturating_sub(demand.pending_bytes) };
-        // Do not count tombstones that can be compacted only after another write: NOSPACE would block that write.
-        let uncompactable_bytes = if demand.is_fully_compacted { heap.tombstone_bytes } else { 0 };
-        (FillLevel::from_usage(memory_needed.saturating_sub(uncompactable_bytes), budget.state), allowance)
+        if must_wait { 0 } else { budget.writes.saturating_sub(demand.pending_bytes) }
     }
 
     fn plan_disk(
@@ -242,7 +252,6 @@ impl<R: Runtime> Governor<R> {
         let patience = self.config.election_timeout.times(PINNED_FILE_ELECTION_TIMEOUTS);
         let is_freeing = is_pinned && self.files_pinned_since.is_none_or(|since| now - since <= patience)
             || usage.capacity > used_bytes + usage.free + noise;
-        let mut is_shared = usage.capacity < sample.snap.total / 4 * 3;
         // Files on a tmpfs use memory, so its capacity is the memory that the state does not need.
         if let Some(memory) = self.config.memory {
             // Unlike the headroom for deletes, tmpfs files occupy memory permanently, so leave room for large requests
@@ -253,7 +262,7 @@ impl<R: Runtime> Governor<R> {
             usage.wal_free =
                 usage.wal_free.map(|real| if sample.wal.is_in_memory { real.min(free) } else { real });
             if sample.snap.is_in_memory && for_files < usage.capacity {
-                (usage.free, usage.capacity, is_shared) = (usage.free.min(free), for_files, false);
+                (usage.free, usage.capacity) = (usage.free.min(free), for_files);
             }
         }
         let plan = budget.plan(&usage, &demand.disk, backend, is_freeing);
@@ -264,7 +273,7 @@ impl<R: Runtime> Governor<R> {
             plan,
             capacity: usage.capacity,
             wal_bytes_written: sample.wal_bytes_written,
-            is_shared,
+            free: usage.free,
         });
         // A running commit takes its share before the next one begins.
         self.budgets.disk_free.store(usage.free.saturating_sub(backend.uncommitted_bytes / 4 * 5), Relaxed);
@@ -302,23 +311,16 @@ impl<R: Runtime> Governor<R> {
             .saturating_sub(demand.wal_bytes.saturating_sub(wal_bytes_written))
     }
 
-    /// Raises NOSPACE for a state that has grown beyond a budget.
-    fn raise_nospace_if_full(
-        &mut self,
-        now: Moment,
-        demand: &ResourceDemand,
-        memory: FillLevel,
-        pressure: &mut Pressure,
-    ) {
-        // Ignore a learner's disk: if it fills up, the learner merely lags.
-        let disk = self.disk.filter(|_| !demand.is_learner);
-        let fill = disk.map_or(memory, |disk| disk.plan.fill.max(memory));
+    fn own_room(&mut self, demand: &ResourceDemand, memory_needed: u64) -> OwnRoom {
+        // Do not count tombstones that can be compacted only after another write: NOSPACE would block that write.
+        let uncompactable_bytes = if demand.is_fully_compacted { demand.heap.tombstone_bytes } else { 0 };
+        let memory_needed = memory_needed.saturating_sub(uncompactable_bytes);
+        let memory = self
+            .config
+            .memory
+            .map_or(FillLevel::HasRoom, |budget| FillLevel::from_usage(memory_needed, budget.state));
+        let fill = self.disk.map_or(memory, |disk| disk.plan.fill.max(memory));
         let is_full = fill == FillLevel::Full;
-        pressure.lacks_room = seeded!(
-            fill != FillLevel::HasRoom,
-            self.config.bugs,
-            MemoryAlarmStays = fill != FillLevel::HasRoom || self.config.memory.is_some()
-        );
         if is_full != self.budgets.is_full.load(Relaxed) {
             self.budgets.is_full.store(is_full, Relaxed);
         }
@@ -326,14 +328,42 @@ impl<R: Runtime> Governor<R> {
             self.warn_of_full_budget(memory);
         }
         self.was_full = is_full || self.was_full && fill != FillLevel::HasRoom;
-        if !is_full || !self.has_grown || demand.has_alarm || now < self.next_alarm_at {
+        OwnRoom {
+            fill,
+            memory_needed,
+            disk_capacity: self.disk.map_or(u64::MAX, |disk| disk.capacity),
+            disk_free: self.disk.map_or(u64::MAX, |disk| disk.free),
+            snapshots_without_room: self.meters.snapshots_without_room.get(),
+            is_disk_stuck: self.disk.is_some_and(|disk| disk.plan.is_stuck),
+        }
+    }
+
+    /// A leader raises NOSPACE for a state that has grown beyond the room of every quorum. If it is short by itself, it
+    /// gives way.
+    fn handle_shortage(
+        &mut self,
+        now: Moment,
+        demand: &ResourceDemand,
+        own: FillLevel,
+        quorum: Shortage,
+        pressure: &mut Pressure,
+    ) {
+        pressure.lacks_room = seeded!(
+            quorum != Shortage::HasRoom,
+            self.config.bugs,
+            MemoryAlarmStays = quorum != Shortage::HasRoom || self.config.memory.is_some()
+        );
+        if !demand.is_leader {
             return;
         }
-        let is_local = memory != FillLevel::Full && disk.is_some_and(|disk| disk.is_shared);
-        if is_local && (!demand.is_leader || self.try_transfer_leadership(now, demand, pressure)) {
-            return;
+        if quorum == Shortage::Full && self.has_grown && !demand.has_own_alarm && now >= self.next_alarm_at {
+            self.room.explain_alarm();
+            (pressure.raises_alarm, self.next_alarm_at) = (true, now + self.config.heartbeat_interval);
+        } else if own == FillLevel::Full && quorum == Shortage::HasRoom
+            || self.room.shortage_error().is_some()
+        {
+            self.try_transfer_leadership(now, demand, pressure);
         }
-        (pressure.raises_alarm, self.next_alarm_at) = (true, now + self.config.heartbeat_interval);
     }
 
     fn warn_of_full_budget(&self, memory: FillLevel) {
@@ -349,29 +379,18 @@ impl<R: Runtime> Governor<R> {
         self.rt.log(Level::Warn, line);
     }
 
-    /// Transfers leadership to another voter, unless that was tried recently. Returns whether a transfer is in
-    /// progress.
-    fn try_transfer_leadership(
-        &mut self,
-        now: Moment,
-        demand: &ResourceDemand,
-        pressure: &mut Pressure,
-    ) -> bool {
-        let timeout = self.config.election_timeout;
-        if !demand.has_successor {
-            return false;
+    /// Transfers leadership to another voter, unless that was tried recently.
+    fn try_transfer_leadership(&mut self, now: Moment, demand: &ResourceDemand, pressure: &mut Pressure) {
+        // An outgrown leader stops all writes, so it cannot afford the usual pause.
+        let timeouts = match self.room.shortage_error() {
+            Some(_) => 2,
+            None => self.config.limits.cluster.pressure_transfer_timeouts as u64,
+        };
+        let pause = self.config.election_timeout.times(timeouts);
+        if demand.has_successor && self.last_transfer_at.is_none_or(|last| now - last >= pause) {
+            let line = Line::new("transferring the leadership: this member is short of memory or disk space");
+            self.rt.log(Level::Warn, line);
+            (self.last_transfer_at, pressure.transfers_leadership) = (Some(now), true);
         }
-        if let Some(last) = self
-            .last_transfer_at
-            .filter(|last| now - *last < timeout.times(self.config.limits.pressure_transfer_timeouts as u64))
-        {
-            return now - last < self.config.heartbeat_interval;
-        }
-        self.rt.log(
-            Level::Warn,
-            Line::new("transferring the leadership: this member is short of memory or disk space"),
-        );
-        (self.last_transfer_at, pressure.transfers_leadership) = (Some(now), true);
-        true
     }
 }

@@ -2,6 +2,7 @@
 use crate::{
     DirUsage, Disk, Level, Node, Runtime,
     budget::{DiskSample, lock},
+    node::NodeInner,
     storage::{
         checkpoint_files::{self as files, FileKind},
         wal_writer,
@@ -18,9 +19,8 @@ use std::sync::atomic::Ordering::Relaxed;
 const SAMPLE_INTERVAL: Span = Span::millis(50);
 /// The sampling interval while writes could fill the disk within a few normal intervals.
 const LOW_SPACE_SAMPLE_INTERVAL: Span = Span::millis(10);
-
-/// A disk with ample room is sampled only once in this many intervals, after as many without a write.
-const IDLE_INTERVALS: u64 = 20;
+/// The sampling interval of an idle member that has ample room.
+const IDLE_SAMPLE_INTERVAL: Span = Span::secs(10);
 
 fn total_file_bytes(usage: &DirUsage, is_included: impl Fn(&str) -> bool) -> u64 {
     usage.files.iter().filter(|(name, _)| is_included(name)).map(|(_, bytes)| bytes).sum()
@@ -66,30 +66,32 @@ impl DiskSample {
 /// Samples the disk usage periodically. It is a separate task, so that a hung disk stalls nothing else.
 pub async fn monitor_disk<R: Runtime>(node: Node<R>) {
     let (rt, budgets) = (&node.inner.rt, &node.inner.budgets);
-    // The position of the WAL at the last sample, if that found ample room.
-    let (mut roomy_at, mut idle_intervals) = (None, 0);
+    let (mut quiet_intervals, mut last_bytes, mut is_roomy) = (0, 0, false);
     loop {
         let wal_bytes_written = node.inner.meters.wal_durable_bytes.get();
-        idle_intervals = if roomy_at == Some(wal_bytes_written) { idle_intervals + 1 } else { 0 };
-        if (idle_intervals < IDLE_INTERVALS || idle_intervals.is_multiple_of(IDLE_INTERVALS))
-            && let (Ok(snap), Ok(wal)) =
-                (rt.disk().usage(files::SNAP_DIR), rt.disk().usage(wal_writer::WAL_DIR))
+        if let (Ok(snap), Ok(wal)) = (rt.disk().usage(files::SNAP_DIR), rt.disk().usage(wal_writer::WAL_DIR))
         {
-            let is_roomy = |dir: &DirUsage| !dir.is_in_memory && dir.free > DiskBudget::default().floor;
-            roomy_at = (is_roomy(&snap) && is_roomy(&wal)).then_some(wal_bytes_written);
+            let bytes =
+                total_file_bytes(&snap, |_| true) + total_file_bytes(&wal, |_| true) + snap.unlinked_bytes;
+            if std::mem::replace(&mut last_bytes, bytes) != bytes {
+                budgets.disk_activity.note();
+            }
+            is_roomy =
+                snap.free.min(wal.free) > DiskBudget::default().floor && !budgets.is_full.load(Relaxed);
             let sample = DiskSample { snap, wal, wal_bytes_written };
             budgets.tmpfs_bytes.store(sample.tmpfs_bytes(), Relaxed);
             *lock(&budgets.disk_sample) = Some(sample);
         }
         if budgets.needs_pinned_space.load(Relaxed) {
+            budgets.disk_activity.note();
             cancel_stalled_streams(&node, true);
         }
-        if !sleep_unless_stopping(
-            &node,
-            if budgets.is_disk_tight.load(Relaxed) { LOW_SPACE_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL },
-        )
-        .await
-        {
+        let interval =
+            if budgets.is_disk_tight.load(Relaxed) { LOW_SPACE_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL };
+        // Another program may take the last room, or return it.
+        let idle_interval = if is_roomy { IDLE_SAMPLE_INTERVAL } else { node.config().election_timeout };
+        let pause = budgets.disk_activity.pause(rt, &mut quiet_intervals, interval, idle_interval);
+        if node.inner.stopping.run_until_open(pause).await.is_none() {
             return;
         }
     }
@@ -97,11 +99,16 @@ pub async fn monitor_disk<R: Runtime>(node: Node<R>) {
 
 pub async fn monitor_memory<R: Runtime>(node: Node<R>) {
     let (Some(budget), mut is_tight) = (node.config().memory, false) else { return };
+    let (NodeInner { rt, budgets, meters, stopping, .. }, mut quiet_intervals) = (&*node.inner, 0);
     loop {
-        let used = node
-            .memory_used()
-            .unwrap_or_else(|| node.inner.meters.memory_accounted.get() + node.unread_budget().used_bytes());
-        node.inner.budgets.memory_used.store(used, Relaxed);
+        let unread = budgets.unread.used_bytes();
+        let used = node.memory_used().unwrap_or_else(|| meters.memory_accounted.get() + unread);
+        if budgets.memory_used.swap(used, Relaxed).abs_diff(used) > budget.small_request_bytes() || unread > 0
+        {
+            budgets.memory_activity.note();
+        }
+        let limits = budget.unread_limits(used.saturating_sub(unread), meters.memory_needed.get());
+        budgets.unread.set_limits(limits);
         if budget.is_tight(used, is_tight) != is_tight {
             is_tight = !is_tight;
             let (level, text) = match is_tight {
@@ -111,14 +118,17 @@ pub async fn monitor_memory<R: Runtime>(node: Node<R>) {
                 ),
                 false => (Level::Info, "memory has room again"),
             };
-            node.inner.rt.log(
+            rt.log(
                 level,
                 Line::new(text).with("memory-bytes", used).with("memory-limit-bytes", budget.limit),
             );
-            node.inner.budgets.is_memory_tight.store(is_tight, Relaxed);
+            budgets.is_memory_tight.store(is_tight, Relaxed);
         }
         cancel_stalled_streams(&node, is_tight);
-        if !sleep_unless_stopping(&node, SAMPLE_INTERVAL).await {
+        // Watchers can be added without a new call.
+        let idle_interval = node.config().election_timeout;
+        let pause = budgets.memory_activity.pause(rt, &mut quiet_intervals, SAMPLE_INTERVAL, idle_interval);
+        if stopping.run_until_open(pause).await.is_none() {
             return;
         }
     }
@@ -134,9 +144,4 @@ fn cancel_stalled_streams<R: Runtime>(node: &Node<R>, cancels_all: bool) {
             line.with("memory-limit-bytes", node.config().memory.map_or(0, |budget| budget.limit)),
         );
     }
-}
-
-/// Sleeps for `span`. Returns false if the member is stopping.
-async fn sleep_unless_stopping<R: Runtime>(node: &Node<R>, span: Span) -> bool {
-    node.inner.stopping.run_until_open(node.inner.rt.sleep_until(node.inner.rt.now() + span)).await.is_some()
 }

@@ -10,6 +10,7 @@ use crate::{
         event_loop::{self, EventLoop},
         governor::Governor,
         monitor,
+        observers::Observers,
         polled::PolledNode,
         versions,
     },
@@ -26,7 +27,6 @@ use crate::{
         incarnations::{self, Incarnations, KnownIncarnations},
         snapshot_transfer as transfer,
     },
-    recorder::Recorder,
     storage::{
         backend_writer::BackendWriter,
         recovery,
@@ -118,9 +118,8 @@ async fn assemble<R: Runtime>(
     let now = rt.now();
     let mut replica = Replica::begin_boot(Config::clone(&config), recovered, rt.entropy(), now, &mut effects);
     committer.replay(now, &mut replica, &mut effects, &mut backend_writer, commit_index).await;
-    if rt.traces_raft() {
-        replica.trace_raft();
-    }
+    let mut checker = rt.checker();
+    checker.iter_mut().for_each(|checker| checker.booted(&mut replica));
 
     if let Some(reason) = effects.iter().find_map(|effect| match effect {
         Effect::Halt { why: reason } => Some(reason.clone()),
@@ -153,7 +152,7 @@ async fn assemble<R: Runtime>(
     let rng = &mut Rng::from_seed(rt.entropy());
     let (watch_hubs, hubs) =
         WatchHubs::new(rt, &initial_state, hub_config, replies_max, &meters, &budgets.unread, rng);
-    let inbox = Mailbox::bounded(limits.inbox);
+    let inbox = Mailbox::bounded(limits.requests.inbox);
     let latest_state = LatestState::new(initial_state);
     let incarnations = Arc::new(Incarnations::new(
         rt.clone(),
@@ -203,8 +202,6 @@ async fn assemble<R: Runtime>(
         watch_hubs: node.inner.watch_hubs.clone(),
         pending_requests: node.inner.pending_requests.clone(),
         meters: meters.clone(),
-        heartbeat_interval: node.inner.config.heartbeat_interval,
-        slow_apply_threshold: node.inner.config.slow_apply,
         retired_states: RetiredUpdates::new(&limits),
         credentials: node.inner.credentials.clone(),
         removed_from_cluster: node.inner.removed_from_cluster.clone(),
@@ -249,10 +246,8 @@ async fn assemble<R: Runtime>(
         node.inner.initial_check_done.open();
     }
     archiver::start(&node);
-    let recorder = rt.recording().map(|recording| Box::new(Recorder::new(recording, rt.wall_nanos())));
-    node.inner.meters.recording.set(u64::from(recorder.is_some()));
-    let size_probe = node.inner.size_probe.clone();
-    let turns = EventLoop::new(replica, effects, committer, governor, executor, recorder, size_probe);
+    let observers = Observers::new(&node, &replica, checker);
+    let turns = EventLoop::new(replica, effects, committer, governor, executor, observers);
     Ok((node, turns, hubs))
 }
 

@@ -29,7 +29,7 @@ pub async fn run<R: Runtime>(node: Node<R>, wakeup: Mailbox<()>) {
     while wakeup
         .recv_until(
             &rt,
-            Some(check_due.min(rt.now() + Span::millis(node.config().limits.version_poll_ms as u64))),
+            Some(check_due.min(rt.now() + node.config().limits.cluster.version_poll)),
             &mut wakeups,
             1,
         )

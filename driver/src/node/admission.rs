@@ -1,19 +1,27 @@
-//! Admission control for the memory limit. Deletes, revocations and compactions never wait for admission.
+//! Admission of requests: a write is authorized, priced once, and waits in one fair queue. Large responses reserve memory.
+use super::write_cost::WriteCost;
 use crate::{
     Node, Runtime,
-    budget::{Charge, UnreadBudget, semaphore::ByteSemaphore},
-    load::demand::Resource,
+    budget::{Charge, UnreadBudget, lock},
+    load::{
+        Call, cost,
+        demand::Resource,
+        fair_queue::{Bid, Claim},
+    },
     runtime::with_timeout,
 };
-use detcd_core::{ClientError, store::Keyspace};
-use detcd_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
+use detcd_core::{ClientError, Moment, Outcome, Span, View, auth::Principal, seeded, store::Keyspace};
+use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest};
+use std::{
+    future::poll_fn,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
 
 /// The memory overhead of a waiting call in addition to its request: its stream, headers and future.
-pub(super) const CALL_OVERHEAD_BYTES: u64 = 3 << 10;
+const CALL_OVERHEAD_BYTES: u64 = 3 << 10;
 
 /// Memory reserved for a request. Released on drop.
 #[derive(Default)]
@@ -27,40 +35,135 @@ impl Drop for MemoryReservation<'_> {
     }
 }
 
-/// The bytes charged for a write in flight: its size, plus a multiple of what it permanently adds to the state. The
-/// multiple covers the writes in flight on all members, which are still applied after the state is full.
-pub(crate) trait AdmissionWeight {
-    fn weight(&self, keyspace: &Keyspace) -> u64;
+/// A write's demand, its place in the write window, and the memory for its response. Held until the write is applied.
+#[derive(Default)]
+struct Permit<'a> {
+    demand: Option<(&'a Call, u64)>,
+    claim: Option<Claim>,
+    response: MemoryReservation<'a>,
+    has_waited: bool,
+    /// Set only while writes are shared.
+    admitted_at: Option<Moment>,
 }
 
-const RECORD_WEIGHT_BYTES: u64 = 1500;
-
-impl AdmissionWeight for PutRequest {
-    fn weight(&self, keyspace: &Keyspace) -> u64 {
-        RECORD_WEIGHT_BYTES
-            + (8 * self.key.len() + self.value.len()) as u64
-            + detcd_core::query::cost::put_memory(keyspace, self)
+impl Drop for Permit<'_> {
+    fn drop(&mut self) {
+        if let Some((call, demand)) = self.demand {
+            call.remove_demand(Resource::Writes, demand);
+            call.set_applying(0);
+        }
     }
 }
 
-impl AdmissionWeight for TxnRequest {
-    fn weight(&self, keyspace: &Keyspace) -> u64 {
-        let op_weight = |op: &RequestOp| match &op.request {
-            Some(Request::RequestPut(put)) => put.weight(keyspace),
-            Some(Request::RequestTxn(txn)) => txn.weight(keyspace),
-            Some(Request::RequestRange(_) | Request::RequestDeleteRange(_)) | None => 0,
-        };
-        self.success.iter().chain(&self.failure).map(op_weight).sum()
-    }
-}
-
-impl AdmissionWeight for detcd_proto::etcdserverpb::LeaseGrantRequest {
-    fn weight(&self, _: &Keyspace) -> u64 {
-        RECORD_WEIGHT_BYTES
+fn authorize(view: &View, principal: &Principal, write: &InternalRaftRequest) -> Result<(), ClientError> {
+    let View { auth, leases, .. } = view;
+    match write {
+        InternalRaftRequest { put: Some(put), .. } => auth.permit_put(principal, leases, put),
+        InternalRaftRequest { txn: Some(txn), .. } => auth.permit_txn(principal, leases, txn),
+        InternalRaftRequest { delete_range: Some(delete), .. } => auth.permit_delete_range(principal, delete),
+        InternalRaftRequest { lease_revoke: Some(revoke), .. } => {
+            auth.require_authenticated(principal)?;
+            auth.permit_lease_change(principal, leases, revoke.id)
+        }
+        _ => auth.require_authenticated(principal),
     }
 }
 
 impl<R: Runtime> Node<R> {
+    /// Proposes a client's write of keys or leases once it is admitted. Returns when this member has applied it.
+    pub(crate) fn write(&self, request: InternalRaftRequest) -> impl Future<Output = Outcome> + Send + '_ {
+        // Box the request outside the future, which would otherwise reserve space for several copies of it.
+        let request = Box::new(request);
+        async move {
+            let (mut principal, mut update) = self.principal().await?;
+            if update.view.auth.is_enabled() && authorize(&update.view, &principal, &request).is_err() {
+                // The permission may be newer than this member's state.
+                drop(update);
+                (principal, update) = Box::pin(self.state_for_read(false)).await?;
+                if let Err(denial) = authorize(&update.view, &principal, &request) {
+                    // In etcd, these two errors come first.
+                    if update.view.alarms.is_empty()
+                        && request.encoded_len() <= self.config().max_request_bytes
+                    {
+                        return Err(denial);
+                    }
+                    drop(update);
+                    return Box::pin(self.propose_as(principal, request)).await;
+                }
+            }
+            let is_metered = self.caller.call().is_some() || self.config().memory.is_some();
+            let cost = is_metered.then(|| WriteCost::of(self, &update.view, &request));
+            drop(update);
+            let permit = match cost {
+                Some(cost) => self.admit(cost).await?,
+                None => Permit::default(),
+            };
+            if permit.has_waited {
+                principal = self.principal().await?.0;
+            }
+            let outcome = self.propose_as(principal, request).await;
+            // A timeout or an instant refusal says nothing about the pipeline.
+            if let (Some((_, demand)), Some(admitted_at), Ok(_)) =
+                (permit.demand, permit.admitted_at, &outcome)
+            {
+                self.load().record_write(demand, permit.has_waited, admitted_at, self.inner.rt.now());
+            }
+            outcome
+        }
+    }
+
+    /// Waits until it is this client's turn to propose. A write that adds nothing to the state goes first.
+    async fn admit(&self, write: WriteCost) -> Result<Permit<'_>, ClientError> {
+        let (load, call, config) = (self.load(), self.caller.call(), self.config());
+        let (mut permit, overload) = (Permit::default(), config.limits.load.overload_cost as u64);
+        let work = cost::PROPOSAL + write.added + write.deleted;
+        // A single write is no overload, and a huge delete takes no more of the window than that.
+        let demand = (cost::CALL + work).clamp(cost::WRITE_MIN, overload / 2);
+        if let Some(call) = call {
+            call.charge(work);
+            if work >= overload {
+                call.set_applying(work.min(load.tick_interval().0 / Span::micros(1).0));
+            }
+            call.add_demand(Resource::Writes, demand);
+            permit.demand = Some((call, demand));
+            if call.is_behind_backlog(Resource::Writes) {
+                load.share(Resource::Writes);
+            }
+        }
+        load.note_leader_changes(self.inner.meters.leader_changes.get());
+        let fair_call = seeded!(call, config.bugs, WritesInArrivalOrder = None);
+        let light_demand = fair_call.and_then(|call| call.light_demand(Resource::Writes));
+        let key = fair_call.map(Call::share_key).unwrap_or_default();
+        let bid = Bid { key, cost: demand.max(write.added), is_urgent: write.added == 0, is_light: false };
+        if light_demand.is_some_and(|demand| demand <= config.limits.load.write_window_cost as u64) {
+            permit.claim = load.light_writes.claim(bid, 0);
+        }
+        if permit.claim.is_none() {
+            let refusal = || match load.do_writes_wait_for_memory() {
+                true => self.count_memory_refusal(ClientError::MemoryBusy),
+                false => call.map_or(ClientError::TooManyRequests, Call::shed),
+            };
+            let waiting_max =
+                config.limits.requests.pending << u8::from(bid.is_urgent || light_demand.is_some());
+            let claim = permit.claim.insert(load.writes.claim(bid, waiting_max).ok_or_else(refusal)?);
+            if claim.is_waiting() {
+                let bytes = write.added * cost::BYTES_PER_COST + CALL_OVERHEAD_BYTES;
+                let _memory = (!bid.is_urgent).then(|| self.admit_incoming_request(bytes)).transpose()?;
+                if !poll_fn(|cx| claim.poll(cx)).await {
+                    return Err(refusal());
+                }
+                permit.has_waited = true;
+            }
+            permit.admitted_at = load.is_sharing(Resource::Writes).then(|| self.inner.rt.now());
+        }
+        permit.response = self.reserve_memory(|_, _| write.response_bytes)?;
+        Ok(permit)
+    }
+
+    pub(super) fn cost_samples(&self) -> usize {
+        self.config().limits.reads.cost_samples.min(self.config().limits.reads.inline_records)
+    }
+
     /// Reserves memory for a large response, or fails if that would exceed the memory limit. `cost` estimates the size,
     /// sampling at most the given number of records; it is not called without a memory limit.
     pub(crate) fn reserve_memory(
@@ -68,8 +171,8 @@ impl<R: Runtime> Node<R> {
         cost: impl FnOnce(&Keyspace, usize) -> u64,
     ) -> Result<MemoryReservation<'_>, ClientError> {
         let Some(budget) = self.config().memory else { return Ok(MemoryReservation(None)) };
-        let (view, limits) = (&self.latest().view, &self.config().limits);
-        let bytes = cost(&view.keyspace, limits.read_cost_samples.min(limits.read_inline_records));
+        let view = &self.latest().view;
+        let bytes = cost(&view.keyspace, self.cost_samples());
         if bytes < budget.small_request_bytes() {
             return Ok(MemoryReservation(None));
         }
@@ -103,66 +206,53 @@ impl<R: Runtime> Node<R> {
         Ok(reserved)
     }
 
-    /// Waits until a write may be proposed. `cost` is its quota cost; a write of cost 0 never waits.
-    pub(crate) async fn admit_write(
+    /// Waits until the unread budget has room for a response of `bytes()`. The closure is not called without a memory
+    /// limit. A caller whom `permit` denies passes: a wait or a refusal would tell it the size.
+    pub(crate) async fn admit_response(
         &self,
-        request: &impl AdmissionWeight,
-        cost: i64,
+        permit: impl FnOnce(&View, &Principal) -> Result<(), ClientError>,
+        bytes: impl FnOnce() -> u64,
     ) -> Result<Option<Charge>, ClientError> {
-        if self.config().memory.is_none() || cost == 0 {
+        let (unread, call) = (self.unread_budget(), self.caller.call());
+        let Some(bytes) = unread.bytes_max.map(|_| bytes()).filter(|bytes| !unread.is_small(*bytes)) else {
             return Ok(None);
+        };
+        let connection = call.map_or(0, Call::connection_id);
+        if let Some(charge) = unread.semaphore.try_acquire(connection, bytes) {
+            return Ok(Some(charge));
         }
-        let weight = request.weight(&self.latest().view.keyspace);
-        self.acquire_with_timeout(
-            Resource::Writes,
-            &self.inner.budgets.writes_in_flight,
-            weight,
-            cost.unsigned_abs(),
-        )
+        // Boxed to keep the futures of requests small.
+        Box::pin(async move {
+            if !self
+                .principal()
+                .await
+                .is_ok_and(|(principal, update)| permit(&update.view, &principal).is_ok())
+            {
+                return Ok(None);
+            }
+            call.into_iter().for_each(Call::mark_heavy_read);
+            let _waiting = self.admit_incoming_request(CALL_OVERHEAD_BYTES)?;
+            let charge = unread.semaphore.acquire(connection, bytes);
+            let charge = with_timeout(&self.inner.rt, self.config().request_timeout(), charge);
+            let charge = self.inner.stopping.run_until_open(charge).await.ok_or(ClientError::Stopped)?;
+            charge.map(Some).ok_or_else(|| self.count_memory_refusal(ClientError::MemoryBusy))
+        })
         .await
     }
 
-    /// Waits until the unread budget has room for a response of `bytes()`. The closure is not called without a memory
-    /// limit.
-    pub(crate) async fn admit_response(
-        &self,
-        bytes: impl FnOnce() -> u64,
-    ) -> Result<Option<Charge>, ClientError> {
-        let unread_budget = self.unread_budget();
-        match unread_budget.bytes_max.map(|_| bytes()).filter(|bytes| !unread_budget.is_small(*bytes)) {
-            Some(bytes) => {
-                self.acquire_with_timeout(Resource::HeavyReads, &unread_budget.semaphore, bytes, 0).await
-            }
-            None => Ok(None),
-        }
+    /// Whether this member lags, because the cluster's data exceeds its memory limit or its disk.
+    pub fn is_outgrown(&self) -> bool {
+        self.inner.budgets.is_outgrown.load(Relaxed)
     }
 
-    async fn acquire_with_timeout(
-        &self,
-        resource: Resource,
-        semaphore: &ByteSemaphore,
-        bytes: u64,
-        request_bytes: u64,
-    ) -> Result<Option<Charge>, ClientError> {
-        if let Some(charge) = semaphore.try_acquire(bytes) {
-            return Ok(Some(charge));
-        }
-        if resource == Resource::HeavyReads {
-            self.caller.call().iter().for_each(|call| call.mark_heavy_read());
-        }
-        let _waiting = self.admit_incoming_request(request_bytes + CALL_OVERHEAD_BYTES)?;
-        let is_light = self.caller.call().is_some_and(|call| call.light_demand(resource).is_some());
-        // Boxed to keep the futures of requests small.
-        let waited = Box::pin(self.inner.stopping.run_until_open(with_timeout(
-            &self.inner.rt,
-            self.config().request_timeout(),
-            semaphore.acquire_at(bytes, is_light),
-        )));
-        waited
-            .await
-            .ok_or(ClientError::Stopped)?
-            .map(Some)
-            .ok_or_else(|| self.count_memory_refusal(ClientError::MemoryBusy))
+    /// Waits until [`Node::is_outgrown`].
+    pub async fn outgrown(&self) {
+        let latch = lock(&self.inner.budgets.outgrown).clone();
+        latch.wait().await;
+    }
+
+    pub(super) fn require_room(&self) -> Result<(), ClientError> {
+        if self.is_outgrown() { Err(ClientError::Outgrown) } else { Ok(()) }
     }
 
     fn count_memory_refusal(&self, error: ClientError) -> ClientError {

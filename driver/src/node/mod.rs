@@ -5,6 +5,7 @@ pub mod credentials;
 pub mod pool;
 pub mod renewals;
 pub mod sharing;
+mod write_cost;
 
 use crate::{
     Level, RequestStep, Runtime,
@@ -130,7 +131,6 @@ impl<R: Runtime> Node<R> {
         let NodeInner { budgets, pool, renewals, load, .. } = &*self.inner;
         let mut used = vec![
             ("the budget of unread responses", budgets.unread.used_bytes()),
-            ("the budget of writes in flight", budgets.writes_in_flight.used_bytes()),
             (
                 "the budget of incoming requests",
                 budgets.incoming_request_bytes.iter().map(|bytes| bytes.load(Relaxed)).sum(),
@@ -271,15 +271,23 @@ impl<R: Runtime> Node<R> {
         request: pb::InternalRaftRequest,
     ) -> impl Future<Output = Outcome> + Send + '_ {
         // Box the request outside the future, which would otherwise reserve space for several copies of it.
-        let mut request = Box::new(request);
+        let request = Box::new(request);
         async move {
             let (principal, _) = self.principal().await?;
-            if !principal.is_anonymous() {
-                let Principal { name, revision } = principal;
-                request.header = Some(pb::RequestHeader { id: 0, username: name, auth_revision: revision });
-            }
-            self.propose_boxed(request).await
+            self.propose_as(principal, request).await
         }
+    }
+
+    fn propose_as(
+        &self,
+        principal: Principal,
+        mut request: Box<pb::InternalRaftRequest>,
+    ) -> impl Future<Output = Outcome> + Send + '_ {
+        if !principal.is_anonymous() {
+            let Principal { name, revision } = principal;
+            request.header = Some(pb::RequestHeader { id: 0, username: name, auth_revision: revision });
+        }
+        self.propose_boxed(request)
     }
 
     /// Like [`Node::propose`], but attaches no user: for the member's own requests, and requests that need no
@@ -292,6 +300,7 @@ impl<R: Runtime> Node<R> {
     }
 
     async fn propose_boxed(&self, request: Box<pb::InternalRaftRequest>) -> Outcome {
+        self.require_room()?;
         let (meters, rt, operation) = (&self.inner.meters, &self.inner.rt, counters::operation(&request));
         let started_at = rt.now();
         let pending = meters.track_pending_proposal();
@@ -315,6 +324,7 @@ impl<R: Runtime> Node<R> {
 
     /// Waits until [`Node::latest`] is linearizable: it reflects every request that completed before this call.
     pub(crate) async fn wait_for_read_index(&self) -> Result<(), ClientError> {
+        self.require_room()?;
         let (outcome, timing) =
             self.inner.pending_requests.request_timed(|ticket| Input::ReadPoint { ticket }).await;
         self.inner.rt.note_steps(&[
@@ -325,6 +335,27 @@ impl<R: Runtime> Node<R> {
             Reply::ReadPoint => Ok(()),
             other => unreachable!("a read point was answered with {other:?}"),
         }
+    }
+
+    /// Returns the caller's principal and this member's latest state. A linearizable read first waits for a ReadIndex
+    /// round, unless this member has no peers.
+    pub(crate) async fn state_for_read(
+        &self,
+        serializable: bool,
+    ) -> Result<(Principal, Arc<StateUpdate>), ClientError> {
+        let is_current = || {
+            !self.inner.stopping.is_open()
+                && self.inner.latest_state.inspect(|update| update.can_skip_read_index(self.config().me.id))
+        };
+        let may_be_stale = seeded!(
+            serializable,
+            self.config().bugs,
+            LearnerReadsLocally = serializable || self.latest().raft_status.is_learner
+        );
+        if !may_be_stale && !is_current() {
+            self.wait_for_read_index().await?;
+        }
+        self.principal().await
     }
 
     /// The header for a response that is served directly from `update`.

@@ -48,7 +48,7 @@ impl WorkerPool {
     }
 
     pub fn new(limits: &Limits, cpus: usize) -> WorkerPool {
-        let [long_job_slots, brief_job_slots] = [limits.pool_jobs as u64; 2].map(FairQueue::new);
+        let [long_job_slots, brief_job_slots] = [limits.pool.jobs as u64; 2].map(FairQueue::new);
         let [slice_turns, password_slots] = [(cpus as u64 / 2).max(1); 2].map(FairQueue::new);
         WorkerPool {
             long_job_slots,
@@ -114,7 +114,7 @@ impl<R: Runtime> Node<R> {
         job: BoxFuture<'static, ()>,
     ) -> Result<(), ClientError> {
         let slots = if is_brief { &self.inner.pool.brief_job_slots } else { &self.inner.pool.long_job_slots };
-        let waiting_max = if is_admitted { usize::MAX } else { self.config().limits.pool_jobs_waiting };
+        let waiting_max = if is_admitted { usize::MAX } else { self.config().limits.pool.jobs_waiting };
         if !is_brief {
             self.caller.call().iter().for_each(|call| call.mark_heavy_read());
         }
@@ -182,14 +182,14 @@ impl<R: Runtime> Node<R> {
     /// On a small machine, shared reads pause for their output: sending it at full speed would take the remaining CPU.
     fn end_turn(&self, turn: Claim) {
         let limits = &self.config().limits;
-        let (bytes, slice) = (limits.range_slice_bytes as u64 / 2, limits.job_slice_us as u64);
+        let (bytes, slice) = (limits.reads.slice_bytes as u64 / 2, limits.pool.time_slice);
         let pay = |unpaced: u64| unpaced.min(PAUSES_OWED_MAX * bytes).checked_sub(bytes.max(1));
         if self.inner.pool.has_few_cpus
             && self.load().unpaced_bytes.fetch_update(Relaxed, Relaxed, pay).is_ok()
         {
             let rt = self.inner.rt.clone();
             self.inner.rt.spawn_worker("read-pause", async move {
-                rt.sleep_until(rt.now() + Span::micros(2 * slice)).await;
+                rt.sleep_until(rt.now() + slice.times(2)).await;
                 drop(turn);
             });
         }

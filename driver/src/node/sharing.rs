@@ -1,52 +1,19 @@
-//! Connects requests with the member's `load`: begins calls, queues their writes, and runs the periodic tick.
+//! Connects requests with the member's `load`: begins calls, and runs the periodic tick.
 use crate::{
     Caller, Level, Node, Runtime,
-    load::{
-        Call, CallGuard, ClientLimits, Connection, Load, LoadSummary, Method, cost,
-        demand::Resource,
-        fair_queue::{Bid, Claim},
-    },
-    node::admission::CALL_OVERHEAD_BYTES,
+    load::{CallGuard, ClientLimits, Connection, Load, LoadSummary, Method, demand::Resource},
 };
 use core::net::SocketAddr;
-use detcd_core::{ClientError, Moment, Outcome, Span, seeded};
-use std::{future::poll_fn, sync::Arc};
+use detcd_core::{ClientError, Span};
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 /// Clients of other members count as light while this member proposes this many times as much.
 const REMOTE_LIGHT_RATIO: u64 = 8;
 
-/// A write's demand and its place in the write window. Held until the write is applied.
-pub(crate) struct WriteTurn<'a, R: Runtime> {
-    node: &'a Node<R>,
-    call: &'a Call,
-    cost: u64,
-    claim: Option<Claim>,
-    has_waited: bool,
-    /// Set only while writes are shared.
-    admitted_at: Option<Moment>,
-}
-
-/// Passes the outcome of a write on. Only applied writes train the window: a timeout or an instant refusal says nothing
-/// about the pipeline.
-pub(crate) fn end_turn<R: Runtime>(turn: Option<WriteTurn<'_, R>>, outcome: Outcome) -> Outcome {
-    if let Some(WriteTurn { node, cost, has_waited, admitted_at: Some(admitted_at), .. }) = turn
-        && outcome.is_ok()
-    {
-        node.load().record_write(cost, has_waited, admitted_at, node.inner.rt.now());
-    }
-    outcome
-}
-
-impl<R: Runtime> Drop for WriteTurn<'_, R> {
-    fn drop(&mut self) {
-        self.call.remove_demand(Resource::Writes, self.cost);
-        self.call.set_applying(0);
-    }
-}
-
 impl<R: Runtime> Node<R> {
     /// Registers a client's connection. `address` is `None` for a Unix socket; `certificate_name` must be verified.
     pub fn accept(&self, address: Option<SocketAddr>, certificate_name: Option<Arc<str>>) -> Connection {
+        self.inner.budgets.memory_activity.note();
         Connection::new(self.load().clone(), address, certificate_name)
     }
 
@@ -57,6 +24,7 @@ impl<R: Runtime> Node<R> {
         caller: &Caller,
         method: Method,
     ) -> Result<CallGuard, ClientError> {
+        self.inner.budgets.memory_activity.note();
         let session = connection.session(caller.token(), || self.with_caller(caller.clone()).user_name());
         CallGuard::begin(&session, method, self.inner.rt.now())
     }
@@ -95,7 +63,10 @@ impl<R: Runtime> Node<R> {
             rt.sleep_until(rt.now() + load.tick_interval()).await;
             load.tick_sessions(rt).await;
             self.forget_ended_leases();
-            load.tick(rt.now()).into_iter().for_each(|line| rt.log(Level::Warn, line));
+            let used = self.inner.budgets.memory_used.load(Relaxed);
+            let has_free_memory =
+                self.config().memory.is_none_or(|budget| used < budget.admission_threshold());
+            load.tick(rt.now(), has_free_memory).into_iter().for_each(|line| rt.log(Level::Warn, line));
             // All members share one log, so the writers at other members wait behind this member's heavy clients too.
             let (local, remote) = entries();
             let remote_light = 1..=(local - local_before) / REMOTE_LIGHT_RATIO;
@@ -118,49 +89,5 @@ impl<R: Runtime> Node<R> {
 
     pub(crate) fn charge(&self, cost: u64) {
         self.caller.call().iter().for_each(|call| call.charge(cost));
-    }
-
-    /// Waits until it is this client's turn to propose. A write without a quota cost frees space, and goes first.
-    /// `records_changed` estimates the keys that it deletes.
-    pub(crate) async fn wait_for_write_turn(
-        &self,
-        quota_cost: i64,
-        records_changed: impl FnOnce() -> usize,
-    ) -> Result<Option<WriteTurn<'_, R>>, ClientError> {
-        let Some(call) = self.caller.call() else { return Ok(None) };
-        let (bytes, limits) = (quota_cost.unsigned_abs(), &self.config().limits);
-        let work = cost::proposal(bytes) + records_changed() as u64 * cost::RECORD_CHANGED;
-        call.charge(work);
-        if work >= limits.overload_us as u64 {
-            call.set_applying(work.min(self.load().tick_interval().0 / Span::micros(1).0));
-        }
-        // A single write is no overload, and does not wait for thousands of cheaper writes.
-        let cost = (cost::CALL + work).min(limits.overload_us as u64 / 2);
-        call.add_demand(Resource::Writes, cost);
-        let mut turn =
-            WriteTurn { node: self, call, cost, claim: None, has_waited: false, admitted_at: None };
-        self.load().note_leader_changes(self.inner.meters.leader_changes.get());
-        let light_demand =
-            seeded!(call.light_demand(Resource::Writes), self.config().bugs, WritesInArrivalOrder = None);
-        let key = seeded!(call.share_key(), self.config().bugs, WritesInArrivalOrder = Default::default());
-        let bid = Bid { key, cost, is_urgent: bytes == 0, is_light: false };
-        if light_demand.is_some_and(|demand| demand <= limits.write_window_us as u64)
-            && let Some(claim) = self.load().light_writes.claim(bid, 0)
-        {
-            turn.claim = Some(claim);
-            return Ok(Some(turn));
-        }
-        let waiting_max = limits.requests_waiting << u8::from(bid.is_urgent || light_demand.is_some());
-        let claim = turn.claim.insert(self.load().writes.claim(bid, waiting_max).ok_or_else(|| call.shed())?);
-        if claim.is_waiting() {
-            let _memory =
-                (bytes > 0).then(|| self.admit_incoming_request(bytes + CALL_OVERHEAD_BYTES)).transpose()?;
-            if !poll_fn(|cx| claim.poll(cx)).await {
-                return Err(call.shed());
-            }
-            turn.has_waited = true;
-        }
-        turn.admitted_at = self.load().is_sharing(Resource::Writes).then(|| self.inner.rt.now());
-        Ok(Some(turn))
     }
 }

@@ -218,6 +218,8 @@ pub struct Meters {
     pub local_entries: Count,
     pub remote_entries: Count,
     pub streams_cancelled: Count,
+    /// Incoming snapshots that did not fit the disk.
+    pub snapshots_without_room: Count,
     /// Gauges in bytes. `memory_needed` is the state's worst-case demand; `memory_accounted` is the tracked size of the
     /// state, the log and held messages.
     pub memory_needed: Count,
@@ -298,6 +300,7 @@ impl Default for Meters {
             recordings_failed: Count::default(),
             spilled_bytes: Count::default(),
             streams_cancelled: Count::default(),
+            snapshots_without_room: Count::default(),
             memory_needed: Count::default(),
             memory_accounted: Count::default(),
             disk_used: Count::default(),

@@ -173,7 +173,7 @@ impl Recorder {
             // A checksum visits the whole state, so it waits for a number of entries in proportion.
             if let Effect::WriteCheckpoint { view, log_position } = effect
                 && log_position.index - self.checked_index
-                    >= view.keyspace.record_count().saturating_sub(replica.config().limits.requests_waiting)
+                    >= view.keyspace.record_count().saturating_sub(replica.config().limits.requests.pending)
                         as u64
                         / 4
             {

@@ -1,19 +1,17 @@
 //! The traits that a runtime implements: clock, tasks, disk and network. A runtime makes no decisions. The
 //! `conformance` feature has a test suite for these traits.
 pub mod archiving;
-pub mod milestones;
 pub mod pipe;
 
 use crate::{
-    ArchiveTarget, Milestone,
+    ArchiveTarget,
     recorder::RecordingOptions,
     runtime::pipe::{Ack, PipeReader},
 };
 use bytes::Bytes;
 use detcd_core::{
-    Line, Member, MemberId, Moment, Replica, Span,
+    Effects, Input, Line, Member, MemberId, Moment, Replica, Span,
     checkpoint::{Checksums, ImagePrefix},
-    raft,
 };
 use detcd_proto::{etcdserverpb as pb, leasepb, raftpb};
 use std::{
@@ -112,14 +110,9 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn memory_used(&self) -> Option<u64> {
         None
     }
-    /// Whether to report every Raft step to a checker. Called once, at startup.
-    fn traces_raft(&self) -> bool {
-        false
-    }
-    /// Simulator only: whether to run an empty turn after each turn that requests no immediate wake-up. The empty turn
-    /// must do nothing, since its work would otherwise have stalled until the next input. Called only at startup.
-    fn checks_empty_turns(&self) -> bool {
-        false
+    /// Simulator only: what checks the core's turns. With a checker, watch hubs check their own turns too.
+    fn checker(&self) -> Option<Box<dyn TurnChecker>> {
+        None
     }
     /// Where to record the core's turns; `None` disables recording. Called once, at startup.
     fn recording(&self) -> Option<RecordingOptions> {
@@ -129,13 +122,18 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn archiving(&self) -> Option<ArchiveTarget> {
         None
     }
-    /// Reports the Raft steps of a turn, before its effects are executed.
-    fn on_raft_steps(&self, _steps: &[raft::trace::Step]) {}
-    /// Reports an event that concerns a read or the membership to the simulator's checkers.
-    fn on_milestone(&self, _milestone: Milestone<'_>, _replica: &Replica) {}
     /// Terminates the process because the member cannot continue safely, for example after a failed fsync. Never
     /// returns.
     fn halt(&self, reason: Fault) -> impl Future<Output = ()> + Send;
+}
+
+/// Sees what cannot be observed on the network or the disk.
+pub trait TurnChecker: Send {
+    /// Called once, when the WAL has been replayed.
+    fn booted(&mut self, replica: &mut Replica);
+    fn before_turn(&mut self, now: Moment, replica: &Replica, inputs: &[Input]);
+    /// Called before the effects are executed. `wake` is the deadline that the turn has returned.
+    fn after_turn(&mut self, now: Moment, replica: &mut Replica, effects: &Effects, wake: Option<Moment>);
 }
 
 /// The phases of a client request, in order. A write skips `Confirm` and `Read`; a read skips `Replicate` and `Apply`.

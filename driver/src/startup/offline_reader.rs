@@ -3,7 +3,7 @@ use super::{Files, OpenFile, OpenMode, text::format_path_error};
 use bytes::Bytes;
 use detcd_backend::{Backend, Origin, PageFile, is_damage, read_origin};
 use detcd_core::{
-    SeededBugs, View,
+    SeededBugs,
     checkpoint::{
         BackendPosition, Checksums, Inspection, Inspector, LoadedState, Loader, PageWalker, PositionReader,
         PositionSink, RowSink, StateBuilder, snap,
@@ -68,7 +68,7 @@ impl Files<'_> {
         let mut loader = self.walk_state(path, |len| Loader::new(len, SeededBugs::NONE))?;
         let (excess, loaded) =
             (loader.heap_if_over_limit(), loader.finish().map_err(|damage| damage.to_string())?);
-        self.reject_over_budget(excess, &loaded.view).map(|()| loaded)
+        self.reject_over_budget(excess).map(|()| loaded)
     }
 
     /// Loads and inspects a backend file. The outer error means that it is unreadable, the inner error that it exceeds
@@ -78,7 +78,7 @@ impl Files<'_> {
         let mut inspector = self.walk_state(path, Inspector::new)?;
         let (excess, found) =
             (inspector.heap_if_over_limit(), inspector.finish().map_err(|damage| damage.to_string())?);
-        Ok(self.reject_over_budget(excess, &found.loaded.view).map(|()| found))
+        Ok(self.reject_over_budget(excess).map(|()| found))
     }
 
     fn walk_state<S: RowSink + AsMut<StateBuilder>>(
@@ -97,10 +97,10 @@ impl Files<'_> {
         run_walk(walk, &*file)
     }
 
-    fn reject_over_budget(self, excess: Option<HeapUsage>, view: &View) -> Result<(), String> {
+    fn reject_over_budget(self, excess: Option<HeapUsage>) -> Result<(), String> {
         excess
             .zip((self.memory_budget)())
-            .map_or(Ok(()), |(heap, budget)| Err(budget.over_limit_message(heap, view)))
+            .map_or(Ok(()), |(heap, budget)| Err(budget.over_limit_message(heap)))
     }
 
     /// The log position of a backend file, without reading its keys.

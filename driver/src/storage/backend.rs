@@ -200,7 +200,7 @@ impl<F: File> LiveBackend<F> {
         // A few rows are cheap wherever they are. Many take memory, now and at the next start.
         let (dead, records) = (self.sweep.dead_rows(), keyspace.record_count());
         if upkeep.is_forced
-            || dead <= 8 * config.limits.compaction_slice
+            || dead <= 8 * config.limits.store.compaction_slice
             || dead > records / if upkeep.is_short_of_memory { 8 } else { 2 }
         {
             self.sweep.force();

@@ -117,7 +117,13 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
                 self.check_lost_tail(candidate, wal, wal_files).await?;
             }
             if is_marked || !candidate.is_image {
-                match self.load(candidate, wal).await {
+                let mut loaded = self.load(candidate, wal).await;
+                if loaded.as_ref().is_err_and(is_damage) && wal_files.from > 0 {
+                    // The state of the older meta page needs entries that the probe has not asked for.
+                    wal_files.replay_whole(self.rt, wal, self.config).await?;
+                    loaded = self.load(candidate, wal).await;
+                }
+                match loaded {
                     Ok(opened) if opened.state.log_position.index == 0 => {}
                     Ok(mut opened) => {
                         self.accept(&mut opened, wal, wal_files).await?;
@@ -260,12 +266,12 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         wal: &mut ReplayedWal,
         wal_files: &mut WalFiles<'_, FileOf<R>>,
     ) -> Result<(), Fault> {
-        let LoadedState { view, log_position, .. } = &opened.state;
+        let LoadedState { log_position, .. } = &opened.state;
         let (index, term) = (log_position.index, log_position.term);
         if let Some((heap, budget)) = opened.excess.zip(self.config.memory) {
             // The advised limit must also hold the WAL after the state, which can double it.
             let heap = heap.with_entries(wal.entries.iter().filter(|entry| entry.index > index));
-            return Err(Fault(format!("{}: {}", opened.backend.path, budget.over_limit_message(heap, view))));
+            return Err(Fault(format!("{}: {}", opened.backend.path, budget.over_limit_message(heap))));
         }
         if wal.ends_before(CheckpointPosition { index, term }) {
             let line = Line::new(

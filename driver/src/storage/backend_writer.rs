@@ -383,7 +383,7 @@ impl<R: Runtime> BackendWriter<R> {
         }
         match excess.zip(self.config.memory) {
             Some((heap, budget)) if !fits_after_restart(heap, budget) || log_position != *position => {
-                return Err(io::Error::other(budget.over_limit_message(heap, &view)));
+                return Err(io::Error::other(budget.over_limit_message(heap)));
             }
             // This adds the checksums, and changes no row.
             Some(_) => drop(backend.pages.begin(|_| false).await?.commit().await?),

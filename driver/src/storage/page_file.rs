@@ -27,12 +27,12 @@ pub struct PacedFile<F> {
 
 impl<F> PacedFile<F> {
     pub fn new(file: F, limits: &Limits) -> PacedFile<F> {
-        let piece_bytes = limits.checkpoint_piece_bytes;
+        let piece_bytes = limits.backend.piece_bytes;
         PacedFile {
             file,
             pause: PauseSlot::default(),
             piece_bytes,
-            unsynced_bytes_min: piece_bytes * limits.checkpoint_pieces_synced,
+            unsynced_bytes_min: piece_bytes * limits.backend.pieces_synced,
             unsynced: 0,
             synced: 0,
         }

@@ -1,4 +1,5 @@
 //! Queues, signals and shared state between a member's tasks. None depends on an async runtime.
+pub mod activity;
 #[cfg(test)]
 pub mod counting_waker;
 pub mod latch;

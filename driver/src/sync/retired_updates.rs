@@ -23,11 +23,11 @@ pub struct RetiredUpdates {
 
 impl RetiredUpdates {
     pub fn new(limits: &Limits) -> RetiredUpdates {
-        let changes_max = 2 * limits.apply_slice_records;
+        let changes_max = 2 * limits.store.apply_slice_records;
         RetiredUpdates {
             updates: Vec::new(),
             changes_max,
-            compacted_records_max: (limits.upkeep * changes_max) as u64,
+            compacted_records_max: (limits.store.upkeep * changes_max) as u64,
         }
     }
 

@@ -128,6 +128,7 @@ impl Encoder {
             && !message.reject
             && message.reject_hint == 0
             && message.responses.is_empty()
+            && message.room.is_none()
     }
 }
 

@@ -99,7 +99,7 @@ pub fn start<R: Runtime>(
 ) -> Arc<dyn DeferredEncoding> {
     // Beyond `watch_fan_out_changes` events, `size` is only an estimate, so such a batch is streamed too.
     let (len, size) = draft.count_and_estimated_bytes();
-    if unread_max.is_some_and(|max| len > 1 && size as u64 > max / 4 || len > limits.watch_fan_out_changes) {
+    if unread_max.is_some_and(|max| len > 1 && size as u64 > max / 4 || len > limits.watch.fan_out_changes) {
         return Arc::new(StreamedEvents(draft));
     }
     let encoding = Arc::new(SharedEncoding(Mutex::new(State::Running(Vec::new()))));

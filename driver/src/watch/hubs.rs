@@ -91,10 +91,10 @@ impl WatchHubs {
             let hub = Hub::new(first.clone(), config, Rng::from_seed(rng.u64()), rt.now());
             HubLoop::new(rt.clone(), hub, limits, meters.clone(), unread.clone(), number == 0)
         };
-        let turns: Vec<HubLoop<R>> = (0..limits.watch_hubs).map(make).collect();
+        let turns: Vec<HubLoop<R>> = (0..limits.watch.hubs).map(make).collect();
         let backlogs = turns.iter().map(|hub| hub.backlog.clone()).collect();
         let hubs = turns.iter().map(|hub| hub.inbox.clone()).collect();
-        let slots = limits.watch_inputs_per_turn.min(limits.watch_inbox / 2) as u64;
+        let slots = limits.watch.inputs_per_turn.min(limits.watch.inbox / 2) as u64;
         let request_slots = turns.iter().map(|_| FairQueue::new(slots)).collect();
         let size_probes = turns.iter().map(|hub| hub.size_probe.clone()).collect();
         (
@@ -165,7 +165,7 @@ impl WatchHubs {
         let (hub, request_slots) = (self.hubs[number].clone(), self.request_slots[number].clone());
         let call = owner.as_ref().map(|owner| owner.call.clone());
         let share_key = call.as_ref().map(|call| call.share_key()).unwrap_or_default();
-        let account = self.unread.bytes_max.map(|_| self.unread.open_account());
+        let account = self.unread.bytes_max.map(|_| self.unread.open_account(share_key.connection));
         let outbox = Outbox::new(self.replies_max, &self.limits, self.meters.clone(), account.clone(), call);
         let hub_stream = Arc::new(HubStream {
             hub,
@@ -249,25 +249,24 @@ impl HubStream {
         let bytes = match events.events_to_stream() {
             Some(_) => {
                 events.len() * size_of::<detcd_core::store::Change>()
-                    + limits.watch_slice_bytes.min(events.size_bytes())
+                    + limits.watch.slice_bytes.min(events.size_bytes())
             }
             None => events.size_bytes(),
         } as u64;
-        if ticket.is_none() {
-            if let Some(charge) = unread.semaphore.try_acquire(bytes) {
-                return Some(charge);
-            }
+        let (used_bytes, bytes_max) = unread.semaphore.usage();
+        if ticket.is_none() && used_bytes >= bytes_max {
             if self.outbox.refuse_unless_idle() {
                 return None;
             }
-            if !unread.is_small(bytes) {
+            let connection = self.account.as_ref().map_or(0, |account| account.connection);
+            if !unread.is_small(bytes) && unread.semaphore.try_acquire(connection, bytes).is_none() {
                 if !self.awaits_memory.swap(true, Ordering::Relaxed) {
-                    unread.semaphore.enqueue(bytes, Arc::downgrade(self) as _);
+                    unread.semaphore.enqueue(connection, bytes, Arc::downgrade(self) as _);
                 }
                 return None;
             }
         }
-        Some(unread.semaphore.force_acquire(bytes))
+        Some(unread.semaphore.force_acquire(None, bytes))
     }
 
     pub fn notify_room(&self) {
@@ -411,7 +410,7 @@ impl<R: Runtime> HubLoop<R> {
         unread: Arc<UnreadBudget>,
         frees_large_updates: bool,
     ) -> HubLoop<R> {
-        let checks_empty_turns = rt.checks_empty_turns();
+        let checks_empty_turns = rt.checker().is_some();
         HubLoop {
             outboxes: Outboxes {
                 open: BTreeMap::new(),
@@ -424,9 +423,9 @@ impl<R: Runtime> HubLoop<R> {
             },
             rt,
             hub,
-            inbox: Mailbox::bounded(limits.watch_inbox),
-            inputs_max: limits.watch_inputs_per_turn,
-            backlog: Arc::new(UpdateBacklog::new(limits.watch_updates_waiting)),
+            inbox: Mailbox::bounded(limits.watch.inbox),
+            inputs_max: limits.watch.inputs_per_turn,
+            backlog: Arc::new(UpdateBacklog::new(limits.watch.updates_waiting)),
             frees_large_updates,
             large_update: None,
             batch: Vec::new(),
@@ -458,7 +457,7 @@ impl<R: Runtime> HubLoop<R> {
                 HubMessage::Hub(HubInput::StateUpdate(update) | HubInput::UpdatesSkipped(update))
                     if self.frees_large_updates =>
                 {
-                    let is_large = update.changes.len() > self.outboxes.limits.watch_fan_out_changes;
+                    let is_large = update.changes.len() > self.outboxes.limits.watch.fan_out_changes;
                     if let Some(previous) =
                         mem::replace(&mut self.large_update, is_large.then(|| update.clone()))
                     {
@@ -521,7 +520,7 @@ impl<R: Runtime> HubLoop<R> {
 
     fn wake_readers(&mut self) {
         let Outboxes { readers, limits, .. } = &mut self.outboxes;
-        iter::from_fn(|| readers.pop_front()).take(limits.watch_fan_out_changes).for_each(Waker::wake);
+        iter::from_fn(|| readers.pop_front()).take(limits.watch.fan_out_changes).for_each(Waker::wake);
     }
 
     /// Whether the last batch of messages needs another turn.

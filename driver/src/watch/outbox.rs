@@ -105,8 +105,8 @@ impl Outbox {
             taken_bytes: 0,
             queue: VecDeque::new(),
             events_max,
-            control_replies_max: limits.watch_unread_answers,
-            bytes_max: limits.watch_unread_bytes,
+            control_replies_max: limits.watch.unread_answers,
+            bytes_max: limits.watch.unread_bytes,
             control_replies: 0,
             bytes: 0,
             is_hub_waiting: false,
@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn all_requests_that_wait_for_room_are_woken() {
-        let limits = Limits { watch_unread_answers: 1, ..Limits::default() };
+        let limits = Limits::default().with(|it| it.watch.unread_answers = 1);
         let outbox = Outbox::new(1, &limits, Arc::default(), None, None);
         outbox.push_control(WatchResponse::default());
         let woken = [Arc::<CountingWaker>::default(), Arc::default()];

@@ -79,6 +79,27 @@ pub struct Message {
     /// local storage messages only
     #[prost(message, repeated, tag = "14")]
     pub responses: ::prost::alloc::vec::Vec<Message>,
+    /// only if set; etcd skips this field
+    #[prost(message, optional, boxed, tag = "100")]
+    pub room: ::core::option::Option<::prost::alloc::boxed::Box<Room>>,
+}
+/// In a response, a follower's own shortage. In a heartbeat, that of the best quorum, and the size of the leader's state.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Room {
+    #[prost(enumeration = "Shortage", required, tag = "1")]
+    pub shortage: i32,
+    /// the leader's state fits the follower, but the log that leads to it does not
+    #[prost(bool, required, tag = "2")]
+    pub wants_snapshot: bool,
+    /// memory at rest
+    #[prost(uint64, required, tag = "3")]
+    pub index_bytes: u64,
+    /// memory while all keys are deleted
+    #[prost(uint64, required, tag = "4")]
+    pub peak_bytes: u64,
+    /// size on disk
+    #[prost(uint64, required, tag = "5")]
+    pub row_bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HardState {
@@ -320,6 +341,40 @@ impl ConfChangeType {
             "ConfChangeRemoveNode" => Some(Self::ConfChangeRemoveNode),
             "ConfChangeUpdateNode" => Some(Self::ConfChangeUpdateNode),
             "ConfChangeAddLearnerNode" => Some(Self::ConfChangeAddLearnerNode),
+            _ => None,
+        }
+    }
+}
+/// How far the replicated state fills a member's memory or disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Shortage {
+    HasRoom = 0,
+    NearlyFull = 1,
+    Full = 2,
+    /// the member accepts no entries
+    Outgrown = 3,
+}
+impl Shortage {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::HasRoom => "HasRoom",
+            Self::NearlyFull => "NearlyFull",
+            Self::Full => "Full",
+            Self::Outgrown => "Outgrown",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "HasRoom" => Some(Self::HasRoom),
+            "NearlyFull" => Some(Self::NearlyFull),
+            "Full" => Some(Self::Full),
+            "Outgrown" => Some(Self::Outgrown),
             _ => None,
         }
     }

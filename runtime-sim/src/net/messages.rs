@@ -144,6 +144,7 @@ fn checksum(message: &Message) -> u64 {
         reject_hint,
         context,
         responses,
+        room,
     } = message;
     let mut hash = StableHasher::default();
     let bytes = |hash: &mut StableHasher, bytes: Option<&[u8]>| match bytes {
@@ -170,6 +171,7 @@ fn checksum(message: &Message) -> u64 {
         [*r#type as u64, *term, *index].into_iter().for_each(|number| hash.write_u64(number));
         bytes(&mut hash, data.as_deref());
     }
+    room.iter().for_each(|room| hash.write(&room.encode_to_vec()));
     responses.iter().for_each(|response| hash.write_u64(checksum(response)));
     hash.finish()
 }

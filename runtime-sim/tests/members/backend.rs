@@ -4,7 +4,7 @@ use crate::{
     damage::write_all,
     files::{BACKEND, Files, contents},
 };
-use detcd_core::{MemoryBudget, Span};
+use detcd_core::{Config, MemoryBudget, Span};
 use detcd_proto::etcdserverpb as pb;
 
 /// An operator restores a backup too early: with `mv`, or with `cp`, which keeps the inode.
@@ -126,4 +126,25 @@ fn a_compaction_lets_a_commit_fit_on_a_full_disk() {
         cluster.until(async || stored().0 == revision).await;
         assert!(stored().1 == pairs);
     });
+}
+
+/// bbolt's checksum does not cover the stamp, so the page looks like the newest until the backend is loaded.
+#[test]
+fn a_wrong_stamp_in_the_newest_meta_page_needs_no_more_than_the_wal() {
+    for writes in 10..15 {
+        simulate(async move |cluster| {
+            let config = Config { snapshot_count: 5, snapshot_catchup_entries: 0, ..configs(1).remove(0) };
+            let (id, node, mut revision) = (config.me.id, cluster.ready(&config).await, 0);
+            for _ in 0..writes {
+                revision = cluster.put(&node, "k", "v").await.unwrap();
+                cluster.sleep(Span::millis(50)).await;
+            }
+            cluster.kill(id);
+            let mut files = Files(cluster.files(id));
+            files.flip_in_newest_meta_page(101);
+            cluster.replace_files(id, files.0);
+            assert_eq!(cluster.ready(&config).await.latest().view.keyspace.revision(), revision);
+            assert!(!cluster.lines().join("\n").contains("failed to read a snap file"));
+        });
+    }
 }

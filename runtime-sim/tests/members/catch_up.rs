@@ -43,7 +43,7 @@ fn a_failed_installation_leaves_no_files() {
 fn an_aborted_snapshot_stream_releases_its_sender() {
     simulate(async |cluster| {
         let configs =
-            with_lagging_member(cluster, Limits { snapshot_piece_bytes: 1024, ..Limits::default() }).await;
+            with_lagging_member(cluster, Limits::default().with(|it| it.snapshots.piece_bytes = 1024)).await;
         // A stream notices an abort while its pipe is empty, so the link must be slower than the disk.
         cluster.change_links(|link| link.slowness_ns = Span::millis(30).as_nanos());
         let node = cluster.start(&configs[2]).await.unwrap();

@@ -95,10 +95,14 @@ impl Files {
 
     /// Damages the meta page of the backend's last commit.
     pub fn flip_newest_meta_page(&mut self) {
+        self.flip_in_newest_meta_page(30);
+    }
+
+    pub fn flip_in_newest_meta_page(&mut self, at: usize) {
         let backend = self.file(BACKEND);
         let transaction_id = |page: &usize| Meta::read(&backend[*page..]).unwrap().transaction_id;
         let newest = [0, PAGE_BYTES].into_iter().max_by_key(transaction_id).unwrap();
-        backend[newest + 30] ^= 1;
+        backend[newest + at] ^= 1;
     }
 
     /// Edits the last segment.

@@ -94,7 +94,7 @@ fn one_snapshot_is_enough_although_checkpoints_pass_it() {
     simulate(async |cluster| {
         let disk = Some(DiskBudget { floor: 0, reserve: 1000 });
         cluster.set_disk_size(0, 1 << 30);
-        let limits = Limits { snapshot_piece_bytes: 1024, ..Limits::default() };
+        let limits = Limits::default().with(|it| it.snapshots.piece_bytes = 1024);
         let (configs, nodes) =
             three(cluster, |config| Config { log_memory_bytes: 0, limits, disk, ..config }).await;
         write(cluster, &nodes[0], "a").await;

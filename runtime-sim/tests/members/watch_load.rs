@@ -172,7 +172,7 @@ fn history_is_charged_and_counts_as_unread_until_it_is_read() {
 fn a_flood_of_requests_waits_and_leaves_room_for_other_clients() {
     simulate(async |cluster| {
         let mut config = configs(1).remove(0);
-        (config.limits.watch_hubs, config.limits.watch_inbox) = (1, 8);
+        (config.limits.watch.hubs, config.limits.watch.inbox) = (1, 8);
         let node = cluster.ready(&config).await;
         let greedy = Stream::open(&node, "a");
         let flood = async {

@@ -83,8 +83,8 @@ impl Plan {
             it.floor_ns + it.spread_ns + tail_ns <= election_ns / 10
         };
         let slices = [
-            settings.limits.apply_slice_records,
-            settings.limits.compaction_slice,
+            settings.limits.store.apply_slice_records,
+            settings.limits.store.compaction_slice,
             settings.relocation_batch,
         ];
         self.heavy.is_some_and(|heavy| heavy.load != Load::Mixed)

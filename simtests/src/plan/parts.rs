@@ -3,7 +3,7 @@ use super::{
     Plan, UNBOUNDED_BYTES, archive::StoreFaults, auto_compaction::AutoCompaction, burst::Burst,
     faults::FinalFault, memory::Memory, settings::COMPACTION_BATCH,
 };
-use detcd_core::{Limits, Span};
+use detcd_core::Span;
 use detcd_runtime_sim::{Slot, clock::Clock, disk::Knobs, links::Weather};
 
 /// A part that can be left out of a plan. Parts are ordered as in a plan's text.
@@ -72,7 +72,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("a small quota", |plan| plan.settings.quota_bytes = 0),
     setting("automatic compaction", |plan| plan.settings.auto_compaction = AutoCompaction::None),
     setting("small internal limits", |plan| {
-        plan.settings.limits = Limits::default();
+        plan.settings.limits = Default::default();
         (plan.settings.compaction_batch, plan.settings.compaction_pause) = (COMPACTION_BATCH, Span::ZERO);
     }),
     setting("a burst of requests at the end", |plan| plan.burst = Burst::default()),

@@ -1,8 +1,9 @@
 //! The settings of the members, and the configuration that follows from them.
 use super::{
-    auto_compaction::AutoCompaction, clients::ClientLimit, limits, machine::MachineSize, memory::Memory,
+    auto_compaction::AutoCompaction, clients::ClientLimit, limits::PlannedLimits, machine::MachineSize,
+    memory::Memory,
 };
-use detcd_core::{ClusterId, Config, Limits, Member, MemberId, SeededBugs, Span};
+use detcd_core::{ClusterId, Config, Member, MemberId, SeededBugs, Span};
 use detcd_runtime_sim::{Slot, founder};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -78,8 +79,8 @@ pub struct Settings {
     pub compaction_batch: usize,
     #[serde(with = "nanoseconds", rename = "compaction_pause_ns", default)]
     pub compaction_pause: Span,
-    #[serde(with = "limits", default)]
-    pub limits: Limits,
+    #[serde(default)]
+    pub limits: PlannedLimits,
     /// By slot. Machines without an entry are endless.
     #[serde(default)]
     pub sizes: Vec<MachineSize>,
@@ -266,7 +267,7 @@ impl Settings {
             log_memory_bytes: self.log_memory_bytes,
             compaction_batch: self.compaction_batch,
             compaction_pause: self.compaction_pause,
-            limits: self.limits,
+            limits: *self.limits,
             ..Config::new(me, cluster_id, bootstrap)
         }
     }

@@ -100,7 +100,7 @@ pub async fn check(harness: &Harness) -> Verdict {
     }
     let election_ns = cluster.settings().election.as_nanos();
     // Lost requests take the room of others until they time out.
-    let has_little_room = cluster.settings().limits.requests_waiting < Limits::default().requests_waiting;
+    let has_little_room = cluster.settings().limits.requests.pending < Limits::default().requests.pending;
     // A member whose name was lost on its way to the log retries only after a request would have timed out. So does
     // automatic compaction, which full members wait for.
     let waits_for_timeout = harness.changes_members()

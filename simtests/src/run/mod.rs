@@ -368,7 +368,7 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
         world.add_observer(no_election);
     }
     if !plan.settings.sizes.is_empty() {
-        world.add_observer(Resizer::new(&harness.cluster));
+        world.add_observer(Resizer(harness.cluster.clone()));
         world.add_observer(checkers::FullBudgets(harness.cluster.nodes().clone()));
         world.add_observer(crate::check::invariants::PinnedRows::new(harness.cluster.nodes().clone()));
     }

@@ -265,7 +265,7 @@ impl<P: FnMut(&Plan, u64)> Shrinker<P> {
         self.edit(|plan| plan.keys = 1);
         self.edit(|plan| plan.mix = plan.mix.only_puts_and_gets());
         for limit in Limits::ALL {
-            self.edit(|plan| *(limit.of)(&mut plan.settings.limits) = limit.default);
+            self.edit(|plan| (limit.set)(&mut plan.settings.limits, limit.default));
         }
     }
 

@@ -52,8 +52,6 @@ pub struct Cluster {
     pub has_full_grammar: bool,
     /// Set when the storm goes on only because too little was judged.
     pub overtime: Flag,
-    /// The bytes of values that the operator's fills have had acknowledged.
-    pub(super) filled_bytes: Shared<u64>,
 }
 
 impl Cluster {
@@ -87,7 +85,6 @@ impl Cluster {
             serves_when_ready: false,
             has_full_grammar: false,
             overtime: Flag::default(),
-            filled_bytes: Shared::new(0),
             connections: None,
         };
         let booting = cluster.clone();

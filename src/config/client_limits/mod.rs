@@ -194,6 +194,21 @@ fn bad_value(entry: &Entry, expected: &str) -> Problem {
     problem(entry, &format!("must be {expected}, but is {found}"))
 }
 
+/// A line for the default, and one for each client that is named.
+pub fn describe(limits: &ClientLimits) -> Vec<String> {
+    let named =
+        limits.by_name.iter().map(|(name, limit)| (format!("client {}", quote(name.as_bytes())), limit));
+    let line = |(name, limit): (String, &ClientLimit)| {
+        let amounts = [limit.calls_per_second, limit.bytes_per_second, limit.calls_in_flight, limit.watchers];
+        let amounts = amounts.map(|amount| amount.map_or("unlimited".into(), |amount| amount.to_string()));
+        let values = amounts.into_iter().chain([if limit.report_only { "report" } else { "enforce" }.into()]);
+        let pairs =
+            Vec::from_iter(LIMIT_KEYS.iter().zip(values).map(|(key, value)| format!("{key}: {value}")));
+        format!("limits of {name}: {}", pairs.join(", "))
+    };
+    [("other clients".into(), &limits.default)].into_iter().chain(named).map(line).collect()
+}
+
 fn problem(entry: &Entry, why: &str) -> Problem {
     Problem { line: entry.line, why: format!("{} {why}", quote(shortened(&entry.key).as_bytes())) }
 }

@@ -96,8 +96,9 @@ pub const ALWAYS_WRITTEN: &[&str] = &[
 /// Names that snake-casing would make unreadable (`peer_ur_ls`). JSON keeps the names of the .proto files.
 pub const RUST_NAMES: &[(&str, &str)] = &[("peerURLs", "peer_urls"), ("clientURLs", "client_urls")];
 
-/// Rare variants of a Raft entry, boxed to keep the struct of the frequent ones (put, txn) small.
+/// Rare fields, boxed to keep the structs of frequent messages (put, txn, append) small.
 pub const BOXED: &[&str] = &[
+    ".raftpb.Message.room",
     ".etcdserverpb.InternalRaftRequest.v2",
     ".etcdserverpb.InternalRaftRequest.auth_enable",
     ".etcdserverpb.InternalRaftRequest.auth_disable",

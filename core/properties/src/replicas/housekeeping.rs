@@ -102,9 +102,7 @@ impl Housekeeping {
                     );
                     (lease, config.request_timeout())
                 }
-                Note::LeaseNotRevoked { lease, .. } => {
-                    (lease, Span::millis(config.limits.lease_revoke_retry_ms as u64))
-                }
+                Note::LeaseNotRevoked { lease, .. } => (lease, config.limits.leases.revoke_retry),
                 _ => continue,
             };
             leases.entry(*lease).and_modify(|timers| *timers = (now + retry, None));

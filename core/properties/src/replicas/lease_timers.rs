@@ -22,8 +22,11 @@ const SLACK: Span = Span::millis(100);
 pub fn play(context: &mut Context) -> Checked {
     let (rng, mut now, mut table) = (&mut context.rng, Moment(0), Table::new());
     let batch = 1 + rng.index(4);
-    let limits =
-        Limits { lease_revocations: batch, lease_checkpoints: batch, leases_spread: 8, ..Limits::default() };
+    let limits = Limits::default().with(|it| {
+        it.leases.revocations = batch;
+        it.leases.checkpoints = batch;
+        it.leases.spread = 8;
+    });
     (-3..rng.below(9) as i64).for_each(|id| table.restore(id, rng.between(1, 4) as i64, 0));
     table.raise_ttls(2);
     for _ in 0..8 {

@@ -35,7 +35,7 @@ pub fn play(context: &mut Context) -> Checked {
         max_write_bytes: WRITE_BYTES as u64,
         max_request_bytes: REQUEST_BYTES,
         max_uncommitted_bytes: *rng.pick(&[150, 1 << 30, 1 << 30]),
-        limits: Limits { apply_slice_records: 2, ..Limits::default() },
+        limits: Limits::default().with(|it| it.store.apply_slice_records = 2),
         ..defaults
     };
     let retry = config.request_timeout() + config.election_timeout.times(2);

@@ -30,7 +30,7 @@ impl Oracle for Pacing {
             let is_wal_short =
                 [growth.bytes, config.segment_bytes].iter().all(|bytes| growth.log_bytes < bytes / 4);
             let may_wait = growth.entries <= config.snapshot_count
-                || is_wal_short && growth.bytes >= config.limits.checkpoint_small_bytes as u64;
+                || is_wal_short && growth.bytes >= config.limits.backend.small_bytes as u64;
             !may_wait || config.memory.is_some_and(|budget| growth.entries > budget.checkpoint_entries)
         });
         ensure!(
@@ -47,7 +47,7 @@ impl Pacing {
             (turn.now, turn.pace, machine.replica.config(), machine.replica.backlog());
         let is_busy = self.wrote_at.is_some_and(|at| now - at < config.upkeep_pause.times(5));
         let extra = pace.compaction_visits.checked_sub(self.credit).ok_or("writers outrun the compaction")?;
-        ensure!(extra <= config.limits.compaction_slice, "a compaction slice has {extra} records");
+        ensure!(extra <= config.limits.store.compaction_slice, "a compaction slice has {extra} records");
         if extra > 0 && is_busy {
             self.burst = if now - self.busy_slice_at < config.upkeep_pause { self.burst + 1 } else { 1 };
             ensure!(self.burst <= 16, "a compaction does not yield to writers");
@@ -59,12 +59,12 @@ impl Pacing {
             ensure!(now >= self.next_batch_at, "compaction batches do not pause");
             (self.batch_at, self.next_batch_at) =
                 (Some(now), self.unseen_batch_at.take().unwrap_or(now) + config.compaction_pause);
-        } else if self.credit >= config.limits.compaction_slice {
+        } else if self.credit >= config.limits.store.compaction_slice {
             (self.batch_at, self.unseen_batch_at) = (Some(now), self.unseen_batch_at.or(Some(now)));
         }
         let written = backlog.last_turn_writes;
         (self.extra, self.credit) = if backlog.is_compacting {
-            (self.extra + extra, written.visit_cost * config.limits.upkeep)
+            (self.extra + extra, written.visit_cost * config.limits.store.upkeep)
         } else {
             (0, 0)
         };
@@ -82,7 +82,7 @@ impl Pacing {
             if is_published || is_busy { 0 } else { self.unpublished_visits + pace.compaction_visits };
 
         let has_compacted =
-            config.memory.is_some() && self.unpublished_visits > config.limits.apply_slice_records;
+            config.memory.is_some() && self.unpublished_visits > config.limits.store.apply_slice_records;
         ensure!(is_published || !has_compacted, "a view pins freed memory");
         let frees_memory = config.memory.is_some() && pace.compaction_visits > 0;
         ensure!(!pace.publishes_relocation || frees_memory && !is_busy, "a view is published needlessly");

@@ -58,7 +58,7 @@ impl Oracle for Requests {
             _ => return,
         };
         let is_put = matches!(kind, Kind::Put { .. });
-        let is_overloaded = raft.commit - raft.applied > limits.apply_gap as u64
+        let is_overloaded = raft.commit - raft.applied > limits.requests.apply_gap as u64
             || machine.is_disk_full && machine.state.leads();
         self.open.insert(
             *ticket,
@@ -233,14 +233,17 @@ pub fn check_capacity(Machine { mut replica, state, .. }: Machine) -> Checked {
     let (sizes, limits, mut effects) =
         (collection_sizes(&replica), replica.config().limits, Effects::default());
     let size = |name: &str| sizes.get(name).copied().unwrap_or(0);
-    ensure!(size("reconfig.changes.arrivals") <= limits.member_changes_waiting, "membership changes leak");
+    ensure!(
+        size("reconfig.changes.arrivals") <= limits.requests.member_changes_waiting,
+        "membership changes leak"
+    );
     let waiting: usize =
         ["proposals.waiting", "reads.queued", "reads.round.readers", "reads.confirmed_rounds.readers"]
             .map(size)
             .iter()
             .sum();
     let flood =
-        iter::repeat_with(|| Input::ReadPoint { ticket: Ticket(0) }).take(limits.requests_waiting + 1);
+        iter::repeat_with(|| Input::ReadPoint { ticket: Ticket(0) }).take(limits.requests.pending + 1);
     replica.turn(state.at, flood, &mut effects);
     let refused = effects
         .iter()
@@ -249,7 +252,7 @@ pub fn check_capacity(Machine { mut replica, state, .. }: Machine) -> Checked {
         })
         .count();
     ensure!(
-        state.deadline <= state.at || refused == waiting.min(limits.requests_waiting) + 1,
+        state.deadline <= state.at || refused == waiting.min(limits.requests.pending) + 1,
         "{refused} reads are refused beside {waiting} waiting requests"
     );
     Ok(())

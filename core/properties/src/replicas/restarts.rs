@@ -51,7 +51,7 @@ pub fn play(context: &mut Context) -> Checked {
         segment_bytes: 2000,
         snapshot_catchup_entries: rng.below(4),
         memory: rng.coin().then(|| MemoryBudget { hot: 1500, ..MemoryBudget::from_limit(1 << 30) }),
-        limits: Limits { apply_slice_records: *rng.pick(&[2, 2, 30]), ..Limits::default() },
+        limits: Limits::default().with(|it| it.store.apply_slice_records = *rng.pick(&[2, 2, 30])),
         bugs: context.bugs,
         ..Stage::config(0, MEMBERS)
     };

@@ -115,15 +115,14 @@ fn config(rng: &mut Rng, founders: usize) -> Config {
         compaction_pause: Span::millis(*rng.pick(&[0, 20])),
         cold_from_bytes: Some(8000),
         memory: rng.coin().then_some(memory),
-        limits: Limits {
-            requests_waiting: *rng.pick(&[8, 40]),
-            apply_gap: *rng.pick(&[2, 5000]),
-            member_changes_waiting: 4,
-            apply_slice_records: *rng.pick(&[2, 8, 1024]),
-            compaction_slice: 6,
-            checkpoint_small_bytes: 3000,
-            ..Limits::default()
-        },
+        limits: Limits::default().with(|it| {
+            it.requests.pending = *rng.pick(&[8, 40]);
+            it.requests.apply_gap = *rng.pick(&[2, 5000]);
+            it.requests.member_changes_waiting = 4;
+            it.store.apply_slice_records = *rng.pick(&[2, 8, 1024]);
+            it.store.compaction_slice = 6;
+            it.backend.small_bytes = 3000;
+        }),
         ..Stage::config(0, founders)
     }
 }

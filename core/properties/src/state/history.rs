@@ -37,7 +37,7 @@ fn positions<'a>(records: impl Iterator<Item = &'a Record>) -> Vec<(&'a [u8], (i
 
 /// The newest compactions since the start have their own hashes, however far their removal has progressed.
 fn check_hash(pair: &Pair, draw: &mut Draw<'_>) -> Result<(), String> {
-    let (keyspace, hashes_max) = (pair.state.store.keyspace(), pair.config.limits.compaction_hashes);
+    let (keyspace, hashes_max) = (pair.state.store.keyspace(), pair.config.limits.store.compaction_hashes);
     ensure!(keyspace.compaction_hashes().len() <= hashes_max, "the hashes of compactions pile up");
     let (mut model, newest_first) = (pair.model.clone(), || pair.model.compactions.keys().rev().copied());
     let forgotten = newest_first().nth(hashes_max).unwrap_or(-1).max(pair.forgotten_compaction);

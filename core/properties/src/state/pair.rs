@@ -36,7 +36,7 @@ pub struct Pair {
 impl Pair {
     pub fn new(bugs: SeededBugs, quota_backend_bytes: i64) -> Pair {
         let mut config = Config { bugs, quota_backend_bytes, ..Stage::config(0, 1) };
-        config.limits.compaction_hashes = 3;
+        config.limits.store.compaction_hashes = 3;
         Pair {
             state: State::new(&config),
             model: Model::new(2),

@@ -55,7 +55,7 @@ pub fn check_range(pair: &Pair, request: &RangeRequest, rng: &mut Rng) -> Result
     same(format_args!("{request:?}"), &query::range(&pair.state.view(), request), &expected)?;
     let Ok(expected) = expected else { return Ok(()) };
     let (len, limits) =
-        (expected.encoded_len(), Limits { range_slice_pairs: 1 + rng.index(40), ..Limits::default() });
+        (expected.encoded_len(), Limits::default().with(|it| it.reads.slice_pairs = 1 + rng.index(40)));
     let cache = PageCache { is_resident: |bytes| bytes.len() % 2 == 0, is_presumed_resident: rng.coin() };
     let (budget, piece_bytes) =
         (&mut ReadBudget::pooled(&limits, cache, Arc::default()), len / 8 + rng.index(len));

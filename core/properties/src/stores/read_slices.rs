@@ -65,10 +65,10 @@ impl Data {
         // One limit at a time, so that neither hides the other.
         let [inline, pooled] = [(); 2]
             .map(|()| *rng.pick(&[(2, 1 << 40), (7, 1 << 40), (1 << 20, 3 * value_len), (1 << 20, 1 << 40)]));
-        let mut limits = Limits { read_residency_checks: 1 + rng.index(4), ..Limits::default() };
+        let mut limits = Limits::default().with(|it| it.reads.residency_checks = 1 + rng.index(4));
         (
-            (limits.read_inline_records, limits.read_inline_bytes),
-            (limits.range_slice_pairs, limits.range_slice_bytes),
+            (limits.reads.inline_records, limits.reads.inline_bytes),
+            (limits.reads.slice_pairs, limits.reads.slice_bytes),
         ) = (inline, pooled);
         let (mut is_inline, is_resident, is_presumed_resident) = (rng.permille(700), rng.coin(), rng.coin());
         let cache = PageCache {
@@ -96,7 +96,7 @@ impl Data {
                     && bytes <= bytes_max + 4 * value_len,
                 "a slice of {records_max} records and {bytes_max} bytes does {work:?}, and reports {visited} records"
             );
-            let checks_max = if is_inline && is_cold { limits.read_residency_checks } else { 0 };
+            let checks_max = if is_inline && is_cold { limits.reads.residency_checks } else { 0 };
             ensure!(checks <= checks_max, "a slice makes {checks} residency checks");
             let may_block = checks_max > 0 && !(is_resident && is_presumed_resident);
             // A sort reads a value several times.

@@ -95,7 +95,7 @@ impl Clients {
             return Ok(events.clone());
         }
         let (limits, (events, sizes)) = (&self.limits, decode(bytes.clone())?);
-        let (budget, last) = (limits.watch_fan_out_changes, events[events.len() - 1].revision);
+        let (budget, last) = (limits.watch.fan_out_changes, events[events.len() - 1].revision);
         same("the number of events", reply.events.len(), events.len())?;
         ensure!(
             events.len() > budget || reply.events.size_bytes() == bytes.len(),
@@ -105,14 +105,15 @@ impl Clients {
             events.iter().flat_map(|event| [(!event.is_delete).then_some(event.revision), event.prev]);
         let cold_values = values.flatten().filter(|revision| *revision <= self.history.spilled).count();
         let cost = events.len()
-            + bytes.len() / limits.watch_unit_bytes
-            + cold_values * (budget / limits.watch_cold_values);
+            + bytes.len() / limits.watch.unit_bytes
+            + cold_values * (budget / limits.watch.cold_values);
         self.output.encoded_events += events.len();
         let is_inline = self.deferred.iter().all(|(other, _)| other.as_ptr() != bytes.as_ptr());
         same(format_args!("inline encoding at a cost of {cost} of {budget}"), is_inline, cost <= budget)?;
         self.output.turn.0 += if is_inline { cost } else { 0 };
 
-        let Limits { watch_slice_revisions, watch_slice_bytes, .. } = self.limits;
+        let (watch_slice_revisions, watch_slice_bytes) =
+            (self.limits.watch.slice_revisions, self.limits.watch.slice_bytes);
         let revisions = events.chunk_by(|a, b| a.revision == b.revision).count();
         let bytes_before_last: usize =
             sizes[..events.partition_point(|event| event.revision < last)].iter().sum();
@@ -198,7 +199,8 @@ impl ResponseSink for Clients {
     fn defer_encoding(&mut self, mut draft: UnencodedEvents) -> Arc<dyn DeferredEncoding> {
         loop {
             let (bytes, work) = metered(|| draft.encode_slice(&self.limits));
-            let Limits { watch_fan_out_changes: budget, watch_slice_bytes, .. } = self.limits;
+            let (budget, watch_slice_bytes) =
+                (self.limits.watch.fan_out_changes, self.limits.watch.slice_bytes);
             let work_min = if bytes.is_none() && watch_slice_bytes >= 1 << 20 { budget } else { 1 };
             self.judge(|_| same("the work of a slice", work, work.clamp(work_min, budget)));
             if let Some(bytes) = bytes {

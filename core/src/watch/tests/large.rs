@@ -13,7 +13,7 @@ fn world_with_keys(bugs: SeededBugs) -> World {
     let mut world = World::with_limits(
         bugs,
         10_000,
-        Limits { watch_fan_out_changes: CHANGES_PER_TURN, ..Limits::default() },
+        Limits::default().with(|it| it.watch.fan_out_changes = CHANGES_PER_TURN),
     );
     for number in 0..KEY_COUNT {
         world.put(&key(number), "v");

@@ -54,7 +54,7 @@ impl DeferredEncoding for FinishedEncoding {
 }
 
 fn encode(mut draft: UnencodedEvents) -> Arc<dyn DeferredEncoding> {
-    let limits = Limits { watch_fan_out_changes: 3, ..Limits::default() };
+    let limits = Limits::default().with(|it| it.watch.fan_out_changes = 3);
     Arc::new(FinishedEncoding(
         core::iter::repeat_with(|| draft.encode_slice(&limits)).flatten().next().unwrap(),
     ))

@@ -234,10 +234,11 @@ proptest! {
         (watch_slices, watch_slices_cached, watch_slice_revisions) in (1..4usize, 1..6usize, 1..6usize),
         watch_slice_bytes in prop_oneof![1..600usize, Just(1 << 20)],
     ) {
-        let limits = Limits {
-            watch_fan_out_changes, watch_slices, watch_slices_cached, watch_slice_revisions, watch_slice_bytes,
-            ..Limits::default()
-        };
+        let limits = Limits::default().with(|it| {it.watch.fan_out_changes = watch_fan_out_changes;
+it.watch.slices = watch_slices;
+it.watch.slices_cached = watch_slices_cached;
+it.watch.slice_revisions = watch_slice_revisions;
+it.watch.slice_bytes = watch_slice_bytes;});
         let mut world = World::with_limits(SeededBugs::NONE, slice_changes_max, limits);
         world.run_until_idle();
         let World { mut hub, mut store, mut now, .. } = world;

@@ -5,8 +5,11 @@ const REVISIONS: usize = 200;
 
 /// Each batch is one revision, and each turn one batch.
 fn world_with_history(bugs: SeededBugs) -> World {
-    let limits =
-        Limits { watch_slices: 1, watch_slice_revisions: 1, watch_fan_out_changes: 128, ..Limits::default() };
+    let limits = Limits::default().with(|it| {
+        it.watch.slices = 1;
+        it.watch.slice_revisions = 1;
+        it.watch.fan_out_changes = 128;
+    });
     let mut world = World::with_limits(bugs, 128, limits);
     let (large, deferred) = ("x".repeat(4000), "x".repeat(20_000));
     for _ in 0..REVISIONS {

@@ -10,9 +10,8 @@
 //! Confirmations are counted from the messages on the wire. A context is opaque, and a response to it proves only what
 //! was true when it was first sent.
 use detcd_core::{MemberId, Replica, Ticket};
-use detcd_driver::Milestone;
 use detcd_proto::raftpb::{Message, MessageType};
-use detcd_runtime_sim::{Slot, World, observer};
+use detcd_runtime_sim::{Milestone, Slot, World, observer};
 use std::collections::BTreeMap;
 
 pub struct ConfirmedReads {

@@ -33,7 +33,11 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
         disk: rng.coin().then(DiskBudget::default),
         ..rig.config(1)
     };
-    for limit in [&mut config.limits.layout_step, &mut config.limits.hash_step, &mut config.limits.steps] {
+    for limit in [
+        &mut config.limits.pool.layout_step,
+        &mut config.limits.pool.hash_step,
+        &mut config.limits.pool.steps,
+    ] {
         *limit = *rng.pick(&[1, 3, 100]);
     }
     let node = rig.boot(0, &config).await?;

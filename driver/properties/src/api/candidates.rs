@@ -185,7 +185,7 @@ async fn check_slow_observer(rig: &Rig, node: &Node, rng: &mut Rng) -> Check {
 /// A burst of observers overflows the hub's inbox. Each observer must fail or see the leader.
 async fn check_overloaded_hub(rig: &Rig, rng: &mut Rng) -> Check {
     let (mut config, name) = (rig.config(1), Bytes::from("crowded"));
-    (config.limits.watch_hubs, config.limits.watch_inbox) = (1, 4 + rng.index(6));
+    (config.limits.watch.hubs, config.limits.watch.inbox) = (1, 4 + rng.index(6));
     let node = rig.boot(0, &config).await?;
     let observe = |_| async { node.observe(LeaderRequest { name: name.clone() })?.next().await };
     let campaign = node.campaign(message!(CampaignRequest { name: name.clone(), value: "first".into() }));

@@ -216,12 +216,12 @@ async fn check_lag(rig: &Rig, rng: &mut Rng) -> Check {
 async fn check_busy_pool(rig: &Rig, rng: &mut Rng) -> Check {
     let mut config =
         Config { initial_corrupt_check: true, corrupt_check_interval: Some(INTERVAL), ..rig.config(MEMBERS) };
-    (config.limits.pool_jobs, config.limits.pool_jobs_waiting) = (1, 64);
+    (config.limits.pool.jobs, config.limits.pool.jobs_waiting) = (1, 64);
     rig.enter(|world| (1..MEMBERS).for_each(|slot| world.keep_down(slot, true)));
     rig.start(&config);
     rig.until("a member starts", || rig.node(0).is_some()).await?;
     let (node, is_full) = (rig.node(0).ok_or(ClientError::Stopped)?, rng.coin());
-    let _jobs = occupy_pool(&node, if is_full { config.limits.pool_jobs_waiting } else { 0 });
+    let _jobs = occupy_pool(&node, if is_full { config.limits.pool.jobs_waiting } else { 0 });
     rig.enter(|world| world.keep_down(1, false));
     rig.start(&config);
     rig.until("a member is published", || node.latest().raft_status.is_published).await?;

@@ -33,7 +33,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
         snapshot_catchup_entries: 1,
         ..rig.config(2)
     };
-    (config.limits.lease_renewals_in_flight, config.limits.lease_renewal_calls) = (8, 4);
+    (config.limits.leases.renewals_in_flight, config.limits.leases.renewal_calls) = (8, 4);
     let losses = degrade_leader(rig, rng.coin());
     rig.enter(|world| world.keep_down(LEARNER, true));
     let nodes = rig.boot_all(&config).await?;

@@ -52,11 +52,11 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let (mut config, polls, slice, is_slow) =
         (rig.config(2), Polls::default(), rng.between(4, 8), rng.coin());
     let limits = &mut config.limits;
-    (limits.read_inline_records, limits.range_slice_pairs) = (slice as usize, slice as usize);
+    (limits.reads.inline_records, limits.reads.slice_pairs) = (slice as usize, slice as usize);
     // Either the clock or the step count ends a time slice after `slice` steps.
-    (limits.hash_step, limits.layout_step, limits.steps) =
+    (limits.pool.hash_step, limits.pool.layout_step, limits.pool.steps) =
         (1, 1, if is_slow { 1_000 } else { slice as usize });
-    let step_time = is_slow.then_some(Span::micros(limits.job_slice_us as u64 / slice + 1));
+    let step_time = is_slow.then_some(Span(limits.pool.time_slice.0 / slice) + Span::micros(1));
     rig.enter(|world| {
         (0..2).for_each(|slot| world.set_work_cost(slot, 0));
         world.add_observer(polls.clone());

@@ -35,7 +35,7 @@ const USER: &str = "user";
 
 async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let mut config = rig.config(3);
-    (config.limits.read_inline_records, config.limits.lease_renewals_in_flight) = (2 + rng.index(4), 8);
+    (config.limits.reads.inline_records, config.limits.leases.renewals_in_flight) = (2 + rng.index(4), 8);
     let nodes: [Node; 3] = rig.boot_all(&config).await?;
     grant_leases(&nodes[0], LEASES).await?;
     if rng.permille(400) {

@@ -35,8 +35,8 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let memory = rng.coin().then(|| MemoryBudget::from_limit(1 << 30));
     let mut config = Config { cold_from_bytes: Some(0), memory, ..rig.config(1) };
     let limits = &mut config.limits;
-    (limits.pool_jobs, limits.read_inline_records) = (1, 8 + rng.index(4));
-    (limits.reads_after_cache_miss, limits.range_slice_bytes) = (1 + rng.index(3), 500 + rng.index(500));
+    (limits.pool.jobs, limits.reads.inline_records) = (1, 8 + rng.index(4));
+    (limits.reads.after_cache_miss, limits.reads.slice_bytes) = (1 + rng.index(3), 500 + rng.index(500));
     let view = view_after(&config, (0..COLD_KEYS).map(|number| put(number, VALUE_BYTES)));
     rig.restore(0, &config, &snapshot_of(view))?;
     let (node, limits) = (rig.boot(0, &config).await?, config.limits);
@@ -59,16 +59,16 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
             4 => (pb::RangeRequest { range_end: key(first + limit), ..get(first) }, light),
             _ => (get(first), if wary_reads == 0 { Place::Inline } else { light }),
         };
-        let clock_read = Span::micros(if is_slow { 2 * limits.slow_read_us as u64 } else { 0 });
+        let clock_read = if is_slow { limits.reads.slow.times(2) } else { Span::ZERO };
         let found = place(rig, &node, &request, clock_read).await?;
         ensure_eq(format_args!("the place of {request:?}"), found, expected)?;
         let has_missed = found == Place::BriefJob || found == Place::Inline && is_slow;
-        wary_reads = if has_missed { limits.reads_after_cache_miss } else { wary_reads.saturating_sub(1) };
+        wary_reads = if has_missed { limits.reads.after_cache_miss } else { wary_reads.saturating_sub(1) };
         let trusts = node.trusts_page_cache(&node.latest().view.keyspace);
         ensure_eq(format_args!("trust in the page cache after {request:?}"), trusts, wary_reads == 0)?;
     }
     let buffered = node.range_encoded(get_all()).await?.buffered_len();
-    let is_one_slice = buffered < limits.range_slice_bytes + 2 * VALUE_BYTES;
+    let is_one_slice = buffered < limits.reads.slice_bytes + 2 * VALUE_BYTES;
     ensure_eq("a response buffers only one slice", is_one_slice, memory.is_some())
 }
 

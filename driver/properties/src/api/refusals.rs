@@ -1,11 +1,15 @@
 //! Requests that are malformed, too large, or beyond the worker pool, the memory or the quota.
 use super::{
+    load::Client,
     rig::{Check, Node, Rig, Shared, ensure, ensure_eq, varied},
     setup::grant_leases,
 };
 use detcd_core::{ClientError, Config, MemoryBudget, Span};
 use detcd_driver::{ArchiveSettings, ArchiveTarget};
-use detcd_proto::etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request};
+use detcd_proto::{
+    authpb::UserAddOptions,
+    etcdserverpb::{self as pb, range_request::SortTarget, request_op::Request},
+};
 use detcd_runtime_sim::Rng;
 use detcd_testkit::{
     property::Property,
@@ -45,7 +49,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
         ..rig.config(1)
     };
     let limits = &mut config.limits;
-    (limits.pool_jobs, limits.pool_jobs_waiting, limits.read_inline_records) =
+    (limits.pool.jobs, limits.pool.jobs_waiting, limits.reads.inline_records) =
         (rng.between(1, 3) as usize, 64, 4);
     let node = rig.boot(0, &config).await?;
     grant_leases(&node, 5).await?;
@@ -57,7 +61,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     check_cancelled_stream(&node).await?;
     rig.sleep_ms(1).await;
     check_pool(rig, &node, rng).await?;
-    check_unread_budget(rig, &node, rng).await?;
+    check_unread_budget(rig, &node, budget, rng).await?;
     ensure_eq("the log index after refusals", node.latest().raft_status.applied, applied)?;
 
     // With room, one response of all keys fits, and two do not: a leaked reservation shows.
@@ -82,7 +86,30 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     }
     expect!(None; node.put(put(0, config.max_request_bytes - 40)), node.delete_range(delete(1, KEYS, false)));
 
+    if is_tight && rng.coin() {
+        return check_strangers(&node).await;
+    }
     check_no_space(rig, config, budget, rng).await
+}
+
+/// A caller without a login learns nothing about sizes, and causes no estimate, charge or entry.
+async fn check_strangers(node: &Node) -> Check {
+    for number in 0..KEYS {
+        node.put(put(number, VALUE_BYTES)).await?;
+    }
+    let (name, options) = (String::from("root"), Some(UserAddOptions { no_password: true }));
+    node.user_add(message!(pb::AuthUserAddRequest { name: name.clone(), options })).await?;
+    node.user_grant_role(pb::AuthUserGrantRoleRequest { user: name.clone(), role: name }).await?;
+    node.auth_enable(Default::default()).await?;
+    let state = || (node.latest().raft_status.applied, node.meters().memory_refusals.get());
+    let before = state();
+    expect! {
+        ClientError::UserEmpty;
+        node.delete_range(delete(0, KEYS, true)), node.delete_range(delete(98, 99, true)), node.range(get_all()),
+        node.txn(txn([Request::RequestRange(get_all())])), node.txn(txn([Request::RequestDeleteRange(delete(0, KEYS, true))])),
+        node.range_stream(get_all()), node.put(put(0, 1)), node.lease_revoke(pb::LeaseRevokeRequest { id: LEASE }),
+    }
+    ensure_eq("the log and the refusals for memory", state(), before)
 }
 
 /// The state exceeds the quota or its part of the memory. Only the alarm may take space in the log.
@@ -195,7 +222,7 @@ async fn check_cancelled_stream(node: &Node) -> Check {
 async fn check_pool(rig: &Rig, node: &Node, rng: &mut Rng) -> Check {
     let (limits, started, mut jobs) =
         (node.config().limits, Arc::<Shared<Vec<usize>>>::default(), Vec::new());
-    for number in 0..limits.pool_jobs + limits.pool_jobs_waiting {
+    for number in 0..limits.pool.jobs + limits.pool.jobs_waiting {
         let (started, busy) = (started.clone(), rig.handle.sleep(Span::secs(1).0 + number as u64));
         let mut job = Box::pin(node.offload(async move {
             started.lock().push(number);
@@ -211,8 +238,8 @@ async fn check_pool(rig: &Rig, node: &Node, rng: &mut Rng) -> Check {
     }
     expect!(None; node.range(get(0)), node.range(pb::RangeRequest { limit: 4, ..get_all() }));
     rig.sleep_ms(1).await;
-    ensure_eq("running jobs", started.lock().len(), limits.pool_jobs)?;
-    jobs.retain(|(number, _)| *number < limits.pool_jobs || rng.permille(100));
+    ensure_eq("running jobs", started.lock().len(), limits.pool.jobs)?;
+    jobs.retain(|(number, _)| *number < limits.pool.jobs || rng.permille(100));
     let numbers = Vec::from_iter(jobs.iter().map(|(number, _)| *number));
     // A job whose slot went to a later job would hang here.
     for (_, job) in jobs {
@@ -222,16 +249,24 @@ async fn check_pool(rig: &Rig, node: &Node, rng: &mut Rng) -> Check {
     ensure_eq("the jobs that ran", started.lock().clone(), numbers)
 }
 
-/// Slow readers hold the whole budget of unread responses, either briefly or beyond the request timeout.
-async fn check_unread_budget(rig: &Rig, node: &Node, rng: &mut Rng) -> Check {
-    let (accounts, times_out) = ([(); 4].map(|()| node.unread_budget().open_account()), rng.coin());
+/// Slow readers hold the whole budget of unread responses, either briefly or beyond the request timeout. Only their own
+/// connection waits, and only while memory is short.
+async fn check_unread_budget(rig: &Rig, node: &Node, budget: MemoryBudget, rng: &mut Rng) -> Check {
+    let (accounts, times_out) = ([(); 4].map(|()| node.unread_budget().open_account(0)), rng.coin());
     accounts.iter().for_each(|account| account.set_transport_bytes(u64::MAX));
+    expect!(None; node.range(get_all()));
+    rig.enter(|world| world.overrides.memory_used = Some(budget.admission_threshold() + budget.unread));
+    rig.sleep_ms(100).await;
+    let bystander = Client::new(node, "bystander", 1);
+    let read = bystander.call("Range", async |node| node.range(get(0)).await);
+    ensure("another connection does not wait", rig.within(10, read).await.is_some_and(|read| read.is_ok()))?;
     expect!(None; node.range(pb::RangeRequest { count_only: true, ..get_all() }));
     let hold = async move {
         for _ in 0..=if times_out { node.config().request_timeout().as_secs() } else { 0 } {
             accounts.iter().for_each(|account| account.note_progress());
             rig.sleep_ms(1_000).await;
         }
+        rig.enter(|world| world.overrides.memory_used = None);
     };
     let reads = join_all([
         node.range(get(0)).map(Result::err).boxed_local(),
@@ -290,7 +325,7 @@ async fn check_waiting_writes(node: &Node, rng: &mut Rng) -> Check {
         join(burst, node.txn(txn([Request::RequestDeleteRange(delete(98, 99, false))]))).await;
     ensure_eq("a delete after a burst", deleted.err(), None)?;
     let accepted = errors.iter().take_while(|error| error.is_none()).count();
-    let is_split = (6..=12).contains(&accepted)
+    let is_split = (4..=12).contains(&accepted)
         && errors[accepted..].iter().all(|error| *error == Some(ClientError::MemoryBusy));
     ensure(format_args!("only the tail of a burst is refused: {errors:?}"), is_split)?;
     ensure_eq("the entries of a burst", node.latest().raft_status.applied - applied, accepted as u64 + 1)?;

@@ -64,10 +64,10 @@ struct Leader {
 async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let mut config = rig.config(2);
     let limits = &mut config.limits;
-    (limits.lease_renewals_in_flight, limits.lease_renewals_forwarded) =
+    (limits.leases.renewals_in_flight, limits.leases.renewals_forwarded) =
         (8 + rng.index(20), 8 + rng.index(3));
-    (limits.lease_renewal_batches, limits.lease_renewal_calls) = (1 + rng.index(3), 4 + rng.index(8));
-    limits.lease_forward_retry_ms = TICK.times(rng.between(1, 4)).as_millis() as usize;
+    (limits.leases.renewal_batches, limits.leases.renewal_calls) = (1 + rng.index(3), 4 + rng.index(8));
+    limits.leases.forward_retry = TICK.times(rng.between(1, 4));
     let mut leader = Leader { is_etcd: rng.permille(300), ..Leader::default() };
     let arrivals = hold_calls(rig, leader.is_etcd);
     let [leading, follower] = rig.boot_all(&config).await?;
@@ -165,7 +165,7 @@ impl Leader {
             if tick != self.backoff.end && rng.permille(120) {
                 if tick > self.backoff.end {
                     self.backoff =
-                        tick..tick + config.limits.lease_forward_retry_ms as u64 / TICK.as_millis();
+                        tick..tick + config.limits.leases.forward_retry.as_millis() / TICK.as_millis();
                 }
                 self.renewals.retain(|id, _| !leases.contains(id));
                 let malformed = PeerResponse::Renewed(vec![Some(0)]);
@@ -197,7 +197,7 @@ impl Leader {
             let len = call.leases.len();
             ensure(
                 "a batch is within its limit",
-                (1..=config.limits.lease_renewals_forwarded).contains(&len),
+                (1..=config.limits.leases.renewals_forwarded).contains(&len),
             )?;
             for &id in &call.leases {
                 let owner = clients.iter().position(|it| it.leases.contains(&id) && tick <= it.leaves_at);
@@ -221,8 +221,8 @@ impl Leader {
         let batches = batched_at().flatten().filter(|at| TICK.times(tick - at) < config.heartbeat_interval);
         let (singles, limits) = (batched_at().filter(Option::is_none).count(), &config.limits);
         for (kind, used, size, has_backlog) in [
-            ("batches", batches.count(), limits.lease_renewal_batches, !self.is_etcd && waits(None)),
-            ("calls", singles, limits.lease_renewal_calls, waits((!self.is_etcd).then_some(Renewal::Slow))),
+            ("batches", batches.count(), limits.leases.renewal_batches, !self.is_etcd && waits(None)),
+            ("calls", singles, limits.leases.renewal_calls, waits((!self.is_etcd).then_some(Renewal::Slow))),
         ] {
             ensure(format_args!("at most {size} {kind} are in flight, not {used}"), used <= size)?;
             if has_backlog && tick >= self.backoff.end {
@@ -240,7 +240,7 @@ impl Leader {
         let done = client.leases.clone().take_while(|id| self.renewals.get(id) == Some(&Renewal::Done));
         ensure_eq("the TTLs of a stream", &client.ttls, &done.collect())?;
         let (count, received) = (client.leases.clone().count(), client.ttls.len());
-        let room = if tick < client.sends_at { 0 } else { config.limits.lease_renewals_in_flight };
+        let room = if tick < client.sends_at { 0 } else { config.limits.leases.renewals_in_flight };
         ensure_eq("the accepted renewals", client.sent, count.min(received + room))?;
         ensure_eq("the end of a stream", client.has_ended, received == count && tick >= client.closes_at)
     }

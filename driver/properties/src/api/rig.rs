@@ -209,7 +209,7 @@ pub fn leads(node: &Node) -> bool {
 
 /// Holds all slots of long jobs, and this many places in their queue, until the result is dropped.
 pub fn occupy_pool(node: &Node, waiting: usize) -> Vec<impl Sized> {
-    let jobs = (0..node.config().limits.pool_jobs + waiting).map(|_| Box::pin(node.offload(pending::<()>())));
+    let jobs = (0..node.config().limits.pool.jobs + waiting).map(|_| Box::pin(node.offload(pending::<()>())));
     jobs.filter_map(|mut job| (&mut job).now_or_never().is_none().then_some(job)).collect()
 }
 

@@ -53,10 +53,10 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
         memory: rng.coin().then(|| MemoryBudget::from_limit(1 << 30)),
         ..rig.config(1)
     };
-    config.limits.watch_hubs = rng.between(1, 2) as usize;
-    config.limits.watch_fan_out_changes = *rng.pick(&[2, 6, 4096, 4096]);
-    config.limits.watch_slice_bytes = *rng.pick(&[30, 1 << 20]);
-    config.limits.watch_unread_answers = rng.between(1, 3) as usize;
+    config.limits.watch.hubs = rng.between(1, 2) as usize;
+    config.limits.watch.fan_out_changes = *rng.pick(&[2, 6, 4096, 4096]);
+    config.limits.watch.slice_bytes = *rng.pick(&[30, 1 << 20]);
+    config.limits.watch.unread_answers = rng.between(1, 3) as usize;
     let node = rig.boot(0, &config).await?;
     let (mut mirror, mut streams) = (Mirror::new(&node, *rng.pick(&[6, 20, 150])), Vec::new());
     for _ in 0..rng.between(1, 2) {
@@ -304,7 +304,7 @@ impl Stream {
             due.map(|(&watch_id, _)| message!(WatchResponse { watch_id, header: mirror.header() }));
         // A sweep of several turns sends a reply in each turn, and skips the stream while its outbox is full.
         let Config { limits, watch_replies_max, .. } = *mirror.node.config();
-        let may_skip = limits.watch_fan_out_changes < 4096 && notified.len() >= watch_replies_max;
+        let may_skip = limits.watch.fan_out_changes < 4096 && notified.len() >= watch_replies_max;
         let expected = expected.filter(|response| !may_skip || notified.contains(response)).collect();
         ensure_eq("progress notifications", notified, expected)?;
         rig.skip(0, Span(interval.0 / 2));
@@ -313,7 +313,7 @@ impl Stream {
 
     async fn check_backpressure(&mut self, rig: &Rig, config: &Config) -> Check {
         let send = || self.requests.send(watch(RequestUnion::CreateRequest(WatchCreateRequest::default())));
-        for _ in 0..config.limits.watch_unread_answers {
+        for _ in 0..config.limits.watch.unread_answers {
             send().now_or_never().ok_or("a watch request waits although its reply has room")??;
             rig.sleep_ms(1).await;
         }

@@ -1,11 +1,12 @@
 //! The world of the story, and the invariant that neither limit is exceeded.
 use super::{CHECKER, Draw};
 use detcd_core::{checkpoint::snap, replica::RESTART_FOR_SNAPSHOT};
-use detcd_runtime_sim::{Nodes, Observer, World, WorldEvent};
+use detcd_runtime_sim::{Nodes, Observer, Slot, World, WorldEvent};
 use detcd_testkit::property::Stage;
 
-/// A purge waits for the next sample of the disk, which can come later than a snapshot's resend.
-const PURGE_NS: u64 = 150_000_000;
+/// A member that has refused a snapshot tells the leader, and may ask for one more. Then it pauses for long.
+const REFUSALS_NS: u64 = 450_000_000;
+const PAUSE_NS: u64 = 15_000_000_000;
 
 #[derive(Clone)]
 pub struct Cluster {
@@ -31,6 +32,17 @@ struct WithinLimits {
     refused_snapshot_at: Vec<Option<(u64, u64)>>,
 }
 
+impl WithinLimits {
+    /// As in etcd, a snapshot needs room beside the state that it replaces.
+    fn enlarge_for_snapshot(&mut self, member: Slot, world: &mut World) {
+        if self.draw.small_members > 1 {
+            world.count("operator: disk enlarged");
+            world.disk_mut(member).space.size = Some(2 * self.draw.disk);
+            self.refused_snapshot_at[member] = None;
+        }
+    }
+}
+
 impl Observer for WithinLimits {
     fn happened(&mut self, what: &WorldEvent<'_>, world: &mut World) {
         let is_full = |world: &World, member| world.disk(member).free_bytes() < Some(4096);
@@ -38,6 +50,7 @@ impl Observer for WithinLimits {
             WorldEvent::Booting { member } => {
                 // An excused overflow of the previous life is noticed only at the next write.
                 self.is_overdrawn[member] |= is_full(world, member);
+                self.refused_snapshot_at[member] = None;
                 return;
             }
             WorldEvent::Halted { member, why } if why == RESTART_FOR_SNAPSHOT => {
@@ -47,6 +60,12 @@ impl Observer for WithinLimits {
             WorldEvent::Halted { member, why } => {
                 return world.report_violation(CHECKER, format!("member {member} halts: {why}"));
             }
+            WorldEvent::Noted { member, line }
+                if line.contains("lags until it has the disk")
+                    && self.refused_snapshot_at[member].is_some() =>
+            {
+                return self.enlarge_for_snapshot(member, world);
+            }
             WorldEvent::Appending { member, .. } | WorldEvent::Synced { member, .. } => member,
             _ => return,
         };
@@ -54,7 +73,6 @@ impl Observer for WithinLimits {
         self.is_overdrawn[member] = is_excused && is_full(world, member);
         let space = &mut world.disk_mut(member).space;
         if let Some(name) = space.overflowed.take().filter(|_| space.foreign == 0 && !is_excused) {
-            // A snapshot does not announce its size, and can arrive before a purge. A resend after it must fit.
             let applied =
                 self.nodes.running(world, member).map_or(0, |node| node.latest().raft_status.applied);
             let snap_file = name.strip_prefix("member/snap/tmp.").and_then(snap::parse_name);
@@ -66,23 +84,17 @@ impl Observer for WithinLimits {
                         .cached("member/snap")
                         .any(|(name, _)| name.contains("tmp.received."));
             let refused = &mut self.refused_snapshot_at[member];
-            refused.take_if(|(index, _)| *index < applied);
-            if is_receiving && world.now() < refused.get_or_insert((applied, world.now())).1 + PURGE_NS {
+            refused.take_if(|(index, at)| *index < applied || world.now() > *at + PAUSE_NS);
+            if is_receiving && world.now() < refused.get_or_insert((applied, world.now())).1 + REFUSALS_NS {
                 world.count("budgets: a snapshot that must be sent again");
-            } else if is_receiving && world.disk(member).space.size == Some(self.draw.disk) {
-                // As in etcd, a snapshot needs room beside the state that it replaces.
-                world.count("operator: disk enlarged");
-                world.disk_mut(member).space.size = Some(2 * self.draw.disk);
             } else {
                 let text = format!("member {member} has filled its disk, and cannot write {name}");
                 world.report_violation(CHECKER, text);
             }
         }
-        let counted = self
-            .nodes
-            .running(world, member)
-            .map_or(0, |node| node.meters().memory_accounted.get() + node.unread_budget().used_bytes());
-        if self.draw.memory.is_some_and(|limit| counted > limit) {
+        let Some(node) = self.nodes.running(world, member) else { return };
+        let counted = node.meters().memory_accounted.get() + node.unread_budget().used_bytes();
+        if node.config().memory.is_some_and(|budget| counted > budget.limit) {
             world.report_violation(CHECKER, format!("member {member} takes {counted} bytes of memory"));
         }
     }
@@ -97,7 +109,7 @@ impl Cluster {
                 is_overdrawn: vec![false; draw.members],
                 refused_snapshot_at: vec![None; draw.members],
             });
-            (0..draw.members).for_each(|slot| world.disk_mut(slot).space.size = Some(draw.disk));
+            (0..draw.small_members).for_each(|slot| world.disk_mut(slot).space.size = Some(draw.disk));
         });
         stage.start(move |slot| draw.config(slot));
         Cluster { stage: stage.clone(), draw }

@@ -18,6 +18,9 @@ pub struct Draw {
     pub members: usize,
     pub memory: Option<u64>,
     pub disk: u64,
+    pub reserve: u64,
+    /// The members from this slot on have no limits.
+    pub small_members: usize,
     pub pressure: Pressure,
     pub key_len: usize,
     pub value_len: usize,
@@ -44,11 +47,16 @@ impl Draw {
 
     /// An estimate of the work until NOSPACE, in applied puts. A request costs as much as ten puts.
     fn fill_cost(&self) -> u64 {
+        let puts = self.puts_until_full();
+        self.members as u64 * (puts + 10 * puts / self.batch)
+    }
+
+    /// A rough estimate.
+    pub fn puts_until_full(&self) -> u64 {
         let (key, value, is_new) = (self.key_len as u64, self.value_len as u64, self.keys == u64::MAX);
         let (disk_per_put, memory_per_put) =
-            if is_new { (2 * key + value + 80, 4 * key + 350) } else { (key + value + 40, 180) };
-        let puts = (self.disk * 2 / 3 / disk_per_put).min(self.memory.unwrap_or(u64::MAX) / memory_per_put);
-        self.members as u64 * (puts + 10 * puts / self.batch)
+            if is_new { (2 * key + value + 80, 4 * key + 350) } else { (key + value + 40, 120) };
+        (self.disk * 2 / 3 / disk_per_put).min(self.memory.unwrap_or(u64::MAX) / memory_per_put)
     }
 
     fn any(rng: &mut Rng, bugs: SeededBugs) -> Draw {
@@ -70,6 +78,8 @@ impl Draw {
             members,
             memory,
             disk,
+            reserve: 48_000,
+            small_members: members,
             pressure: if members > 1 { pressure } else { Pressure::UnreadWatches },
             key_len,
             value_len,
@@ -90,6 +100,7 @@ impl Draw {
         // A simulated process has no memory beside what it counts.
         let memory = self
             .memory
+            .filter(|_| slot < self.small_members)
             .map(|limit| MemoryBudget { state: limit / 10 * 7, ..MemoryBudget::from_limit(limit) });
         let slice = 4096;
         Config {
@@ -104,16 +115,15 @@ impl Draw {
             watch_fragment_bytes: Some(3 * slice),
             cold_from_bytes: Some(20_000),
             memory,
-            disk: Some(DiskBudget { floor: 200_000, reserve: 48_000 }),
-            limits: Limits {
-                watch_slice_bytes: slice,
-                range_slice_bytes: slice,
-                watch_fan_out_changes: 64,
-                apply_slice_records: 64,
-                checkpoint_piece_bytes: 4 * slice,
-                checkpoint_small_bytes: 50_000,
-                ..Limits::default()
-            },
+            disk: Some(DiskBudget { floor: 200_000, reserve: self.reserve }),
+            limits: Limits::default().with(|it| {
+                it.watch.slice_bytes = slice;
+                it.reads.slice_bytes = slice;
+                it.watch.fan_out_changes = 64;
+                it.store.apply_slice_records = 64;
+                it.backend.piece_bytes = 4 * slice;
+                it.backend.small_bytes = 50_000;
+            }),
             bugs: self.bugs,
             ..Config::new(founder(slot), ClusterId(7), (0..self.members).map(founder).collect())
         }

@@ -57,19 +57,23 @@ async fn put(node: Node<Sim>, key: u8) -> Result<(), ClientError> {
     node.put(PutRequest { key: vec![key].into(), value, ..Default::default() }).await.map(drop)
 }
 
-/// Streams have bytes in their transports, and the clients of some read.
+/// Streams have bytes in their transports, and the clients of some read. Free memory enlarges the budget.
 async fn stall_streams(stage: &Stage, node: &Node<Sim>, rng: &mut Rng) -> Result<(), String> {
+    let has_free_memory = rng.permille(250);
+    let used_percent = if has_free_memory { 70 } else { 80 };
+    stage.handle.enter(|world| world.overrides.memory_used = Some(MEMORY_BYTES / 100 * used_percent));
+    stage.sleep_ms(STALL_MS + 100).await;
     let (budget, cancelled, mut streams) = (node.unread_budget(), Shared::new(Vec::new()), Vec::new());
     for number in 0..rng.between(4, 10) {
         let (account, bytes, cancelled) =
-            (budget.open_account(), rng.below(7) * UNREAD_BYTES / 16, cancelled.clone());
+            (budget.open_account(number), rng.below(7) * UNREAD_BYTES / 16, cancelled.clone());
         account.on_cancel(move || cancelled.lock().push(number));
         account.set_transport_bytes(bytes);
         streams.push((number, bytes.min(UNREAD_BYTES / 4), rng.permille(300), account));
     }
     streams.sort_by_key(|(_, bytes, ..)| Reverse(*bytes));
     let (mut used, mut expected) = (streams.iter().map(|(_, bytes, ..)| bytes).sum::<u64>(), Vec::new());
-    let is_full = used >= UNREAD_BYTES;
+    let is_full = used >= UNREAD_BYTES && !has_free_memory;
     for &(number, bytes, reads, _) in &streams {
         if is_full && used > UNREAD_BYTES / 2 && bytes > 0 && !reads {
             stage.count("budget-edges: a stream is cancelled");
@@ -103,6 +107,7 @@ async fn approach_limit(stage: &Stage, node: &Node<Sim>, lines: &Lines, rng: &mu
         let (percent, cancelled) = (rng.between(70, 92), meters.streams_cancelled.get());
         stage.handle.enter(|world| world.overrides.memory_used = Some(MEMORY_BYTES / 100 * percent));
         let _unread = watcher::open(node, 0, false).await;
+        drop(node.accept(None, None));
         stage.sleep_ms(100).await;
 
         stage.insist("a put", 0, |node| put(node, b'k')).await?;

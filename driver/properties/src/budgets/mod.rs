@@ -7,6 +7,7 @@ mod draw;
 mod edges;
 mod governor;
 mod lines;
+mod minority;
 mod monitor;
 mod nospace;
 mod plans;
@@ -30,6 +31,13 @@ pub const PROPERTIES: &[Property] = &[
         share: 20,
         expected: &["budgets: a cancelled watch resumes", "budgets: filled until NOSPACE"],
         play,
+    },
+    Property {
+        name: "minority",
+        rule: "a small minority lags, says so, and catches up when it has room; only a small majority raises NOSPACE",
+        share: 40,
+        expected: &["minority: less data", "budgets: filled until NOSPACE"],
+        play: minority::play,
     },
     Property {
         name: "budget-edges",

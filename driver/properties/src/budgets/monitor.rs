@@ -45,7 +45,7 @@ async fn run(stage: &Stage, config: Config, rng: &mut Rng) -> Result<(), Box<dyn
     stage.sleep_ms(8 * ELECTION_MS).await;
 
     let bytes = sim.disk().usage("member/snap")?.free - rng.between(RESERVE_BYTES / 4, RESERVE_BYTES / 2);
-    let (mut file, stream) = (sim.disk().open(PINNED_FILE).await?, node.unread_budget().open_account());
+    let (mut file, stream) = (sim.disk().open(PINNED_FILE).await?, node.unread_budget().open_account(1));
     file.append(vec![0; bytes as usize].into()).await?;
     sim.disk().remove(PINNED_FILE).await?;
     stream.set_transport_bytes(1);
@@ -60,7 +60,11 @@ async fn run(stage: &Stage, config: Config, rng: &mut Rng) -> Result<(), Box<dyn
     same("whether a filling disk is sampled more often", busy_samples > 2 * idle_samples, true)?;
     stage.handle.enter(|world| world.disk_mut(0).space.size = Some(1 << 30));
     stage.sleep_ms(4 * ELECTION_MS).await;
-    Ok(same("whether an idle disk with room is left alone", count_samples(stage).await <= 2, !is_tmpfs)?)
+    stage.sleep_ms(12 * ELECTION_MS).await;
+    let idle_samples = count_samples(stage).await + count_samples(stage).await + count_samples(stage).await;
+    same("whether an idle disk with room is left alone", idle_samples <= 2, true)?;
+    let (written, busy_samples) = join(put(), count_samples(stage)).await;
+    Ok(same("whether a write wakes the monitor", busy_samples > 10, written.is_ok())?)
 }
 
 async fn count_samples(stage: &Stage) -> usize {

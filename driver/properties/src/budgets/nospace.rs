@@ -14,7 +14,7 @@ const ELECTION_MS: u64 = 200;
 const QUOTA: i64 = 200 << 10;
 /// The member at which alarms are observed.
 const WITNESS: Slot = 1;
-const DISK_BYTES: u64 = 600_000;
+const DISK_BYTES: u64 = 1_200_000;
 
 pub fn play(context: &mut Context) -> Result<(), String> {
     let (members, bugs) = (*context.rng.pick(&[1, 3]), context.bugs);
@@ -103,7 +103,7 @@ async fn fill_disk(stage: &Stage, config: Config, rng: &mut Rng) -> Result<(), S
         hot: DISK_BYTES / 100 * rng.between(34, 42),
         ..MemoryBudget::from_limit(1 << 30)
     });
-    let disk = Some(DiskBudget { floor: DISK_BYTES, reserve: 48_000 });
+    let disk = Some(DiskBudget { floor: DISK_BYTES, reserve: DISK_BYTES / 8 });
     stage.handle.enter(|world| world.disk_mut(0).space.size = Some(DISK_BYTES));
     stage.start(move |_| Config {
         memory,

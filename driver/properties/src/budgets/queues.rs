@@ -11,7 +11,9 @@ use detcd_testkit::{
     property::{Stage, same},
     shared::Shared,
 };
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
+
+const CONNECTIONS: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -151,40 +153,52 @@ impl Waiter for Leaver {
     }
 }
 
+/// A connection that holds nothing waits for no other connection, up to the second limit.
 pub fn check_semaphore(rng: &mut Rng) -> Result<(), String> {
-    const BYTES_MAX: u64 = 8;
-    let (semaphore, grants) = (ByteSemaphore::new(BYTES_MAX), Shared::default());
-    let (mut charges, mut queue) = (Vec::new(), VecDeque::new());
-    let used = |charges: &[Charge]| charges.iter().map(Charge::bytes).sum::<u64>();
-    for id in 0..100 {
-        let bytes = rng.between(1, BYTES_MAX + 1);
+    const LIMITS: (u64, u64) = (8, 16);
+    let (semaphore, grants) = (ByteSemaphore::default(), Shared::default());
+    semaphore.set_limits(LIMITS);
+    // An ID's remainder is its connection.
+    let (mut charges, mut queue) = (Vec::<(u64, Charge)>::new(), Vec::<Arc<Client>>::new());
+    let held = |charges: &[(u64, Charge)], connection: Option<u64>| {
+        let own = charges.iter().filter(|(id, _)| connection.is_none_or(|it| it == id % CONNECTIONS));
+        own.map(|(_, charge)| charge.bytes).sum::<u64>()
+    };
+    let has_room = |charges: &[(u64, Charge)], id: u64| {
+        held(charges, None) < if held(charges, Some(id % CONNECTIONS)) == 0 { LIMITS.1 } else { LIMITS.0 }
+    };
+    for step in 0..100 {
+        let (id, bytes) = (step * CONNECTIONS + rng.below(CONNECTIONS), rng.between(1, LIMITS.0 + 1));
         match rng.below(8) {
             0 | 1 if !charges.is_empty() => drop(charges.swap_remove(rng.index(charges.len()))),
-            2 => drop(queue.remove(rng.index(3))),
+            2 if !queue.is_empty() => drop(queue.remove(rng.index(queue.len()))),
             3 | 4 => {
-                let charge = semaphore.try_acquire(bytes);
-                same("an immediate grant", charge.is_some(), used(&charges) < BYTES_MAX)?;
-                charges.extend(charge);
+                let charge = semaphore.try_acquire(id % CONNECTIONS, bytes);
+                same("an immediate grant", charge.is_some(), has_room(&charges, id))?;
+                charges.extend(charge.map(|charge| (id, charge)));
             }
             5 => {
                 let leaver = Arc::new(Leaver::default());
                 *leaver.owner.lock() = Some(leaver.clone());
-                semaphore.enqueue(bytes, Arc::downgrade(&leaver) as _);
+                semaphore.enqueue(id % CONNECTIONS, bytes, Arc::downgrade(&leaver) as _);
             }
             _ => {
                 let client = Arc::new(Client { id, keeps_charge: rng.coin(), grants: grants.clone() });
-                semaphore.enqueue(bytes, Arc::downgrade(&client) as _);
-                queue.push_back(client);
+                semaphore.enqueue(id % CONNECTIONS, bytes, Arc::downgrade(&client) as _);
+                queue.push(client);
             }
         }
         for (id, charge) in grants.with(std::mem::take) {
-            ensure!(used(&charges) < BYTES_MAX, "a full semaphore grants more");
-            same("the next waiter", Some(id), queue.pop_front().map(|client| client.id))?;
-            charges.extend(charge);
+            ensure!(has_room(&charges, id), "a full semaphore grants more");
+            let ids = queue.iter().map(|client| client.id);
+            let next = ids.min_by_key(|id| (held(&charges, Some(id % CONNECTIONS)), *id));
+            same("the oldest waiter of the connection that holds least", Some(id), next)?;
+            queue.retain(|client| client.id != id);
+            charges.extend(charge.map(|charge| (id, charge)));
         }
-        same("the charged bytes", semaphore.used_bytes(), used(&charges))?;
-        ensure!(queue.is_empty() || used(&charges) >= BYTES_MAX, "a waiter is not woken");
+        same("the charged bytes", semaphore.usage().0, held(&charges, None))?;
+        ensure!(queue.iter().all(|client| !has_room(&charges, client.id)), "a waiter is not woken");
     }
     drop((queue, charges));
-    same("the bytes charged at the end", semaphore.used_bytes(), 0)
+    same("the bytes charged at the end", semaphore.usage().0, 0)
 }

@@ -70,14 +70,14 @@ pub async fn revision_at(stage: &Stage, slot: Slot) -> Result<i64, String> {
 }
 
 /// Waits until every member serves a linearizable read, and returns the revision.
-async fn converge(cluster: &Cluster) -> Result<i64, String> {
+pub async fn converge(cluster: &Cluster) -> Result<i64, String> {
     for slot in 1..cluster.draw.members {
         revision_at(cluster, slot).await?;
     }
     revision_at(cluster, 0).await
 }
 
-async fn compact(cluster: &Cluster, slot: Slot) -> Result<(), String> {
+pub async fn compact(cluster: &Cluster, slot: Slot) -> Result<(), String> {
     let revision = revision_at(cluster, slot).await?;
     let compact = move |node: Node<Sim>| async move {
         match node.compact(CompactionRequest { revision, physical: true }).await {
@@ -132,7 +132,7 @@ async fn press_one_member(cluster: &Cluster, rng: &mut Rng) -> Result<(), String
 }
 
 /// Writes until NOSPACE, while processes crash.
-async fn fill(cluster: &Cluster, rng: &mut Rng) -> Result<Acknowledged, String> {
+pub async fn fill(cluster: &Cluster, rng: &mut Rng) -> Result<Acknowledged, String> {
     let draw = cluster.draw;
     for id in 1..=draw.leases as i64 {
         let grant = move |node: Node<Sim>| async move {
@@ -175,22 +175,25 @@ async fn fill(cluster: &Cluster, rng: &mut Rng) -> Result<Acknowledged, String> 
     Ok(acknowledged)
 }
 
+pub fn batch(cluster: &Cluster, first: u64) -> TxnRequest {
+    let put = |number: u64| {
+        let lease = number.checked_rem(cluster.draw.leases).map_or(0, |lease| lease as i64 + 1);
+        let put = PutRequest {
+            key: cluster.draw.key(number),
+            value: value(cluster, number),
+            lease,
+            ..Default::default()
+        };
+        RequestOp { request: Some(Request::RequestPut(put)) }
+    };
+    TxnRequest { success: (first..first + cluster.draw.batch).map(put).collect(), ..Default::default() }
+}
+
 async fn write(cluster: &Cluster, writer: u64, slot: Slot) -> Result<Acknowledged, String> {
     let (draw, mut acknowledged) = (cluster.draw, Vec::new());
     for first in (writer * draw.batch..FILL_PUTS).step_by((WRITERS * draw.batch) as usize) {
-        let put = |number: u64| {
-            let lease = number.checked_rem(draw.leases).map_or(0, |lease| lease as i64 + 1);
-            let put = PutRequest {
-                key: draw.key(number),
-                value: value(cluster, number),
-                lease,
-                ..Default::default()
-            };
-            RequestOp { request: Some(Request::RequestPut(put)) }
-        };
         let attempt = |node: Node<Sim>| {
-            let txn =
-                TxnRequest { success: (first..first + draw.batch).map(put).collect(), ..Default::default() };
+            let txn = batch(cluster, first);
             async move {
                 match node.txn(txn).await {
                     Err(ClientError::NoSpace) => Ok(None),
@@ -205,7 +208,7 @@ async fn write(cluster: &Cluster, writer: u64, slot: Slot) -> Result<Acknowledge
 }
 
 /// Revokes or not, deletes everything in one request, and compacts. Writes must then work again.
-async fn get_out(cluster: &Cluster, rng: &mut Rng) -> Result<(), String> {
+pub async fn get_out(cluster: &Cluster, rng: &mut Rng) -> Result<(), String> {
     let slot = rng.below(cluster.draw.members as u64) as Slot;
     let heard = watcher::start(cluster, slot, revision_at(cluster, slot).await? + 1, (rng.coin(), false));
     let keys = cluster.node(slot).map_or(0, |node| node.latest().view.keyspace.len() as i64);

@@ -32,7 +32,8 @@ pub fn check(rng: &mut Rng) -> Result<(), String> {
 }
 
 fn check_stream(budget: &Arc<UnreadBudget>, rng: &mut Rng) -> Result<(), String> {
-    let (account, prepayments) = (budget.open_account(), ByteSemaphore::new(1));
+    let (account, prepayments) = (budget.open_account(1), ByteSemaphore::default());
+    prepayments.set_limits((1, 1));
     let waiter = Arc::new(Reentrant(account.clone()));
     let (mut queued, mut buffered, mut is_prepaid, mut stalled_sweeps) = (0, 0, false, 0);
     account.on_cancel(|| {});
@@ -41,8 +42,8 @@ fn check_stream(budget: &Arc<UnreadBudget>, rng: &mut Rng) -> Result<(), String>
             0 => queued = rng.below(2),
             1 => buffered = rng.below(2),
             2 if !is_prepaid => {
-                account.replace_prepaid_charge(prepayments.try_acquire(1));
-                prepayments.enqueue(1, Arc::downgrade(&waiter) as _);
+                account.replace_prepaid_charge(prepayments.try_acquire(1, 1));
+                prepayments.enqueue(1, 1, Arc::downgrade(&waiter) as _);
                 is_prepaid = true;
             }
             3 => {
@@ -60,7 +61,7 @@ fn check_stream(budget: &Arc<UnreadBudget>, rng: &mut Rng) -> Result<(), String>
             format_args!(
                 "cancellations, prepaid and buffered bytes after a stall of {stalled_sweeps} sweeps"
             ),
-            [budget.sweep(Moment(now), true), prepayments.used_bytes(), budget.used_bytes()],
+            [budget.sweep(Moment(now), true), prepayments.usage().0, budget.used_bytes()],
             [is_over && has_unread, is_prepaid && !is_over, buffered > 0 && !is_over].map(u64::from),
         )?;
         if is_over {

@@ -59,12 +59,11 @@ pub fn run(
         cold_from_bytes: Some(1),
         memory: Some(MemoryBudget::from_limit(1 << 30)),
         disk: Some(DiskBudget { floor: 200_000, reserve: 48_000 }),
-        limits: Limits {
-            watch_hubs: 1,
-            checkpoint_piece_bytes: 8192,
-            snapshot_synced_bytes: 8192,
-            ..Limits::default()
-        },
+        limits: Limits::default().with(|it| {
+            it.watch.hubs = 1;
+            it.backend.piece_bytes = 8192;
+            it.snapshots.synced_bytes = 8192;
+        }),
         bugs: context.bugs,
         ..Stage::config(MEMBER, members)
     };

@@ -61,8 +61,8 @@ pub fn play(context: &mut Context) -> Result<(), String> {
         bench.config.with(|config| {
             config.segment_bytes = 1 << 20;
             let limits = &mut config.limits;
-            (limits.checkpoint_piece_bytes, limits.checkpoint_pieces_synced) = (PAGE, 1 + rng.index(2));
-            (limits.snapshot_synced_bytes, limits.checkpoint_read_bytes, config.disk) = (limit, limit, None);
+            (limits.backend.piece_bytes, limits.backend.pieces_synced) = (PAGE, 1 + rng.index(2));
+            (limits.snapshots.synced_bytes, limits.backend.read_bytes, config.disk) = (limit, limit, None);
         });
         match part {
             0 => {

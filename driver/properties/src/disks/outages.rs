@@ -11,7 +11,7 @@ pub async fn check(bench: &mut Bench, rng: &mut Rng) -> Result<(), String> {
     let (healthy, timeout) = (bench.disk(|disk| disk.knobs.clone()), bench.config.lock().request_timeout());
     let slack = Span::secs(1);
     bench.config.with(|config| {
-        (config.limits.checkpoint_piece_bytes, config.limits.snapshot_synced_bytes) = (4096, 1);
+        (config.limits.backend.piece_bytes, config.limits.snapshots.synced_bytes) = (4096, 1);
         // The WAL writer alone must notice a full disk.
         (config.disk, config.memory) = (None, None);
     });

@@ -5,7 +5,7 @@ use super::{
     peer::{TERM, message},
     transfers::INDEX,
 };
-use detcd_core::{Input, Limits, SnapshotSendResult, checkpoint::MemberFiles};
+use detcd_core::{Input, Limits, SnapshotSendResult, Span, checkpoint::MemberFiles};
 use detcd_driver::{
     Budgets, Net as _, Runtime as _,
     observe::meters::{Direction, Meters},
@@ -153,14 +153,13 @@ impl Case {
     }
 
     fn endpoints(&self, [source, target]: [Sim; 2]) -> (Sender<Sim>, Receiver<Sim>) {
-        let limits = Limits {
-            snapshot_piece_bytes: PIECE_BYTES,
-            snapshot_piece_timeout_ms: PIECE_TIMEOUT_MS as usize,
-            snapshot_install_timeout_ms: INSTALL_TIMEOUT_MS as usize,
-            snapshot_resume_timeout_ms: 5,
-            snapshot_partial_ttl_ms: INSTALL_TIMEOUT_MS as usize / 2,
-            ..Limits::default()
-        };
+        let limits = Limits::default().with(|it| {
+            it.snapshots.piece_bytes = PIECE_BYTES;
+            it.snapshots.piece_timeout = Span::millis(PIECE_TIMEOUT_MS);
+            it.snapshots.install_timeout = Span::millis(INSTALL_TIMEOUT_MS);
+            it.snapshots.resume_timeout = Span::millis(5);
+            it.snapshots.partial_ttl = Span::millis(INSTALL_TIMEOUT_MS / 2);
+        });
         let meters = Arc::new(Meters::default());
         let sender = Sender {
             rt: source,

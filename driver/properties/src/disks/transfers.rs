@@ -210,7 +210,7 @@ pub fn play(context: &mut Context) -> Result<(), String> {
 }
 
 async fn refuse_bad_streams(bench: &mut Bench, restored: &Directory, rng: &mut Rng) -> Result<(), String> {
-    bench.config.lock().limits.snapshot_partial_ttl_ms = 2000;
+    bench.config.lock().limits.snapshots.partial_ttl = Span::secs(2);
     bench.reset(restored);
     bench.boot().await?;
     let writes = Writes::generate(3 + rng.index(4), 100);
@@ -263,7 +263,7 @@ async fn refuse_bad_streams(bench: &mut Bench, restored: &Directory, rng: &mut R
 /// Transfers beyond the limit wait, until a peer that never acks times out.
 async fn send_to_stalled_peers(bench: &mut Bench, limit: usize) -> Result<(), String> {
     bench.config.with(|config| {
-        (config.limits.snapshots_sent, config.limits.snapshot_install_timeout_ms) = (limit, 2000)
+        (config.limits.snapshots.sent, config.limits.snapshots.install_timeout) = (limit, Span::secs(2))
     });
     bench.reset(&Directory::restored(4));
     bench.peer.script.with(|script| (script.follows_at, script.is_stalled) = (Some(0), true));

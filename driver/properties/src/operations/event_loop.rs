@@ -51,7 +51,7 @@ async fn start_and_stop(rig: &Rig, rng: &mut Rng) -> Check {
     match flaw {
         0 => metadata.node_id ^= 1,
         1 => metadata.cluster_id ^= 1,
-        2 => config.limits.inbox = 1,
+        2 => config.limits.requests.inbox = 1,
         3 | 4 => entries.push(Entry { index: 3, term: 2, data: Some(vec![0xff].into()), ..Entry::default() }),
         _ => entries.clear(),
     }
@@ -75,7 +75,7 @@ async fn stop(rig: &Rig, node: &Node) -> Check {
 }
 
 async fn serve(rig: &Rig, rng: &mut Rng) -> Check {
-    let limits = Limits { inputs_per_turn: 1 + rng.index(3), ..Limits::default() };
+    let limits = Limits::default().with(|it| it.requests.inputs_per_turn = 1 + rng.index(3));
     let config = Config { limits, lease_checkpoint_interval: Span::secs(1), ..rig.config(2) };
     let (turns, polls, store) = (Turns::default(), Shared::new(0), Arc::new(Memory::default()));
     let target = ArchiveTarget { store: store.clone(), settings: ArchiveSettings::default(), directory: 0 };
@@ -96,7 +96,10 @@ async fn serve(rig: &Rig, rng: &mut Rng) -> Check {
     // A grant without an ID costs one search when it is proposed.
     let id = try_join_all((0..10).map(|_| node.lease_grant(grant(0)))).await?[0].id;
     let work = turns.work.lock()[0];
-    ensure("the loop yields to the peer links after each turn", work <= 2 * limits.inputs_per_turn as u64)?;
+    ensure(
+        "the loop yields to the peer links after each turn",
+        work <= 2 * limits.requests.inputs_per_turn as u64,
+    )?;
 
     // The loop retains few states, and other tasks may hold some, so one round of several must succeed.
     let mut outlives_reader = false;
@@ -118,7 +121,7 @@ async fn serve(rig: &Rig, rng: &mut Rng) -> Check {
     ensure("the loop frees a replaced state, and not its last reader", outlives_reader)?;
     ensure_eq("late heartbeats of a punctual leader", node.meters().late_heartbeats.get(), 0)?;
     // The version monitor and the downgrade monitor have the same period.
-    let periods = Span(rig.handle.now() - started_at).as_millis() / limits.version_poll_ms as u64;
+    let periods = Span(rig.handle.now() - started_at).as_millis() / limits.cluster.version_poll.as_millis();
     ensure("writes cause no version polls", *polls.lock() <= 2 * (periods + 1))?;
 
     let (peer, wall_ms) = (rig.slot(&follower), || rig.enter(|world| wall_nanos(world, slot)) / 1_000_000);

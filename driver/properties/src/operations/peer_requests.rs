@@ -84,8 +84,9 @@ fn play(context: &mut Context) -> Checked {
     let bugs = context.bugs;
     context.in_world(3, false, async move |stage, rng| {
         stage.handle.enter(|world| world.is_calm = true);
-        let tune =
-            |config: &mut Config| (config.promote_learners, config.limits.member_changes_waiting) = (true, 1);
+        let tune = |config: &mut Config| {
+            (config.promote_learners, config.limits.requests.member_changes_waiting) = (true, 1)
+        };
         let cluster = Cluster::found(stage, 2, bugs, tune).await?;
         let leader = cluster.leader()?;
         let up = Route { cluster: cluster.clone(), from: 1 - leader, to: leader };

@@ -80,7 +80,7 @@ fn config(rng: &mut Rng, slot: Slot, members: usize) -> Config {
         relocation_batch: 4,
         cold_from_bytes: Some(100),
         memory: rng.coin().then(|| MemoryBudget { hot: 500, ..MemoryBudget::from_limit(1 << 30) }),
-        limits: Limits { apply_slice_records: *rng.pick(&[2, 1024]), ..Limits::default() },
+        limits: Limits::default().with(|it| it.store.apply_slice_records = *rng.pick(&[2, 1024])),
         ..Stage::config(slot, members)
     }
 }

@@ -84,7 +84,7 @@ pub fn check_values(rng: &mut Rng) -> Result<(), String> {
     let record = (Bytes::from("key"), [2, number as i64, 2, 1, 0], Bytes::new());
     same("a sub-revision fits", reload::<Record>(&record).is_some(), u32::try_from(number).is_ok())?;
     let limits = vec![("a_removed_limit".to_owned(), 1), ("inbox".to_owned(), number)];
-    same("a saved limit", reload::<Limits>(&limits).map(|it| it.inbox as u64), Some(number))?;
+    same("a saved limit", reload::<Limits>(&limits).map(|it| it.requests.inbox as u64), Some(number))?;
     let bytes = Bytes::from(vec![rng.u64() as u8]);
     same("bytes as a string", reload(&bytes), String::from_utf8(bytes.to_vec()).ok())?;
     let decoded = HardState::decode(bytes.clone()).ok();

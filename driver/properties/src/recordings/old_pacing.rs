@@ -33,9 +33,9 @@ pub fn check_burst(rng: &mut detcd_runtime_sim::Rng) -> Result<(), String> {
     let (layout, puts, eighths) = (*rng.pick(&[2, 3, 4, 4]), *rng.pick(&[4, 5, 8]), *rng.pick(&[1, 3, 3, 5]));
     let (mut effects, mut now) = (Effects::default(), Moment(0));
     let (mut config, is_small) = (config(layout, None), rng.permille(200));
-    config.limits.checkpoint_small_bytes = CHECKPOINT_BYTES as usize + usize::from(is_small);
-    config.limits.upkeep = rng.index(2);
-    let writes_end_relocation = config.limits.upkeep > 0;
+    config.limits.backend.small_bytes = CHECKPOINT_BYTES as usize + usize::from(is_small);
+    config.limits.store.upkeep = rng.index(2);
+    let writes_end_relocation = config.limits.store.upkeep > 0;
     // Half again as many batches as a burst has turns.
     let records = 30 * config.relocation_batch;
     let mut replica = as_legacy(&Replica::boot(config, None, 0, now, &mut effects), layout);
@@ -123,7 +123,11 @@ fn config(layout: u32, hot: Option<u64>) -> Config {
         upkeep_pause: Span::millis(3),
         cold_from_bytes: (layout >= 3).then_some(2000),
         memory: hot.map(memory),
-        limits: Limits { compaction_slice: 2, upkeep: 3, checkpoint_small_bytes: 4000, ..Limits::default() },
+        limits: Limits::default().with(|it| {
+            it.store.compaction_slice = 2;
+            it.store.upkeep = 3;
+            it.backend.small_bytes = 4000;
+        }),
         ..Stage::config(0, 1)
     }
 }

@@ -107,7 +107,7 @@ fn play(context: &mut Context) -> Checked {
             }
             8 => rig.cancel_stalled()?,
             9 => {
-                other_responses.resize_with(4, || rig.unread.open_account());
+                other_responses.resize_with(4, || rig.unread.open_account(1));
                 other_responses
                     .iter()
                     .for_each(|account| account.set_transport_bytes(unread_max.unwrap_or(0)));
@@ -153,7 +153,7 @@ impl Rig<'_> {
                 rig.large_updates.iter().filter(|it| it.strong_count() > 0).count(),
             ]
         };
-        let (budget, mut total) = (self.limits.watch_fan_out_changes, 0);
+        let (budget, mut total) = (self.limits.watch.fan_out_changes, 0);
         for _ in 0..100_000 {
             let before = levels(self);
             let Some((name, work)) = self.rt.step(prefix, self.rng)? else { return Ok(total) };
@@ -163,7 +163,7 @@ impl Rig<'_> {
                 work <= if name == HUB { turn_work_max(budget) } else { budget },
                 "a poll of {name} visits {work} records"
             );
-            ensure!(inputs <= self.limits.watch_inputs_per_turn, "a poll handles {inputs} inputs");
+            ensure!(inputs <= self.limits.watch.inputs_per_turn, "a poll handles {inputs} inputs");
             ensure!(woken <= budget, "a poll wakes {woken} streams");
             ensure!(name != HUB || freed == 0, "a hub frees a large update");
             total += work;
@@ -207,7 +207,7 @@ impl Rig<'_> {
     fn publish(&mut self) -> usize {
         self.history.write(self.rng);
         let (update, mut wakers) = (Arc::new(self.history.update()), Vec::new());
-        if update.changes.len() > self.limits.watch_fan_out_changes {
+        if update.changes.len() > self.limits.watch.fan_out_changes {
             self.large_updates.push(Arc::downgrade(&update));
         }
         self.hubs.publish(&update, &mut wakers);
@@ -224,7 +224,7 @@ impl Rig<'_> {
         same(
             "queued updates",
             self.hubs.longest_inbox(),
-            updates.min(self.limits.watch_updates_waiting + 1),
+            updates.min(self.limits.watch.updates_waiting + 1),
         )?;
         self.run(ANY_TASK)?;
         let has_room = self.clients.iter().all(|client| client.stream.outbox.len() < self.replies_max);
@@ -240,9 +240,9 @@ impl Rig<'_> {
         );
         let changes = self.history.events.len() - first;
         let one_copy = bytes + (changes * size_of::<Change>()) as u64;
-        let is_exact = was_synced && updates == 1 && changes <= self.limits.watch_fan_out_changes;
+        let is_exact = was_synced && updates == 1 && changes <= self.limits.watch.fan_out_changes;
         ensure!(
-            !is_exact || growth <= one_copy * self.limits.watch_hubs as u64,
+            !is_exact || growth <= one_copy * self.limits.watch.hubs as u64,
             "streams do not share a charge"
         );
         Ok(())
@@ -264,14 +264,14 @@ impl Rig<'_> {
         let Reply::Events(mut reply, charge) = reply else { return Ok(true) };
         same("events are charged", charge.is_some(), self.unread_max.is_some())?;
         let (len, size, budget) =
-            (reply.events.len(), reply.events.size_bytes(), self.limits.watch_fan_out_changes);
+            (reply.events.len(), reply.events.size_bytes(), self.limits.watch.fan_out_changes);
         let is_huge = self.unread_max.is_some_and(|max| len > budget || len > 1 && size as u64 > max / 4);
         let bytes = if let Some(draft) = reply.events.events_to_stream() {
             ensure!(is_huge, "each stream encodes {len} events of {size} bytes again");
             encode_in_parts(&self.rt, draft.clone(), &self.limits)?
         } else {
             ensure!(
-                !is_huge || len + size / self.limits.watch_unit_bytes <= budget,
+                !is_huge || len + size / self.limits.watch.unit_bytes <= budget,
                 "{size} bytes are encoded at once"
             );
             let bytes = client
@@ -280,7 +280,7 @@ impl Rig<'_> {
                 .flatten()
                 .ok_or("an encoding is lost")?;
             ensure!(
-                charge.is_none_or(|charge| charge.bytes() == bytes.len() as u64),
+                charge.is_none_or(|charge| charge.bytes == bytes.len() as u64),
                 "a charge has a wrong size"
             );
             bytes
@@ -316,7 +316,7 @@ impl Rig<'_> {
         let stalled = Vec::from_iter(self.clients.extract_if(.., is_stalled));
         let mut writers = Vec::new();
         for Client { stream, .. } in stalled.iter().filter(|client| client.stream.outbox.len() > 1) {
-            (0..self.limits.watch_unread_answers)
+            (0..self.limits.watch.unread_answers)
                 .for_each(|_| stream.outbox.push_control(Default::default()));
             writers.push(Task::new(stream.outbox.wait_for_room()));
         }
@@ -380,7 +380,7 @@ fn encode_in_parts(rt: &Executor, draft: UnencodedEvents, limits: &Limits) -> Ch
     });
     loop {
         let (bytes, work) = metered(|| task.poll());
-        ensure!(work <= limits.watch_fan_out_changes, "a poll of a large response visits {work} events");
+        ensure!(work <= limits.watch.fan_out_changes, "a poll of a large response visits {work} events");
         if let Some(bytes) = bytes? {
             return Ok(bytes.into());
         }

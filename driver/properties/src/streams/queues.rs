@@ -177,11 +177,10 @@ fn requests(Context { rng, .. }: &mut Context) -> Checked {
 
 fn outbox(Context { rng, .. }: &mut Context) -> Checked {
     let (replies_max, ids_max, controls_max) = (1 + rng.index(4), 1 + rng.index(8), 1 + rng.index(3));
-    let limits = Limits {
-        watch_unread_answers: controls_max,
-        watch_unread_bytes: ids_max * size_of::<i64>(),
-        ..Limits::default()
-    };
+    let limits = Limits::default().with(|it| {
+        it.watch.unread_answers = controls_max;
+        it.watch.unread_bytes = ids_max * size_of::<i64>();
+    });
     let (outbox, reader) =
         (Outbox::new(replies_max, &limits, Arc::default(), None, None), Arc::<Parker>::default());
     // The number of watch IDs in each reply; `None` for the response to a request.
@@ -269,12 +268,15 @@ fn pipe(Context { rng, .. }: &mut Context) -> Checked {
 
 /// The core's thread frees cheap updates and a worker frees expensive updates. Few stay pinned.
 fn retired_updates(Context { rng, bugs, .. }: &mut Context) -> Checked {
-    let limits = Limits { apply_slice_records: 4, upkeep: 2, ..Limits::default() };
+    let limits = Limits::default().with(|it| {
+        it.store.apply_slice_records = 4;
+        it.store.upkeep = 2;
+    });
     let (rt, mut history, mut retired) =
         (Executor::default(), History::new(*bugs, rng), RetiredUpdates::new(&limits));
     let (mut latest, mut readers) = (Arc::new(history.update()), Vec::new());
     let is_large = |update: &StateUpdate| {
-        update.is_from_snapshot || update.changes.len() > 2 * limits.apply_slice_records
+        update.is_from_snapshot || update.changes.len() > 2 * limits.store.apply_slice_records
     };
     for _ in 0..8 {
         history.write(rng);

@@ -41,7 +41,7 @@ impl<R: Runtime> Uploader<'_, R> {
         };
         let tail = survey.tails.iter().filter(is_ours).min_by_key(|tail| Reverse(tail.last.index));
         let ahead = survey.floor(tail).saturating_sub(wall_ms(self.rt()));
-        if ahead > config.limits.archive_clock_tolerance_ms as u64 {
+        if ahead > config.limits.archive.clock_tolerance.as_millis() {
             let line =
                 Line::new("the archive is ahead of this machine's clock; new entries get its last time");
             self.rt().log(Level::Warn, line.with("ahead-ms", ahead));

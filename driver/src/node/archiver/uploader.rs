@@ -179,10 +179,10 @@ impl<R: Runtime> Uploader<'_, R> {
     /// Backs off if a full copy was abandoned because of the store.
     fn postpone_copy(&mut self, has_copy: bool) {
         let limits = &self.node.config().limits;
-        if self.consecutive_failures >= limits.full_copy_attempts as u32 {
+        if self.consecutive_failures >= limits.archive.full_copy_attempts as u32 {
             // A chain without a copy restores nothing, so its first retry is immediate.
             let factor = (self.abandoned_copies + u64::from(has_copy)).min(COPY_BACKOFF_FACTOR_MAX);
-            let intervals = factor * limits.full_copy_backoff_intervals as u64;
+            let intervals = factor * limits.archive.full_copy_backoff_intervals as u64;
             self.copy_not_before = self.rt().now() + self.settings.interval.times(intervals);
             self.abandoned_copies += 1;
         }
@@ -342,7 +342,7 @@ impl<R: Runtime> Uploader<'_, R> {
         while let Err(error) = result {
             let ended = self.record_failure("cannot upload to the archive", error);
             attempts += 1;
-            if is_limited && attempts >= self.node.config().limits.full_copy_attempts as u32 {
+            if is_limited && attempts >= self.node.config().limits.archive.full_copy_attempts as u32 {
                 return Err(ended);
             }
             if seeded!(

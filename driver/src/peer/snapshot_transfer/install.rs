@@ -5,6 +5,7 @@ use crate::{
     Disk, Level, Runtime,
     observe::meters::Meters,
     storage::backend_writer::{BackendCommand, Staging},
+    storage::wal_writer::is_disk_full,
     sync::{latch::Latch, latest_state::LatestState, mailbox::Mailbox},
 };
 use detcd_core::{Input, Line, MemoryBudget};
@@ -59,6 +60,7 @@ impl<R: Runtime> SnapshotInstaller<R> {
             Ok(None) => return,
             Ok(Some(_)) => Ok(()),
             Err(reason) => {
+                self.meters.snapshots_without_room.add(is_disk_full(reason).into());
                 self.rt.log(
                     Level::Warn,
                     Line::new("failed to apply snapshot")

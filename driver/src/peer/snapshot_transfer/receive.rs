@@ -8,6 +8,7 @@ use crate::{
         pipe::{BrokenPipe, PipeReader},
         with_timeout,
     },
+    storage::wal_writer::is_disk_full,
     sync::{latch::Latch, mailbox::Mailbox},
 };
 use detcd_core::{
@@ -128,12 +129,17 @@ impl InboundStreams {
 enum ReceiveError {
     /// The stream broke. A later stream can resume the transfer.
     Broken(&'static str),
+    DiskFull(io::Error),
     Other(String),
 }
 
 impl From<io::Error> for ReceiveError {
     fn from(error: io::Error) -> ReceiveError {
-        ReceiveError::Other(error.to_string())
+        if is_disk_full(&error) {
+            ReceiveError::DiskFull(error)
+        } else {
+            ReceiveError::Other(error.to_string())
+        }
     }
 }
 
@@ -189,6 +195,10 @@ impl<R: Runtime> Receiver<R> {
                 reason.to_string(),
                 self.inbound_streams.keep_partial(PartialSnapshot { number, id, checksummer }),
             ),
+            ReceiveError::DiskFull(error) => {
+                self.meters.snapshots_without_room.add(1);
+                (error.to_string(), false)
+            }
             ReceiveError::Other(reason) => (reason, false),
         };
         self.inbound_streams.mark_ended(number);
@@ -198,8 +208,7 @@ impl<R: Runtime> Receiver<R> {
         // Unblock the sender, which may still be waiting for space in the pipe.
         drop(body);
         if is_kept {
-            let expired =
-                self.rt.sleep_until(self.rt.now() + Span::millis(self.limits.snapshot_partial_ttl_ms as u64));
+            let expired = self.rt.sleep_until(self.rt.now() + self.limits.snapshots.partial_ttl);
             if self.stopping.run_until_open(expired).await.is_none()
                 || !self.inbound_streams.discard_partial(number)
             {
@@ -255,7 +264,7 @@ impl<R: Runtime> Receiver<R> {
         loop {
             let chunk = with_timeout(
                 &self.rt,
-                Span::millis(self.limits.snapshot_piece_timeout_ms as u64),
+                self.limits.snapshots.piece_timeout,
                 aborted.run_until_open(body.pull()),
             )
             .await;
@@ -272,10 +281,11 @@ impl<R: Runtime> Receiver<R> {
             }
             file.append(chunk.clone()).await?;
             checksummer.feed(&chunk);
-            if checksummer.bytes_fed() - synced >= self.limits.snapshot_synced_bytes as u64 {
+            if checksummer.bytes_fed() - synced >= self.limits.snapshots.synced_bytes as u64 {
                 file.sync().await?;
                 synced = checksummer.bytes_fed();
-            } else if checksummer.bytes_fed() % (self.limits.snapshot_piece_bytes as u64) < chunk.len() as u64
+            } else if checksummer.bytes_fed() % (self.limits.snapshots.piece_bytes as u64)
+                < chunk.len() as u64
             {
                 // The disk works while the next piece arrives.
                 file.start_writeback();

@@ -76,9 +76,7 @@ impl<R: Runtime> Sender<R> {
         let (mut batch, mut waiting, mut in_flight) = (Vec::new(), VecDeque::new(), 0);
         // The newest snapshot and its index. It outlives a failed transfer, which can resume only with the same state.
         let (mut kept, mut expiry): (Option<(u64, Box<View>)>, _) = (None, self.rt.now());
-        let lifetime = Span::millis(
-            self.limits.snapshot_partial_ttl_ms.min(self.limits.snapshot_piece_timeout_ms) as u64,
-        );
+        let lifetime = self.limits.snapshots.partial_ttl.min(self.limits.snapshots.piece_timeout);
         while self
             .work
             .recv_until(
@@ -112,7 +110,7 @@ impl<R: Runtime> Sender<R> {
                 }
                 None => {}
             }
-            while in_flight < self.limits.snapshots_sent
+            while in_flight < self.limits.snapshots.sent
                 && let Some((to, index, message, view)) = waiting.pop_front()
             {
                 in_flight += 1;
@@ -171,7 +169,7 @@ impl<R: Runtime> Sender<R> {
             return (source, ImagePrefix::default());
         };
         while let left @ 1.. = held.image_len().min(source.image.len()) - prefix.bytes_fed() {
-            prefix.feed(&source.next(left.min(self.limits.snapshot_piece_bytes as u64) as usize));
+            prefix.feed(&source.next(left.min(self.limits.snapshots.piece_bytes as u64) as usize));
         }
         let skipped = prefix.finish().image_prefix();
         if skipped == held.image_prefix() {
@@ -196,7 +194,8 @@ impl<R: Runtime> Sender<R> {
                 .with("skipped-bytes", skipped.bytes),
         );
 
-        let (pipe_writer, body) = pipe(self.limits.snapshot_pieces_ahead);
+        // One chunk is encoded while another is sent.
+        let (pipe_writer, body) = pipe(2);
         let mut stream = pin!(self.rt.net().stream_to(message, skipped, body));
         let mut feed = pin!(self.read_into_pipe(source, pipe_writer));
         poll_fn(|cx| {
@@ -215,7 +214,7 @@ impl<R: Runtime> Sender<R> {
 
     async fn checksums_held_by(&self, to: MemberId, requested: &LogPosition) -> Option<Checksums> {
         let call = PeerCall::Draft { term: requested.term, index: requested.index };
-        let timeout = Span::millis(self.limits.snapshot_resume_timeout_ms as u64);
+        let timeout = self.limits.snapshots.resume_timeout;
         match with_timeout(&self.rt, timeout, self.rt.net().call(to, call)).await {
             Some(Ok(PeerResponse::Draft(checksums))) => Some(checksums),
             _ => None,
@@ -224,20 +223,14 @@ impl<R: Runtime> Sender<R> {
 
     /// Reads the image into the pipe. Returns only on failure: success is the peer's acknowledgement.
     async fn read_into_pipe(&self, mut source: Source, pipe_writer: PipeWriter) -> String {
-        while let chunk = source.next(self.limits.snapshot_piece_bytes)
+        while let chunk = source.next(self.limits.snapshots.piece_bytes)
             && !chunk.is_empty()
         {
             if self.budgets.needs_pinned_space.load(Relaxed) {
                 return "the disk needs the space of this snapshot".to_string();
             }
             let begun = self.rt.now();
-            match with_timeout(
-                &self.rt,
-                Span::millis(self.limits.snapshot_piece_timeout_ms as u64),
-                pipe_writer.push(chunk),
-            )
-            .await
-            {
+            match with_timeout(&self.rt, self.limits.snapshots.piece_timeout, pipe_writer.push(chunk)).await {
                 Some(Ok(())) => {}
                 // The stream broke. Its own future reports the reason.
                 Some(Err(_)) => return std::future::pending().await,
@@ -251,9 +244,7 @@ impl<R: Runtime> Sender<R> {
         // The installation can take minutes, and the source pins memory or disk space.
         drop(source);
         pipe_writer.finish();
-        self.rt
-            .sleep_until(self.rt.now() + Span::millis(self.limits.snapshot_install_timeout_ms as u64))
-            .await;
+        self.rt.sleep_until(self.rt.now() + self.limits.snapshots.install_timeout).await;
         "the peer does not say what it made of it".to_string()
     }
 }

@@ -100,13 +100,13 @@ impl StoppedMember {
         members.filter(|member| member.id.0 != self.me).cloned().collect()
     }
 
-    /// Fails if the member would raise NOSPACE at its first write, which would stop the whole cluster.
+    /// Fails if the member would be full at once.
     fn require_memory(&self, fs: Files) -> Result<(), String> {
         let view = &self.member_files.view;
-        let need = MemoryBudget::peak_state_bytes(view.heap_usage(), view.members.len() > 1);
+        let need = MemoryBudget::peak_state_bytes(view.heap_usage());
         (fs.memory_budget)()
             .filter(|budget| need >= budget.state)
-            .map_or(Ok(()), |budget| Err(budget.over_limit_message(view.heap_usage(), view)))
+            .map_or(Ok(()), |budget| Err(budget.over_limit_message(view.heap_usage())))
     }
 
     /// Writes a new data directory.

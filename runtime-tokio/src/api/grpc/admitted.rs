@@ -120,7 +120,7 @@ impl<'a> AdmittedCall<'a> {
         // events.
         let retained_bytes = match self.path().rsplit('/').next() {
             Some("RangeStream") => 2 * api.node.config().max_request_bytes,
-            Some("Snapshot") => api.node.config().limits.range_slice_bytes,
+            Some("Snapshot") => api.node.config().limits.reads.slice_bytes,
             _ => 0,
         };
         let handler = move |request| {

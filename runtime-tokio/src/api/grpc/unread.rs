@@ -33,7 +33,7 @@ pub fn make_cancellable(
     let (account, is_watch) = match retained {
         None | Some(RetainedMemory::Bytes(..=COPIED_CHUNK_BYTES)) => return response,
         Some(RetainedMemory::Bytes(bytes)) => {
-            let account = node.unread_budget().open_account();
+            let account = node.unread_budget().open_account(call.map_or(0, Call::connection_id));
             account.set_transport_bytes(bytes as u64);
             call.iter().for_each(|call| call.set_unread_bytes(bytes as u64));
             (account, false)

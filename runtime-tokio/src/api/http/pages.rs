@@ -18,12 +18,13 @@ pub async fn serve_client_page<B>(
     node: &Node<Tokio>,
     metrics: &Metrics,
     request: &Request<B>,
+    has_certificate: bool,
 ) -> HttpResponse {
     match request.uri().path() {
         "/version" | "/debug/vars" if request.method() != Method::GET => response::method_not_allowed("GET"),
         "/version" => version(node),
         "/debug/vars" => debug_vars(),
-        _ => serve_metrics_page(node, metrics, request).await,
+        _ => serve_metrics_page(node, metrics, request, has_certificate).await,
     }
 }
 
@@ -32,6 +33,7 @@ pub async fn serve_metrics_page<B>(
     node: &Node<Tokio>,
     metrics: &Metrics,
     request: &Request<B>,
+    has_certificate: bool,
 ) -> HttpResponse {
     let query = request.uri().query().unwrap_or_default();
     let path = request.uri().path();
@@ -39,7 +41,9 @@ pub async fn serve_metrics_page<B>(
     let (page, checks, name) = match path.strip_prefix('/').unwrap_or_default().split_once('/') {
         None if path == "/health" && is_get => return health(node, query).await,
         None if path == "/health" => return response::method_not_allowed("GET"),
-        None if path == "/metrics" => return encoding::compress(metrics.scrape(), request.headers()).await,
+        None if path == "/metrics" => {
+            return encoding::compress(metrics.scrape(has_certificate), request.headers()).await;
+        }
         None if path == "/livez" => ("livez", &LIVENESS_CHECKS[..], None),
         None if path == "/readyz" => ("readyz", &READINESS_CHECKS[..], None),
         Some(("livez", name)) => ("livez", &LIVENESS_CHECKS[..], Some(name)),

@@ -9,7 +9,7 @@ use super::{
     preface::sniff,
 };
 use crate::{
-    BoxedFuture,
+    BoxedFuture, Tokio,
     api::{
         gateway,
         grpc::{self, CommonName, Services, prefetch::PrefetchQueue},
@@ -27,7 +27,7 @@ use crate::{
     },
     transport::socket::Stream,
 };
-use detcd_driver::load::Connection;
+use detcd_driver::{Node, load::Connection};
 use detcd_h2_authority::LenientAuthority;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version, header};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
@@ -208,6 +208,13 @@ impl Handler {
         }
     }
 
+    /// The member whose gRPC API this listener serves.
+    fn grpc_node(&self) -> Option<&Node<Tokio>> {
+        let Responder::Member(member) = &self.0 else { return None };
+        matches!(member.kind, ListenerKind::ClientListener(listener) if listener.traffic != TrafficKind::Http)
+            .then(|| member.services.node())
+    }
+
     fn kind(&self) -> Option<ListenerKind> {
         match &self.0 {
             Responder::Member(member) => Some(member.kind),
@@ -240,7 +247,7 @@ pub(super) async fn serve_connection(
             Responder::Custom(_) => None,
         },
     };
-    let address = client.address;
+    let (address, offers_http1) = (client.address, stream.offers_http1());
     let is_grpc_only = matches!(
         handler.kind(),
         Some(ListenerKind::ClientListener(ClientListener { traffic: TrafficKind::Grpc, .. }))
@@ -278,6 +285,17 @@ pub(super) async fn serve_connection(
             () = stopping.wait_for_close() => return,
         }
     }
+    // A gRPC client's balancer avoids only a member that it cannot connect to.
+    let node = handler.grpc_node().filter(|_| !offers_http1).cloned();
+    if node.as_ref().is_some_and(Node::is_outgrown) {
+        return;
+    }
+    let outgrown = async {
+        match &node {
+            Some(node) => node.outgrown().await,
+            None => pending().await,
+        }
+    };
     let streams = StreamExecutor::default();
     let builder = http2_builder(streams.clone(), limits, client.is_secure);
     let mut calls = ShortCalls::new(streams.clone(), client.connection.clone(), {
@@ -293,6 +311,7 @@ pub(super) async fn serve_connection(
     tokio::select! {
         // The result can be ignored: `PingLimiter` logs the reason for a GOAWAY.
         _ = calls.run_with(cork.drive(connection.as_mut())) => return,
+        () = outgrown => return,
         () = terminated => return,
         () = stopping.wait_for_drain() => connection.as_mut().graceful_shutdown(),
     }
@@ -397,10 +416,11 @@ async fn respond_http(
     mut request: Request<DrainOnDrop>,
 ) -> Response<Body> {
     let MemberHandler { services, access, metrics, kind, v2 } = member;
+    let has_certificate = client.common_name.is_some();
     let ListenerKind::ClientListener(ClientListener { gateway, .. }) = *kind else {
         let response = match target::normalize_or_respond(&mut request, |_| false) {
             Some(response) => response,
-            None => pages::serve_metrics_page(services.node(), metrics, &request).await,
+            None => pages::serve_metrics_page(services.node(), metrics, &request, has_certificate).await,
         };
         return pages::with_date_header(response).map(Body::new);
     };
@@ -442,10 +462,10 @@ async fn respond_http(
                 let audit = services.audit_log().map(|log| (log, client.address));
                 v2.respond(&connection, request, common_name.as_ref(), audit).await
             }
-            None => {
-                pages::with_date_header(pages::serve_client_page(services.node(), metrics, &request).await)
-                    .map(Body::new)
-            }
+            None => pages::with_date_header(
+                pages::serve_client_page(services.node(), metrics, &request, has_certificate).await,
+            )
+            .map(Body::new),
         },
     };
     access.add_cors_headers(&request_headers, http_response.headers_mut());

@@ -4,14 +4,17 @@ use crate::Tokio;
 use detcd_core::Span;
 use detcd_driver::{Node, load::LoadSummary};
 use detcd_proto::detcdpb::Usage;
+use std::net::IpAddr;
 
 const RANKS: [&str; 5] = ["1", "2", "3", "4", "5"];
 const WINDOW: Span = Span::millis(10_000);
 
-pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
-    let summary = node.load_summary(WINDOW);
-    // `/metrics` needs no login, and only root may learn the names.
-    add_top_clients(families, &summary, !node.latest().view.auth.is_enabled());
+/// `has_certificate`: the scraper has presented a verified certificate.
+pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>, has_certificate: bool) {
+    let (summary, has_auth) = (node.load_summary(WINDOW), node.latest().view.auth.is_enabled());
+    // `/metrics` needs no login. Only root may learn the names of users, and no stranger those in certificates.
+    let is_address = |name: &str| name == "unix" || name.parse::<IpAddr>().is_ok();
+    add_top_clients(families, &summary, |name| !has_auth && (has_certificate || is_address(name)));
     families.counter(
         "etcd_server_load_shed_requests_total",
         "Requests that were refused because the member was overloaded.",
@@ -37,11 +40,11 @@ pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
     );
 }
 
-fn add_top_clients(families: &mut MetricFamilies, summary: &LoadSummary, shows_names: bool) {
+fn add_top_clients(families: &mut MetricFamilies, summary: &LoadSummary, is_shown: impl Fn(&str) -> bool) {
     let seconds = summary.window.as_millis().max(1) as f64 / 1e3;
     let named = summary.clients.iter().filter(|(name, _)| !name.is_empty());
     let top = Vec::from_iter(named.zip(RANKS).map(|((name, usage), rank)| {
-        ([("client", if shows_names { &**name } else { "" }), ("rank", rank)], usage)
+        ([("client", if is_shown(name) { &**name } else { "" }), ("rank", rank)], usage)
     }));
     let mut add_rate = |name, help, amount: fn(&Usage) -> f64| {
         families.gauges(name, help, top.iter().map(|(labels, usage)| (&labels[..], amount(usage) / seconds)));
@@ -72,7 +75,11 @@ mod tests {
         let names = ["", "a\"\\\nb"].into_iter().chain(["light"; 100]);
         let clients = names.map(|name| (name.into(), Usage { calls: 20, ..Usage::default() })).collect();
         let mut families = MetricFamilies::default();
-        add_top_clients(&mut families, &LoadSummary { clients, window: WINDOW, ..Default::default() }, true);
+        add_top_clients(
+            &mut families,
+            &LoadSummary { clients, window: WINDOW, ..Default::default() },
+            |_| true,
+        );
         let text = super::super::text(families.0).unwrap();
         assert!(text.contains(r#"calls_per_second{client="a\"\\\nb",rank="1"} 2"#), "{text}");
         assert_eq!(text.lines().filter(|line| !line.starts_with('#')).count(), 3 * RANKS.len());

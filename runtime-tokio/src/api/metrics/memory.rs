@@ -22,8 +22,13 @@ pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
     );
     families.gauge(
         "etcd_server_memory_index_limit_bytes",
-        "The memory for keys and revisions at which this member raises NOSPACE; 0 for none.",
+        "The memory for keys and revisions at which this member counts as full; 0 for none.",
         budget.map_or(0, |budget| budget.state) as f64,
+    );
+    families.gauge(
+        "etcd_server_outgrown",
+        "1 while this member lags, because the cluster's data exceeds its memory limit or its disk.",
+        f64::from(node.is_outgrown()),
     );
     for (name, help, bytes) in [
         (

@@ -103,9 +103,9 @@ impl Metrics {
         self.health_check_result.with_label_values(&[name, metrics_response]).set(i64::from(is_ok));
     }
 
-    pub fn scrape(&self) -> HttpResponse {
+    pub fn scrape(&self, has_certificate: bool) -> HttpResponse {
         self.scrapes_in_flight.inc();
-        let response = metrics_response(self.families());
+        let response = metrics_response(self.families(has_certificate));
         self.scrapes_in_flight.dec();
         self.scrapes.with_label_values(&[response.status().as_str()]).inc();
         response
@@ -124,14 +124,14 @@ impl Metrics {
         );
     }
 
-    fn families(&self) -> Vec<MetricFamily> {
+    fn families(&self, has_certificate: bool) -> Vec<MetricFamily> {
         let mut families = MetricFamilies::default();
         member::add(&mut families, &self.node);
         member::add_feature_gates(&mut families, &self.gates);
         member::add_peer_metrics(&mut families, &self.node, &self.net);
         snapshots::add(&mut families, self.node.meters());
         archive::add(&mut families, &self.node);
-        load::add(&mut families, &self.node);
+        load::add(&mut families, &self.node, has_certificate);
         memory::add(&mut families, &self.node);
         process::add(&mut families, self.start_time_secs);
         placeholders::add(&mut families);

@@ -67,6 +67,7 @@ pub struct TlsConnection {
     stream: TlsStream<SniFilter<Stream>>,
     /// The common name in the client's verified certificate.
     common_name: Option<Arc<str>>,
+    offers_http1: bool,
 }
 
 /// A connection that is being moved from one reactor to another.
@@ -77,8 +78,17 @@ pub enum DetachedStream {
 }
 
 impl Stream {
-    pub fn tls(stream: TlsStream<SniFilter<Stream>>, common_name: Option<Arc<str>>) -> Stream {
-        Stream::Tls(Box::new(TlsConnection { stream, common_name }))
+    pub fn tls(
+        stream: TlsStream<SniFilter<Stream>>,
+        common_name: Option<Arc<str>>,
+        offers_http1: bool,
+    ) -> Stream {
+        Stream::Tls(Box::new(TlsConnection { stream, common_name, offers_http1 }))
+    }
+
+    /// Whether the client has offered HTTP/1.1 in its TLS handshake, which no gRPC client does.
+    pub fn offers_http1(&self) -> bool {
+        matches!(self, Stream::Tls(secured) if secured.offers_http1)
     }
 
     /// Deregisters a newly accepted connection from its reactor, so that it can move to another reactor.

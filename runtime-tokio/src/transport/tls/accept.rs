@@ -97,9 +97,12 @@ impl Tls {
     async fn accept(&self, stream: Stream, identity: &mut PresentedIdentity) -> Result<Stream, String> {
         let current = self.current.current();
         let address = stream.client_ip();
+        let mut offers_http1 = false;
         let accepted = handshake(None, async {
             let hello = LazyConfigAcceptor::new(Acceptor::default(), SniFilter::incoming(stream)).await?;
             identity.server_name = hello.client_hello().server_name().unwrap_or_default().to_string();
+            offers_http1 =
+                hello.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == b"http/1.1"));
             let stream = hello.into_stream(current.server.clone()).await?;
             let session = stream.get_ref().1;
             let chain = session.peer_certificates().unwrap_or_default();
@@ -128,6 +131,6 @@ impl Tls {
             san::check(leaf, address).await?;
         }
         let common_name = chain.first().map(|leaf| leaf.common_name.as_str().into());
-        Ok(Stream::tls(stream.into(), common_name))
+        Ok(Stream::tls(stream.into(), common_name, offers_http1))
     }
 }

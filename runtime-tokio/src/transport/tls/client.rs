@@ -85,7 +85,7 @@ impl Client {
             let connector = connector.with_alpn(protocols);
             let mut stream = connector.connect(sni_name(name), SniFilter::outgoing(stream)).await?;
             wait_for_server_acceptance(&mut stream).await?;
-            Ok(Stream::tls(stream.into(), None))
+            Ok(Stream::tls(stream.into(), None, false))
         };
         handshake(Some(name), connected).await
     }

@@ -9,9 +9,9 @@ use crate::{
 };
 use detcd_archive::{Link, takeover::survey};
 use detcd_core::{ClusterId, Replica};
-use detcd_driver::{ArchiveSettings, Milestone};
+use detcd_driver::ArchiveSettings;
 use detcd_proto::raftpb::Entry;
-use detcd_runtime_sim::{Slot, World, observer};
+use detcd_runtime_sim::{Milestone, Slot, World, observer};
 use detcd_testkit::{at_once, shared::Shared};
 use std::{
     collections::{BTreeMap, BTreeSet},

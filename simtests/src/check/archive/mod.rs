@@ -108,7 +108,7 @@ impl ArchiveCheck {
         let interval_ns = Span::millis(self.plan.interval_ms).as_nanos();
         // A request from the storm may be on its way, and a read index may have to time out.
         // A first full copy that kept failing waits for up to ten backoffs.
-        let backoff_intervals = 10 * cluster.config(0).limits.full_copy_backoff_intervals as u64;
+        let backoff_intervals = 10 * cluster.config(0).limits.archive.full_copy_backoff_intervals as u64;
         let deadline = cluster.handle().now()
             + (4 + backoff_intervals) * interval_ns
             + cluster.config(0).request_timeout().as_nanos()

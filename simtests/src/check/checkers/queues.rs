@@ -46,7 +46,7 @@ impl Queues {
 
     pub async fn watch(self, cluster: Cluster, stopped: impl Fn() -> bool) {
         let handle = cluster.handle().clone();
-        let joined_max = cluster.settings().limits.compactions_joined;
+        let joined_max = cluster.settings().limits.store.compactions_joined;
         let mut backlogs = Backlogs::default();
         while !stopped() {
             for slot in 0..cluster.len() {

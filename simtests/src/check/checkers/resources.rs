@@ -1,5 +1,6 @@
 //! A member stays within its memory limit, and stops the cluster's writes only for a limit that concerns them.
 use crate::world::cluster::Cluster;
+use detcd_core::Config;
 use detcd_runtime_sim::{Nodes, Slot, World, observer};
 
 /// A member keeps room for the worst case, which is less than this many times what it uses.
@@ -42,23 +43,23 @@ pub fn check(cluster: &Cluster, slot: Slot) {
         cluster.handle().enter(|world| world.report_violation(rule, format!("m{} {text}", slot + 1)))
     };
     let (config, view) = (node.config(), &node.latest().view);
-    let is_voter = !view.members.iter().any(|member| member.id == config.me.id && member.is_learner);
-    let has_limit =
-        config.quota_backend_bytes > 0 || config.memory.is_some() || config.disk.is_some() && is_voter;
-    if !has_limit && cluster.has_raised_nospace(slot) {
-        report(
-            "refusal",
-            "has raised NOSPACE without a quota, a memory limit or a voter's small disk".into(),
-        );
+    let is_limited = |config: &Config| config.memory.is_some() || config.disk.is_some();
+    let has_cause =
+        || config.quota_backend_bytes > 0 || (0..cluster.len()).any(|slot| is_limited(&cluster.config(slot)));
+    if cluster.has_raised_nospace(slot) && !has_cause() {
+        report("refusal", "has raised NOSPACE without a quota, a memory limit or a small disk".into());
+    }
+    if node.is_outgrown() && !is_limited(config) {
+        report("refusal", "lags for lack of room, and has no limit".into());
     }
     let used = node.meters().memory_accounted.get() + node.unread_budget().used_bytes();
     let Some(limit) = config.memory.map(|budget| budget.limit).filter(|limit| used > *limit) else { return };
-    // The manual asks for equal limits: while a member lags, larger peers commit what it cannot hold.
     let cannot_spill = cluster.handle().enter(|world| {
         let disk = world.disk(slot);
         disk.knobs.full || disk.knobs.full_folder.is_some() || disk.space.foreign > 0
     });
     let heap = view.heap_usage();
+    // A member that a quorum needs follows larger peers beyond its forecast.
     let is_overrun = cluster.has_larger_peer(slot) && node.meters().memory_needed.get() > limit;
     let imposed = u64::from(is_overrun) * heap.index_bytes + u64::from(cannot_spill) * heap.value_bytes;
     if used > limit + imposed {

@@ -4,9 +4,8 @@
 //! - A leader that hears no majority steps down (Ongaro's thesis, section 6.2).
 //! - A member answers only heartbeats that are addressed to it.
 use detcd_core::{MemberId, Moment, Span};
-use detcd_driver::Milestone;
 use detcd_proto::raftpb::{EntryType, Message, MessageType};
-use detcd_runtime_sim::{Slot, World, observer};
+use detcd_runtime_sim::{Milestone, Slot, World, observer};
 
 /// A leader checks its quorum once per election timeout, so the second check of a silence fails. Each check may be late
 /// by half a timeout, and so may the heartbeat that is observed.

@@ -4,9 +4,8 @@
 //! The facts are the world's: the connections that it has told the member of, the members that it has ever started, and
 //! the entries that each has acknowledged. A member cannot know that a peer is down while their connection is half-open.
 use detcd_core::{ClientError, Member, MemberChange, MemberId, Moment, Replica, Span, Ticket};
-use detcd_driver::Milestone;
 use detcd_proto::raftpb::MessageType;
-use detcd_runtime_sim::{Slot, World, observer};
+use detcd_runtime_sim::{Milestone, Slot, World, observer};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// etcd relies on a peer after it has been connected for this long.

@@ -39,7 +39,7 @@ impl<'a> Bounds<'a> {
             machines: cluster.len(),
             leases: view.leases.len(),
             window: settings.max_inflight_messages,
-            limits: settings.limits,
+            limits: *settings.limits,
         }
     }
 
@@ -64,7 +64,7 @@ impl<'a> Bounds<'a> {
             "lease_deadlines.limits" | "wal_writes.metadata" | "state.members.earlier_limits" => return None,
             // A compaction has checkers of its own, and may take long.
             _ if is_compacting && (name == "compactions" || is_under("state.store.")) => return None,
-            "state.store.keyspace.compactions.hashes" => self.limits.compaction_hashes,
+            "state.store.keyspace.compactions.hashes" => self.limits.store.compaction_hashes,
             // Loading and relocation fold old versions, so a fresh start from a snapshot can have fewer entries.
             "state.store.keyspace.history" => len("state.store.keyspace.change_log"),
             "state.store.stable_runs.runs" => len("state.store.keyspace.change_log") / 2,
@@ -79,7 +79,9 @@ impl<'a> Bounds<'a> {
             "raft.role.leader.progress.inflight" => self.absent * self.window,
             "reconfig.removal_reported_by" => self.machines,
             // A membership change has no timeout. The oldest makes room.
-            "reconfig.changes.waiting" | "reconfig.changes.arrivals" => self.limits.member_changes_waiting,
+            "reconfig.changes.waiting" | "reconfig.changes.arrivals" => {
+                self.limits.requests.member_changes_waiting
+            }
             "pending_requests" => len("reconfig.changes.waiting") + len("compactions"),
             _ if is_under("lease_deadlines.") => self.leases,
             "wal_writes.buffer" => SEGMENT_HEAD_BYTES,

@@ -4,8 +4,7 @@
 //! The bounds count visited records. They allow for the request's own size and for the number of leases and watchers, but
 //! not for the number of keys. They are sharp only in plans with heavy clients, whose limits are far below their keys.
 use crate::plan::{Plan, heavy::PUTS_PER_TXN};
-use detcd_driver::Milestone;
-use detcd_runtime_sim::{Nodes, Slot, Task, Thread, World, observer};
+use detcd_runtime_sim::{Milestone, Nodes, Slot, Task, Thread, World, observer};
 
 /// The most searches, edits and steps of iterators for one unit of a limit, such as a deleted key.
 const RECORDS_PER_UNIT: u64 = 8;
@@ -35,14 +34,15 @@ impl BoundedWork {
     pub fn new(plan: &Plan, nodes: Nodes) -> BoundedWork {
         let (settings, limits) = (&plan.settings, &plan.settings.limits);
         // An entry that is too small to be sliced can follow a slice. Compaction and relocation earn their share of both.
-        let applied = 2 * limits.apply_slice_records;
-        let upkeep = limits.compaction_slice + settings.relocation_batch + limits.upkeep * applied;
+        let applied = 2 * limits.store.apply_slice_records;
+        let upkeep =
+            limits.store.compaction_slice + settings.relocation_batch + limits.store.upkeep * applied;
         let slices = [
-            limits.read_inline_records,
-            limits.range_slice_pairs,
-            limits.range_first_pairs,
-            limits.steps * limits.hash_step.max(limits.layout_step),
-            limits.watch_fan_out_changes + limits.watch_slices * settings.watch_slice_changes,
+            limits.reads.inline_records,
+            limits.reads.slice_pairs,
+            limits.reads.first_pairs,
+            limits.pool.steps * limits.pool.hash_step.max(limits.pool.layout_step),
+            limits.watch.fan_out_changes + limits.watch.slices * settings.watch_slice_changes,
         ];
         let serving = slices.into_iter().max().unwrap_or(0) + plan.watchers.len();
         let records = |units: usize| RECORDS_PER_UNIT * (units as u64 + PUTS_PER_TXN);

@@ -4,7 +4,7 @@ use crate::plan::{
     burst::{Burst, PUT_BYTES},
     faults::PermanentFailures,
 };
-use detcd_core::Limits;
+use detcd_core::limits::RequestLimits;
 use detcd_runtime_sim::{Concern, Rng};
 
 /// The queue length that a burst needs: several times its number of requests.
@@ -24,9 +24,9 @@ pub fn draw(plan: &mut Plan) -> Burst {
         (settings.max_message_bytes, settings.max_inflight_messages) = (300, 16);
         settings.max_uncommitted_bytes = UNBOUNDED_BYTES;
         settings.snapshot_catchup_entries = settings.snapshot_catchup_entries.max(1_000);
-        settings.limits = Limits::default();
+        settings.limits = Default::default();
     }
-    let Limits { inbox, requests_waiting, apply_gap, .. } = settings.limits;
+    let RequestLimits { inbox, pending: requests_waiting, apply_gap, .. } = settings.limits.requests;
     if inbox.min(requests_waiting).min(apply_gap) < ROOM {
         // Requests would be rejected, and messages of peers lost.
         return Burst::default();

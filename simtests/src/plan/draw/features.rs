@@ -113,11 +113,11 @@ pub fn with_features(seed: u64, forced: &[Feature]) -> Plan {
     size::thin_checkpoints(&mut plan);
     if plan.operations.iter().any(|planned| matches!(planned.operation, Operation::Idle { .. })) {
         // Idle hours would let the backoff of failing checkpoints outgrow the patience of the final checks.
-        plan.settings.limits.checkpoint_backoff_doublings = 1;
+        plan.settings.limits.backend.backoff_doublings = 1;
     }
     if plan.burst.requests > 0 {
         // A burst that counts as an overload is slowed on purpose.
-        plan.settings.limits.overload_us = Limits::default().overload_us;
+        plan.settings.limits.load.overload_cost = Limits::default().load.overload_cost;
     }
     Plan {
         accounts_calls: true,
@@ -195,9 +195,9 @@ fn sizes(plan: &mut Plan) -> &mut [MachineSize] {
     settings.max_uncommitted_bytes = settings.max_uncommitted_bytes.min(100_000);
     settings.max_apply_bytes = settings.max_apply_bytes.min(8_192);
     settings.memory.cold_from_bytes = settings.memory.cold_from_bytes.min(20_000);
-    settings.limits.checkpoint_small_bytes = settings.limits.checkpoint_small_bytes.min(50_000);
-    settings.limits.range_slice_bytes = settings.limits.range_slice_bytes.min(4_096);
-    settings.limits.watch_slice_bytes = settings.limits.watch_slice_bytes.min(4_096);
+    settings.limits.backend.small_bytes = settings.limits.backend.small_bytes.min(50_000);
+    settings.limits.reads.slice_bytes = settings.limits.reads.slice_bytes.min(4_096);
+    settings.limits.watch.slice_bytes = settings.limits.watch.slice_bytes.min(4_096);
     settings.sizes.resize(settings.slots(), MachineSize::default());
     &mut settings.sizes
 }

@@ -37,7 +37,7 @@ pub fn add_cost_to_some(plan: &mut Plan) {
 fn set_cost(plan: &mut Plan, record_ns: u64, rng: &mut Rng) {
     plan.record_ns = (0..plan.settings.slots()).map(|_| rng.between(record_ns * 2 / 3, record_ns)).collect();
     // Each batch of revocations takes a turn. With tiny ones, slow turns would delay the end of a lease without bound.
-    plan.settings.limits.lease_revocations = Limits::default().lease_revocations;
+    plan.settings.limits.leases.revocations = Limits::default().leases.revocations;
 }
 
 pub fn add_to_some(plan: &mut Plan, profile: Profile) {
@@ -124,23 +124,23 @@ pub fn add_single_load(plan: &mut Plan, rng: &mut Rng) {
 /// Makes every slice of work a small part of the heavy client's keys, so that a request which is not sliced shows.
 fn shrink_slices(plan: &mut Plan, rng: &mut Rng) {
     let settings = &mut plan.settings;
-    let limits = &mut settings.limits;
+    let limits = &mut *settings.limits;
     for slice in [
-        &mut limits.apply_slice_records,
-        &mut limits.compaction_slice,
-        &mut limits.read_inline_records,
-        &mut limits.read_cost_samples,
-        &mut limits.range_slice_pairs,
-        &mut limits.range_first_pairs,
-        &mut limits.watch_fan_out_changes,
-        &mut limits.hash_step,
-        &mut limits.layout_step,
+        &mut limits.store.apply_slice_records,
+        &mut limits.store.compaction_slice,
+        &mut limits.reads.inline_records,
+        &mut limits.reads.cost_samples,
+        &mut limits.reads.slice_pairs,
+        &mut limits.reads.first_pairs,
+        &mut limits.watch.fan_out_changes,
+        &mut limits.pool.hash_step,
+        &mut limits.pool.layout_step,
         &mut settings.watch_slice_changes,
         &mut settings.relocation_batch,
     ] {
         *slice = rng.between(2, SLICE_MAX as u64) as usize;
     }
-    (limits.watch_slices, limits.steps) = (1, 1);
+    (limits.watch.slices, limits.pool.steps) = (1, 1);
 }
 
 /// Watchers of the heavy client's keys. Half of them begin late, from the first revision.

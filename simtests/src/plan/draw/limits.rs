@@ -1,10 +1,10 @@
 //! Draws the members' internal limits: small ones reach the ends of batches that large ones never fill.
-use crate::plan::Plan;
-use detcd_core::{Limits, Span};
+use crate::plan::{Plan, limits::PlannedLimits};
+use detcd_core::Span;
 use detcd_runtime_sim::{Concern, Rng};
 
 /// The name of a limit, and the least and greatest value that is drawn for it. The values are copies, so that a change of
-/// [`Limits`] changes no plan.
+/// `Limits` changes no plan.
 type Drawn = (&'static str, usize, usize);
 
 /// These share one generator, so plans depend on their order.
@@ -113,7 +113,7 @@ pub fn draw_with_pacing(plan: &mut Plan) {
 fn draw_in_order(plan: &mut Plan, skipped: &[&str], compaction_pauses_ms: &[u64]) {
     let rng = &mut Rng::split(plan.seed, Concern::Plan, 30);
     let permille = small_permille(rng);
-    plan.settings.limits = Limits::default();
+    plan.settings.limits = PlannedLimits::default();
     for &drawn in OF_VERSION_7.iter().filter(|(name, ..)| !skipped.contains(name)) {
         draw(&mut plan.settings.limits, drawn, permille, rng);
     }
@@ -137,13 +137,10 @@ fn small_permille(rng: &mut Rng) -> u64 {
     *rng.pick(&[0, 100, 400, 900])
 }
 
-/// A limit that no longer exists still draws, and has no effect.
-fn draw(limits: &mut Limits, (name, least, greatest): Drawn, permille: u64, rng: &mut Rng) {
+fn draw(limits: &mut PlannedLimits, (name, least, greatest): Drawn, permille: u64, rng: &mut Rng) {
     let times = *rng.pick(&[1, 1, 2, 5, 20]);
-    if rng.permille(permille)
-        && let Some(limit) = Limits::ALL.iter().find(|limit| limit.name == name)
-    {
-        *(limit.of)(limits) = (least * times).min(greatest);
+    if rng.permille(permille) {
+        limits.set(name, (least * times).min(greatest));
     }
 }
 
@@ -151,6 +148,7 @@ fn draw(limits: &mut Limits, (name, least, greatest): Drawn, permille: u64, rng:
 mod tests {
     use super::*;
     use crate::plan::profile::Profile;
+    use detcd_core::Limits;
 
     #[test]
     fn every_limit_is_small_in_some_plans_and_usual_in_others_and_survives_saving() {
@@ -172,7 +170,7 @@ mod tests {
     #[test]
     fn a_plan_with_a_limit_that_is_too_small_is_rejected() {
         let mut plan = Profile::Swarm.plan(1);
-        plan.settings.limits.inputs_per_turn = 0;
+        plan.settings.limits.requests.inputs_per_turn = 0;
         assert!(plan.check().is_err_and(|why| why.contains("inputs_per_turn")));
     }
 }

@@ -13,7 +13,7 @@ use crate::plan::{
     settings::{COMPACTION_BATCH, LOG_MEMORY_BYTES, RELOCATION_BATCH, Settings},
     watch::WatchOptions,
 };
-use detcd_core::{Limits, SeededBugs, Span};
+use detcd_core::{SeededBugs, Span};
 use detcd_runtime_sim::{Concern, Latency, Rng, clock::Clock, disk::Knobs, links::Weather};
 use detcd_testkit::origin::plan::Origin;
 
@@ -122,7 +122,7 @@ fn settings(rng: &mut Rng, profile: Profile) -> Settings {
         log_memory_bytes: LOG_MEMORY_BYTES,
         compaction_batch: COMPACTION_BATCH,
         compaction_pause: Span::ZERO,
-        limits: Limits::default(),
+        limits: Default::default(),
         sizes: Vec::new(),
         client_limit: None,
         bugs: SeededBugs::NONE,

@@ -125,7 +125,7 @@ const RULES: &[Rule] = &[
     rule(
         "refusal",
         &[Members],
-        "a member refuses calls only at a limit, and raises NOSPACE only if it has one",
+        "a member refuses calls only at a limit, and raises NOSPACE only if some member has one",
     ),
     rule("memory-limit", &[Start], "the memory that a member accounts for stays within its limit"),
     rule("bounded-queues", &[Messages], "no queue grows without limit"),

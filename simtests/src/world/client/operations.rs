@@ -94,8 +94,6 @@ impl Client {
             let put = |number| Request::put(format!("f{number}"), format!("{attempt:.<value_bytes$}"));
             let success = (first..keys).take(puts_per_txn).map(put).collect();
             if self.succeeds(Request::Txn(TxnRequest { success, ..TxnRequest::default() })).await? {
-                *self.cluster.filled_bytes.lock() +=
-                    (keys - first).min(puts_per_txn as u64) * value_bytes as u64;
                 first += puts_per_txn as u64;
                 self.count("operator: keys filled in");
             } else if self.cluster.has_alarm() && self.rng.permille(300) {

@@ -46,7 +46,7 @@ pub fn stale(end: u64, max_age: u64) -> Option<String> {
 }
 
 pub fn ahead_of_clock(end: u64) -> Option<String> {
-    (end > now() + Limits::default().archive_clock_tolerance_ms as u64).then(|| {
+    (end > now() + Limits::default().archive.clock_tolerance.as_millis()).then(|| {
         format!(
             "the archive reaches {}, which is in the future: a clock is or was wrong, so a choice by time misses \
              writes; choose by revision",

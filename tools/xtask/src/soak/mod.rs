@@ -33,9 +33,12 @@ pub struct Options {
     /// Test etcd, etcdctl, etcdutl and jepsen-like from this directory instead of a release build
     #[arg(long, value_name = "DIR", value_parser = |path: &str| std::path::absolute(path))]
     binaries: Option<PathBuf>,
-    /// A cgroup with the memory controller, in which the fills create child cgroups; without it, the fills are skipped
+    /// A cgroup with the memory controller, in which fills and deployments create child cgroups; without it, they are skipped
     #[arg(long, value_name = "DIR")]
     cgroup: Option<PathBuf>,
+    /// The same with the CPU controller, if that is in another hierarchy (cgroup v1)
+    #[arg(long, value_name = "DIR")]
+    cpu_cgroup: Option<PathBuf>,
 }
 
 impl Options {
@@ -92,6 +95,7 @@ const STEPS_WITH_OPTIONS: &[(&str, RunWithOptions)] = &[
     ("archive", |root, options| archive::soak(root, options.binaries.clone())),
     ("kills of etcd", kill_etcd),
     ("fills", fill_members),
+    ("deployments", compare_deployments),
     ("kubernetes", run_kubernetes),
     ("porcupine", compare_with_porcupine),
 ];
@@ -168,6 +172,21 @@ fn backend(root: &Path) -> Result<(), Failure> {
         tests,
         &["test", "--locked", "--release", "--package=detcd-backend", "--features=bbolt", "--test=it"],
     )
+}
+
+fn compare_deployments(root: &Path, options: &Options) -> Result<(), Failure> {
+    let real = options.against.as_deref().map(std::path::absolute).transpose()?;
+    let (Some(real), Some(cgroup)) = (real.as_deref().and_then(Path::parent), &options.cgroup) else {
+        return crate::skip("needs --against and --cgroup");
+    };
+    if !is_installed("go", "version") {
+        return crate::skip("Go is not installed");
+    }
+    let mut go = Command::new("go");
+    go.current_dir(root.join("tests/clients/go")).args(["run", "./deployments"]);
+    go.arg("-ours").arg(binaries(root, options)?).arg("-reference").arg(real).arg("-cgroup").arg(cgroup);
+    go.arg("-cpu-cgroup").arg(options.cpu_cgroup.as_ref().unwrap_or(cgroup));
+    cargo::run(go, &["-first", &simulator::commit_number(root)?.to_string()])
 }
 
 fn fill_members(root: &Path, options: &Options) -> Result<(), Failure> {

@@ -38,7 +38,7 @@ fn distinct_ranges(rig: &mut Rig, rng: &mut Rng) -> Checked {
         let watchers = rig.clients.streams[&STREAM].watchers.values();
         watchers.filter(|watcher| !watcher.has_recent_events).count()
     };
-    let (mut inputs, budget) = (update(rig), rig.clients.limits.watch_fan_out_changes);
+    let (mut inputs, budget) = (update(rig), rig.clients.limits.watch.fan_out_changes);
     for _ in 0..100_000 {
         let before = unserved(rig);
         rig.turn(take(&mut inputs))?;
@@ -53,7 +53,7 @@ fn distinct_ranges(rig: &mut Rig, rng: &mut Rng) -> Checked {
 
 /// Lagging watchers search old versions or the changes of other keys, and find no event.
 fn quiet_ranges(rig: &mut Rig, rng: &mut Rng) -> Checked {
-    let quiet = 1..1 + rig.clients.limits.watch_fan_out_changes.min(36) as u8 + rng.below(2) as u8;
+    let quiet = 1..1 + rig.clients.limits.watch.fan_out_changes.min(36) as u8 + rng.below(2) as u8;
     rig.clients.history.put(quiet.clone(), rng);
     let first = rig.clients.history.revision + 1;
     (0..8 + quiet.len()).for_each(|_| rig.clients.history.put([KEYS], rng));
@@ -64,7 +64,7 @@ fn quiet_ranges(rig: &mut Rig, rng: &mut Rng) -> Checked {
 
 /// A watcher leaves in the middle of a large revision. Freeing the scanned records is too much work for a turn.
 fn abandoned_scan(rig: &mut Rig, rng: &mut Rng) -> Checked {
-    let (budget, turns) = (rig.clients.limits.watch_fan_out_changes, 2 + rng.index(3));
+    let (budget, turns) = (rig.clients.limits.watch.fan_out_changes, 2 + rng.index(3));
     rig.clients.history.put(1..=KEYS, rng);
     let inputs = update(rig);
     rig.feed(inputs)?;

@@ -39,19 +39,18 @@ struct Rig {
 
 pub fn draw_config(context: &mut Context) -> HubConfig {
     let rng = &mut context.rng;
-    let limits = Limits {
-        watch_fan_out_changes: *rng.pick(&[2, 4, 8, 16, 64]),
-        watch_slices: *rng.pick(&[1, 32, 32]),
-        watch_slice_revisions: *rng.pick(&[1, 3, 1000, 1000]),
-        watch_slice_bytes: *rng.pick(&[36, 300, 1 << 20]),
-        watch_slices_cached: 1 + rng.index(3),
-        watch_cold_values: 1 + rng.index(4),
-        watch_unit_bytes: *rng.pick(&[16, 128]),
-        watch_hubs: 1 + rng.index(2),
-        watch_inputs_per_turn: *rng.pick(&[1, 3, 256]),
-        watch_updates_waiting: 8,
-        ..Limits::default()
-    };
+    let limits = Limits::default().with(|it| {
+        it.watch.fan_out_changes = *rng.pick(&[2, 4, 8, 16, 64]);
+        it.watch.slices = *rng.pick(&[1, 32, 32]);
+        it.watch.slice_revisions = *rng.pick(&[1, 3, 1000, 1000]);
+        it.watch.slice_bytes = *rng.pick(&[36, 300, 1 << 20]);
+        it.watch.slices_cached = 1 + rng.index(3);
+        it.watch.cold_values = 1 + rng.index(4);
+        it.watch.unit_bytes = *rng.pick(&[16, 128]);
+        it.watch.hubs = 1 + rng.index(2);
+        it.watch.inputs_per_turn = *rng.pick(&[1, 3, 256]);
+        it.watch.updates_waiting = 8;
+    });
     HubConfig {
         progress_interval: PROGRESS_INTERVAL,
         election_timeout: Span::secs(1),
@@ -137,7 +136,7 @@ impl Rig {
 
     /// Takes a turn, and returns its work.
     fn turn(&mut self, inputs: Vec<HubInput>) -> Checked<usize> {
-        let (before, budget) = (self.hub.watcher_counts(), self.clients.limits.watch_fan_out_changes);
+        let (before, budget) = (self.hub.watcher_counts(), self.clients.limits.watch.fan_out_changes);
         let has_inputs = self.hub.is_busy() || !inputs.is_empty();
         let (wake, work) = metered(|| self.hub.turn(self.now, inputs.into_iter(), &mut self.clients));
         self.clients.verdict.clone()?;
@@ -157,7 +156,7 @@ impl Rig {
             (
                 "cached batches",
                 self.cached_batches(),
-                self.clients.limits.watch_slices_cached + usize::from(!self.is_idle),
+                self.clients.limits.watch.slices_cached + usize::from(!self.is_idle),
             ),
         ] {
             ensure!(amount <= max, "{subject} of a turn with a budget of {budget}: {amount}, above {max}");
@@ -196,7 +195,7 @@ impl Rig {
         let encodings = &self.clients.output.encodings;
         let distinct =
             BTreeSet::from_iter(encodings.iter().map(|(prev_kv, bytes)| (prev_kv, &bytes[..]))).len();
-        let must_share = self.is_synced() && distinct <= self.clients.limits.watch_fan_out_changes;
+        let must_share = self.is_synced() && distinct <= self.clients.limits.watch.fan_out_changes;
         ensure!(
             !must_share || distinct == encodings.len(),
             "{distinct} replies take {} encodings",
@@ -255,7 +254,7 @@ impl Rig {
         let (work, encoded) = (turns.iter().sum::<usize>(), self.clients.output.encoded_events);
         let work_max = 4 + 2 * changes * watchers.min(1) + 8 * revisions * watchers + encoded;
         ensure!(work <= work_max, "{changes} changes for {watchers} watchers cost {work}");
-        let fits = changes <= turns.len() * self.clients.limits.watch_fan_out_changes;
+        let fits = changes <= turns.len() * self.clients.limits.watch.fan_out_changes;
         ensure!(fits || encoded == 0, "{changes} changes are matched in {} turns", turns.len());
         self.check_sharing()
     }

@@ -45,7 +45,7 @@ struct Model {
 
 async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let mut config = rig.config(1);
-    config.limits.load_tick_ms = *rng.pick(&[100, 500]);
+    config.limits.load.tick = Span::millis(*rng.pick(&[100, 500]));
     let node = rig.boot(0, &config).await?;
     let mut models = NAMES.map(|name| {
         let mut client = Client::new(&node, name, 1 + rng.index(3));
@@ -163,7 +163,7 @@ impl Model {
             || self.bytes_ns.max(self.calls_ns + call_ns) > SECOND_NS;
         // The member may book bytes as late as its next tick.
         let may_exceed =
-            self.bytes_ns + Span::millis(client.node.config().limits.load_tick_ms as u64 + 1).0 > SECOND_NS;
+            self.bytes_ns + Span::millis(client.node.config().limits.load.tick.as_millis() + 1).0 > SECOND_NS;
 
         let reports = || client.node.load_summary(Span::ZERO).over_limit;
         let waiting = WAITING_METHODS.get(client.usage.borrow().calls as usize % 11).copied();

@@ -6,7 +6,7 @@ pub mod reads;
 pub mod writes;
 
 use super::rig::{Check, Node, Rig, ensure, ensure_eq, varied};
-use client::Client;
+pub use client::Client;
 use detcd_core::Span;
 use detcd_proto::detcdpb::{TopRequest, TopResponse, Usage};
 

@@ -38,8 +38,9 @@ type Outcome = Option<Result<(), ClientError>>;
 async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let mut config = rig.config(MEMBERS);
     let limits = &mut config.limits;
-    (limits.inbox, limits.requests_waiting) = (*rng.pick(&[16, 64]), *rng.pick(&[32, 1_000]));
-    (limits.overload_us, limits.write_window_us, limits.load_flows) = (200, *rng.pick(&[50, 350]), 16);
+    (limits.requests.inbox, limits.requests.pending) = (*rng.pick(&[16, 64]), *rng.pick(&[32, 1_000]));
+    (limits.load.overload_cost, limits.load.write_window_cost, limits.load.flows) =
+        (200, *rng.pick(&[50, 350]), 16);
     let node = rng.pick(&rig.boot_all::<MEMBERS>(&config).await?).clone();
     let default =
         ClientLimit { calls_in_flight: rng.coin().then(|| rng.between(20, 200)), ..ClientLimit::default() };

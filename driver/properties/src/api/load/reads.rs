@@ -31,9 +31,9 @@ enum Read {
 async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let mut config = rig.config(1);
     let limits = &mut config.limits;
-    (limits.read_inline_records, limits.range_slice_pairs, limits.pool_jobs) =
+    (limits.reads.inline_records, limits.reads.slice_pairs, limits.pool.jobs) =
         (4, *rng.pick(&[4, 8]), 1 + rng.index(3));
-    (limits.watch_hubs, limits.watch_slices, limits.watch_slice_revisions) =
+    (limits.watch.hubs, limits.watch.slices, limits.watch.slice_revisions) =
         (1 + rng.index(2), 1 + rng.index(2), 2);
     rig.enter(|world| world.set_work_cost(0, rng.between(1_000, 50_000)));
     let node = rig.boot(0, &config).await?;

@@ -9,7 +9,7 @@ use detcd_proto::etcdserverpb::{LeaseKeepAliveRequest, request_op::Request};
 use detcd_runtime_sim::{Latency, Rng, links::Weather};
 use detcd_testkit::{
     property::Property,
-    requests::{delete, put, txn},
+    requests::{delete, get, put, txn},
 };
 use futures_util::{StreamExt as _, future::select, stream::FuturesUnordered};
 use std::cell::RefCell;
@@ -72,6 +72,8 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
         polite.write(Write::Put, 0).await?;
     }
     let idle_us = polite.median_since(0);
+    // These writes must not fall into one tick with the greedy client's.
+    rig.sleep_ms(2 * TICK_MS).await;
     let checks = async {
         check_polite_writer(greed, &greedy, &polite, idle_us).await?;
         check_ranks_first(&greedy.client).await?;
@@ -92,6 +94,11 @@ async fn beside(background: impl Future<Output = Check>, work: impl Future<Outpu
 async fn check_polite_writer(greed: Greed, greedy: &Writer<'_>, polite: &Writer<'_>, idle_us: u64) -> Check {
     let (rig, node) = (greedy.rig, &greedy.client.node);
     let rate_alone = greedy.rate(2 * greed.in_flight).await;
+    // `etcdctl endpoint health` makes these two calls.
+    polite.client.call("Range", async |node| node.range(get(0)).await).await?;
+    polite.client.call("Alarm", async |node| node.alarm(Default::default()).await).await?;
+    rig.sleep_ms(2 * TICK_MS).await;
+    ensure("a health probe starts no sharing", !node.load_summary(Span::ZERO).sharing_writes)?;
     let is_remote = rig.slot(node) != rig.slot(&polite.client.node);
     let checks = async {
         polite.rate(1).await;
@@ -147,10 +154,10 @@ impl Greed {
     /// Sets up the bottleneck. Latencies have no tails, so that a few samples give the median.
     fn prepare(self, rig: &Rig, rng: &mut Rng) -> Config {
         let mut config = rig.config(MEMBERS);
-        (config.limits.load_tick_ms, config.limits.overload_us) = (TICK_MS as usize, 1_000);
+        (config.limits.load.tick, config.limits.load.overload_cost) = (Span::millis(TICK_MS), 1_000);
         let (link_us, sync_us) = match self.bottleneck {
             Bottleneck::Inbox => {
-                config.limits.inbox = rng.between(20, 28) as usize;
+                config.limits.requests.inbox = rng.between(20, 28) as usize;
                 (rng.between(500, 2_000), 1_000)
             }
             Bottleneck::Cpu => (50, 200),

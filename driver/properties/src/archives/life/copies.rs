@@ -98,7 +98,8 @@ fn check_retries(requests: &[Request]) -> Result<(), String> {
             .iter()
             .any(|it| it.is_upload() && it.method == PutManifest && it.chain() == request.chain());
         let is_limited = has_copy || request.method != PutManifest;
-        let (name, is_last) = (&request.name, is_limited && attempts >= Limits::default().full_copy_attempts);
+        let (name, is_last) =
+            (&request.name, is_limited && attempts >= Limits::default().archive.full_copy_attempts);
         ensure!(
             !is_copying || next.is_survey() == is_last,
             "attempt {attempts} of {name} is followed by {}",

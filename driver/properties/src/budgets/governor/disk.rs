@@ -101,7 +101,11 @@ pub fn check_sample(host: &Host, rng: &mut Rng) -> Result<(), String> {
         ("a tmpfs fits the memory", is_tmpfs, capacity <= memory.state.min(usage.capacity)),
         ("a filling disk is sampled often", has_grown && (free < floor || uses_memory), samples_often),
         ("other disks are not", !has_grown || is_roomy, !samples_often),
-        ("a leader stays while no write waits", true, !pressure.transfers_leadership),
+        (
+            "a leader stays while no write waits",
+            !rig.budgets.is_full.load(Relaxed),
+            !pressure.transfers_leadership,
+        ),
     ])
     .map_err(|why| format!("{why}: {usage:?}, {demand:?}"))?;
 
@@ -132,7 +136,9 @@ pub fn check_pinned_files(host: &Host, rng: &mut Rng) -> Result<(), String> {
         Kind::Put => (wal_full < deposed).then_some(wal_full),
         _ => Some(deposed),
     };
-    let admitted = (arrival + 1 + 4 * 4).min(released.unwrap_or(u64::MAX));
+    // Only a leader goes on into its reserve. A follower lags.
+    let patience_end = Some(arrival + 1 + 4 * 4).filter(|end| *end < deposed);
+    let admitted = patience_end.into_iter().chain(released).min().unwrap_or(u64::MAX);
     let (expired, transfer) =
         (arrival + host.config.request_timeout().0.div_ceil(step.0), wal_full.min(arrival + 2 * 4));
     let end = admitted.min(expired);
@@ -144,6 +150,7 @@ pub fn check_pinned_files(host: &Host, rng: &mut Rng) -> Result<(), String> {
         rig.meters.wal_full.set(u64::from(now >= wal_full));
         rig.turn(step, Some(sample(&usage, 0, rng)), (now == arrival).then(|| kind.input(0, 10)));
         let evicts_readers = rig.budgets.needs_pinned_space.load(Relaxed);
+        let lags = patience_end.is_none() && now > arrival + 4 * 4;
         let refusal = (now == expired && kind == Kind::Put).then_some(ClientError::DiskBusy);
         obeys(&[
             ("the write passes when it is due", true, rig.has_admitted == (now == admitted && now < expired)),
@@ -151,7 +158,7 @@ pub fn check_pinned_files(host: &Host, rng: &mut Rng) -> Result<(), String> {
             (
                 "readers give way while a write waits",
                 true,
-                evicts_readers == ((arrival + 1..end).contains(&now) || now >= wal_full),
+                evicts_readers == ((arrival + 1..end).contains(&now) || now >= wal_full || lags),
             ),
             (
                 "a blocked leader gives way once",

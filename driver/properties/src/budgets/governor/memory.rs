@@ -1,8 +1,8 @@
 //! Writes wait only while that frees memory.
 use super::{Host, MB, Rig};
 use crate::budgets::{obeys, queues::Kind};
-use detcd_core::{ClientError, MemoryBudget, Span, state::State, store::HeapUsage};
-use detcd_runtime_sim::{Rng, founder};
+use detcd_core::{ClientError, MemoryBudget, Span, store::HeapUsage};
+use detcd_runtime_sim::Rng;
 use detcd_testkit::property::same;
 
 pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
@@ -21,8 +21,8 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
             tombstone_bytes: tombstones,
             delete_all_bytes: deletes,
         };
-        (demand.has_peers, rig.backend.is_busy, rig.backend.holds_values) =
-            (rng.coin(), rng.coin(), rng.permille(200));
+        (demand.is_leader, rig.backend.is_busy, rig.backend.holds_values) =
+            (true, rng.coin(), rng.permille(200));
         (demand.log_bytes, demand.pending_bytes) = (log, log / 4);
 
         rig.turn(Span::secs(rng.below(9)), None, Some(Kind::Put.input(step, 10)));
@@ -35,14 +35,9 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
         let [may_wait, must_wait] = [hot, 4 * hot].map(|limit| has_backlog || is_draining && values > limit);
         obeys(&[
             ("all memory is accounted", true, rig.meters.memory_accounted.get() == index + values + log),
-            ("deletes and views have room", true, needed >= index + deletes.max(tree)),
-            ("a snapshot has room", demand.has_peers, needed >= index + live),
+            ("deletes and a start have room", true, needed >= index + deletes.max(tree / 2)),
             ("values without a file have room", backend.holds_values, needed + hot >= index + values),
-            (
-                "a lone member needs no more",
-                !demand.has_peers && !backend.holds_values,
-                needed <= index + deletes + tree,
-            ),
+            ("nothing else is reserved", !backend.holds_values, needed <= index + deletes.max(tree)),
             (
                 "the log keeps its share",
                 true,
@@ -66,15 +61,13 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
 
 /// The error for an oversized state advises the lowest limit at which the governor has room for it.
 pub fn check_advice(host: &Host, rng: &mut Rng) -> Result<(), String> {
-    let (members, mut view) = (1 + rng.index(3), State::new(&host.config).view());
-    view.members = Vec::from_iter((0..members).map(founder)).into();
     let heap = HeapUsage { index_bytes: rng.between(50 * MB, 5_000 * MB), ..HeapUsage::default() };
-    let advice = MemoryBudget::from_limit(MB).over_limit_message(heap, &view);
+    let advice = MemoryBudget::from_limit(MB).over_limit_message(heap);
     let advised_mib: u64 =
         advice.split(' ').find_map(|word| word.parse().ok()).ok_or("no limit is advised")?;
     let lacks_room = [advised_mib - 2, advised_mib + 1].map(|mib| {
         let mut rig = Rig::new(host, Some(MemoryBudget::from_limit(mib << 20)), false);
-        (rig.demand.heap, rig.demand.has_peers) = (heap, members > 1);
+        (rig.demand.heap, rig.demand.is_leader) = (heap, true);
         rig.turn(Span::ZERO, None, None);
         rig.pressure.lacks_room
     });

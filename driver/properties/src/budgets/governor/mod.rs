@@ -9,7 +9,8 @@ use detcd_core::{
     budget::BackendLoad, replica::ResourceDemand,
 };
 use detcd_driver::{Budgets, DiskSample, Governor, observe::meters::Meters};
-use detcd_runtime_sim::Sim;
+use detcd_proto::raftpb::{Message, MessageType, Room, Shortage};
+use detcd_runtime_sim::{Sim, Slot, founder};
 use detcd_testkit::property::{Context, Stage};
 use std::sync::Arc;
 
@@ -48,6 +49,9 @@ struct Rig {
     now: Moment,
     demand: ResourceDemand,
     backend: BackendLoad,
+    /// The founders of the first slots vote. Their reports are inputs of each turn.
+    voters: usize,
+    reports: Vec<(Slot, Shortage)>,
     pressure: Pressure,
     has_admitted: bool,
     refusal: Option<ClientError>,
@@ -58,7 +62,7 @@ impl Rig {
         let disk = has_disk_budget.then(DiskBudget::default);
         let config = Arc::new(Config { memory, disk, quota_backend_bytes: -1, ..host.config.clone() });
         let (budgets, meters) = (Arc::new(Budgets::new(&config)), Arc::default());
-        let governor = Governor::new(&host.sim, &config, &budgets, &meters).expect("there is a budget");
+        let governor = Governor::new(&host.sim, &config, &budgets, &meters);
         let (demand, backend, pressure) = Default::default();
         Rig {
             governor,
@@ -67,6 +71,8 @@ impl Rig {
             now: Moment(0),
             demand,
             backend,
+            voters: 1,
+            reports: Vec::new(),
             pressure,
             has_admitted: false,
             refusal: None,
@@ -76,7 +82,14 @@ impl Rig {
     fn turn(&mut self, after: Span, sample: Option<DiskSample>, input: Option<Input>) {
         let (now, mut batch, mut effects) = (self.now + after, Vec::from_iter(input), Effects::default());
         *self.budgets.disk_sample.lock().expect("no holder panics") = sample;
-        self.governor.before_turn(now, self.demand, self.backend, &mut batch, &mut effects);
+        batch.extend(self.reports.iter().map(|(slot, shortage)| {
+            let room = Some(Box::new(Room { shortage: (*shortage).into(), ..Room::default() }));
+            let message =
+                Message { r#type: MessageType::MsgHeartbeatResp.into(), room, ..Message::default() };
+            Input::Receive { from: founder(*slot).id, message: Box::new(message) }
+        }));
+        let voters = (0..self.voters).map(|slot| founder(slot).id);
+        self.governor.before_turn(now, self.demand, self.backend, voters, &mut batch, &mut effects);
         let Pressure { lacks_room, log_bytes, .. } = self.pressure;
         self.pressure = match batch.first() {
             Some(Input::Pressure(pressure)) => *pressure,

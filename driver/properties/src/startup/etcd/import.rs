@@ -100,7 +100,7 @@ impl Source {
     fn draw_budget(&self, rng: &mut Rng) -> Result<(MemoryBudget, bool), String> {
         let (state, is_short) = if self.shape.flaw == Flaw::None && self.shape.backend == self.shape.commit {
             let view = files(&self.system).load(&Path::new(DATA_DIR).join("member/snap/db"))?.view;
-            let peak = MemoryBudget::peak_state_bytes(view.heap_usage(), view.members.len() != 1);
+            let peak = MemoryBudget::peak_state_bytes(view.heap_usage());
             *rng.pick(&[(peak, true), (peak + 1, false), (peak + 1, false)])
         } else if rng.permille(50) {
             (0, true)
