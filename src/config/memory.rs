@@ -73,7 +73,7 @@ pub fn archive_within(limit: Option<u64>, settings: ArchiveSettings) -> ArchiveS
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detcd_core::{ClusterId, Member};
+    use detcd_core::{ClusterId, Member, MemberId};
 
     #[test]
     fn each_gate_turns_off_its_own_protection() {
@@ -81,7 +81,9 @@ mod tests {
         let gates =
             ["StateMemoryBudget", "WriteMemoryBudget", "ResponseMemoryBudget", "DiskBudget", "FairSharing"];
         for off in gates.into_iter().chain(["AllBeta"]) {
-            let usual = within(Some(LIMIT), Config::new(Member::default(), ClusterId(1), Vec::new()));
+            let (name, peer_urls, client_urls) = Default::default();
+            let me = Member { id: MemberId(1), name, peer_urls, client_urls, is_learner: false };
+            let usual = within(Some(LIMIT), Config::new(me, ClusterId(1), Vec::new()));
             let config = switched(&Gates::parse(&format!("{off}=false")).unwrap(), usual);
             let MemoryBudget { state, writes, unread, .. } = config.memory.unwrap();
             let is_sharing = config.limits.load.overload_cost < usize::MAX;

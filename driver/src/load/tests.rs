@@ -95,7 +95,7 @@ fn the_ledger_covers_five_minutes_in_few_tables() {
     for _ in 0..2000 {
         put(&connect(&load, 1), "a");
         now = now + load.tick_interval();
-        load.tick(now);
+        load.tick(now, true);
     }
     for (asked, covered) in [(1, 1..2), (60, 60..71), (3600, 300..311)] {
         let summary = load.summary(now, Span::secs(asked));
@@ -126,7 +126,7 @@ fn reconnecting_does_not_reset_a_rate() {
     let admitted =
         |ms| (0..50).filter(|_| begin(&connect(&load, 1), Moment(0) + Span::millis(ms)).is_ok()).count();
     assert_eq!([0, 500, 60_000].map(admitted), [10, 5, 10]);
-    assert_eq!(load.tick(Moment(0) + Span::secs(100)).len(), 1);
+    assert_eq!(load.tick(Moment(0) + Span::secs(100), true).len(), 1);
     assert_eq!(load.summary(Moment(0), Span::ZERO).tracked, 0);
 }
 

@@ -165,8 +165,8 @@ impl<R: Runtime> Room<R> {
         {
             self.refused_at = Some(demand.applied);
         }
-        self.refused_at
-            .take_if(|index| *index < demand.applied || demand.is_leader || !self.has_leader_report);
+        let may_wait = self.has_leader_report && !demand.is_leader && self.config.disk.is_some();
+        self.refused_at.take_if(|index| *index < demand.applied || !may_wait);
         let leader = if demand.is_leader { raftpb::Room::default() } else { self.cluster };
         let limits = self.config.memory.map(|budget| (budget.following_bytes_max(), budget.limit));
         let (following_max, limit) = limits.unwrap_or((u64::MAX, u64::MAX));
@@ -174,7 +174,13 @@ impl<R: Runtime> Room<R> {
         let is_needed = demand.has_alarm || !demand.is_learner && self.cluster.shortage() >= Shortage::Full;
         let (lacks_memory, lacks_disk) = match is_needed {
             true if self.outgrown.is_none() || !self.would_snapshot_help(own, demand) => {
-                (leader.index_bytes >= limit.max(following_max), leader.row_bytes / 5 * 4 > own.disk_capacity)
+                // A member that has lagged for long returns only to a state that it can also delete.
+                let bytes = if self.budgets.is_outgrown.load(Relaxed) {
+                    leader.peak_bytes
+                } else {
+                    leader.index_bytes
+                };
+                (bytes >= limit.max(following_max), leader.row_bytes / 5 * 4 > own.disk_capacity)
             }
             _ => (
                 own.memory_needed.max(leader.peak_bytes) >= following_max,
@@ -187,6 +193,7 @@ impl<R: Runtime> Room<R> {
 
     fn decide_whether_to_follow(&mut self, now: Moment, own: &OwnRoom, demand: &ResourceDemand) {
         let Some(lack) = self.find_lack(own, demand) else {
+            self.wants_snapshot = false;
             if self.outgrown.take().is_some() && self.budgets.set_outgrown(false) {
                 self.rt.log(Level::Info, Line::new("this member has room for the cluster's data again"));
             }

@@ -64,6 +64,13 @@ async fn outgrow(cluster: &Cluster, rng: &mut Rng) -> Result<(), String> {
     cluster.sleep_ms(3_000).await;
     same("the snapshots that it is sent meanwhile", lines.take("Info receiving database snapshot").len(), 0)?;
 
+    if rng.coin() {
+        // The quorum is gone meanwhile. The small member must not take entries that would exceed its limits.
+        cluster.handle.enter(|world| world.crash(1));
+        cluster.sleep_ms(2_000).await;
+        cluster.handle.enter(|world| world.start(1));
+    }
+
     if cluster.draw.memory.is_none() && rng.coin() {
         cluster.count("minority: a larger disk");
         cluster.handle.enter(|world| world.disk_mut(SMALL).space.size = Some(20 * cluster.draw.disk));
