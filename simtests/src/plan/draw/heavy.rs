@@ -171,7 +171,7 @@ mod tests {
             assert_eq!(plan.check(), Ok(()));
             let load = plan.heavy.expect("every plan of this profile has heavy clients").load;
             assert_eq!(plan.is_fault_free(), load != Load::Mixed, "seed {seed}");
-            plan.settings.limits = Limits::default();
+            *plan.settings.limits = Limits::default();
             assert!(!plan.is_fault_free());
         }
     }
