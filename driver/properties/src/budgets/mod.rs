@@ -35,7 +35,7 @@ pub const PROPERTIES: &[Property] = &[
     Property {
         name: "minority",
         rule: "a small minority lags, says so, and catches up when it has room; only a small majority raises NOSPACE",
-        share: 40,
+        share: 20,
         expected: &["minority: less data", "budgets: filled until NOSPACE"],
         play: minority::play,
     },
