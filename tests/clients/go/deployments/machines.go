@@ -62,7 +62,7 @@ func (d *deployment) start(ctx context.Context, p plan) error {
 			return err
 		}
 		scheme = "https://"
-		security = []string{"--cert-file", file, "--key-file", file, "--trusted-ca-file", file, "--client-cert-auth"}
+		security = []string{"--cert-file", file, "--key-file", file + ".key", "--trusted-ca-file", file, "--client-cert-auth"}
 	}
 	var cluster, listened, advertised []string
 	for i := range p.Machines {
@@ -197,7 +197,8 @@ func (d *deployment) confine(name string, m machine) (wrapper []string, err erro
 	return wrapper, nil
 }
 
-// makeCertificate returns a file with a key and its self-signed certificate, for the CA, the servers and the clients.
+// makeCertificate returns the file of a self-signed certificate for the CA, the servers and the clients. That of its key
+// ends with ".key".
 func (d *deployment) makeCertificate() (string, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -218,7 +219,8 @@ func (d *deployment) makeCertificate() (string, error) {
 	d.tls = &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{{Certificate: [][]byte{certificate}, PrivateKey: key}}}
 	d.tls.RootCAs.AppendCertsFromPEM(public)
 	file := filepath.Join(d.directory, "shared.pem")
-	return file, os.WriteFile(file, append(public, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encodedKey})...), 0o600)
+	private := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: encodedKey})
+	return file, errors.Join(os.WriteFile(file, public, 0o600), os.WriteFile(file+".key", private, 0o600))
 }
 
 // relay returns an address that leads to target, with a delay in both directions, and a rate for the responses.
