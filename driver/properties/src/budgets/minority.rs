@@ -23,6 +23,7 @@ pub fn play(context: &mut Context) -> Result<(), String> {
             return outgrow(cluster, rng).await;
         }
         story::fill(cluster, rng).await?;
+        cluster.count("minority: a full majority");
         story::get_out(cluster, rng).await
     };
     draw.leases *= u64::from(draw.small_members == 2);

@@ -35,8 +35,8 @@ pub const PROPERTIES: &[Property] = &[
     Property {
         name: "minority",
         rule: "a small minority lags, says so, and catches up when it has room; only a small majority raises NOSPACE",
-        share: 20,
-        expected: &["minority: less data", "budgets: filled until NOSPACE"],
+        share: 40,
+        expected: &["minority: less data", "minority: a full majority"],
         play: minority::play,
     },
     Property {
