@@ -84,7 +84,7 @@ fn write_checkpoint(state: &mut State) -> Bytes {
         for record in keyspace.stored_changes_from((0, 0)).skip(first).take(slice) {
             let start = rows.len();
             record.write_backend_value(&mut rows);
-            packer.add(record, &rows[start..], start as u64);
+            packer.add(&record, &rows[start..], start as u64);
         }
         // Freeing the rows would count, although their allocation did not.
         state.store.relocate(&mut packer.finish(Bytes::from_static(rows.leak()).into()), usize::MAX, false);
@@ -207,7 +207,7 @@ fn the_estimate_covers_what_the_allocator_counts() {
                 let idle_bytes =
                     check_estimates(Shape { key_len, versions, leases, is_scattered }, &mut failures);
                 assert!(
-                    versions < 200 || leases > 0 || idle_bytes < 66 * i64::from(PUT_COUNT),
+                    versions < 200 || leases > 0 || idle_bytes < 42 * i64::from(PUT_COUNT),
                     "a revision takes {idle_bytes}/{PUT_COUNT}"
                 );
             }

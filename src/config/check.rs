@@ -52,7 +52,7 @@ fn report(mut command: Values, environment: Vec<(OsString, OsString)>) -> Result
     let variable = |flag: &str| format!("{PREFIX}{}", variable::of_flag(flag));
     if let Some(path) = File::path(&command) {
         let file = File::read(&path)?;
-        let settings = checked(&file.values).map_err(|why| file.locate(&why))?;
+        let (settings, limits) = checked(&file.values).map_err(|why| file.locate(&why))?;
         let mut remarks: Vec<String> =
             file.ignored.iter().map(|key| format!("{}: ignored: {key}", path.display())).collect();
         let variables = FLAGS.iter().map(|flag| variable(flag.name));
@@ -64,7 +64,7 @@ fn report(mut command: Values, environment: Vec<(OsString, OsString)>) -> Result
             .chain(variables.filter(|name| *name != variable("config-file")));
         remarks
             .extend(others.map(|other| format!("{other}: ignored, because there is a configuration file")));
-        remarks.extend(client_limit_lines(&settings));
+        remarks.extend(limits);
         let settings = lines(&file.values, &settings, |flag| file.place(flag));
         return Ok(Report { settings, remarks });
     }
@@ -76,14 +76,13 @@ fn report(mut command: Values, environment: Vec<(OsString, OsString)>) -> Result
         true => Some(format!("--{flag}")),
         false => command.is_set(flag).then(|| variable(flag)),
     };
-    let (settings, unknown) = (checked(&command)?, seen.unknown.iter());
-    let remarks =
-        unknown.map(|name| format!("{name}: ignored: unknown")).chain(client_limit_lines(&settings));
+    let ((settings, limits), unknown) = (checked(&command)?, seen.unknown.iter());
+    let remarks = unknown.map(|name| format!("{name}: ignored: unknown")).chain(limits);
     Ok(Report { remarks: remarks.collect(), settings: lines(&command, &settings, origin) })
 }
 
-/// Checks all that a start checks before it writes or connects.
-fn checked(values: &Values) -> Result<Settings, String> {
+/// Checks all that a start checks before it writes or connects. Also returns the client limits as they were parsed.
+fn checked(values: &Values) -> Result<(Settings, Vec<String>), String> {
     let mut settings = Settings::from_values(values)?;
     settings.advertise_default_host();
     let is_first_start = settings.initial_cluster_is_new
@@ -94,15 +93,15 @@ fn checked(values: &Values) -> Result<Settings, String> {
     settings.authentication()?;
     settings.archive.as_ref().map(|archive| archive.store(false)).transpose()?;
     // A start only logs this error.
-    if let Some(path) = &settings.client_limits_file {
-        client_limits::load(path, settings.memory_limit)
-            .map_err(|why| format!("{}: {why}", path.display()))?;
-    }
+    let limits = settings.client_limits_file.as_ref().map(|path| {
+        client_limits::load(path, settings.memory_limit).map_err(|why| format!("{}: {why}", path.display()))
+    });
+    let limits = limits.transpose()?.as_ref().map(client_limits::describe).unwrap_or_default();
     // With these flags, opening the certificates would write new ones.
     if !values.switch("auto-tls") && !values.switch("peer-auto-tls") {
         Certificates::open(&settings)?;
     }
-    Ok(settings)
+    Ok((settings, limits))
 }
 
 /// Name, origin and value of each setting, in columns.
@@ -129,11 +128,4 @@ fn lines(values: &Values, settings: &Settings, origin: impl Fn(&str) -> Option<S
         line.trim_end().to_string() + "\n"
     };
     rows.iter().map(line).collect()
-}
-
-/// The client limits as they were parsed. They go to stderr, because scripts parse the settings.
-fn client_limit_lines(settings: &Settings) -> Vec<String> {
-    let limits =
-        settings.client_limits_file.iter().flat_map(|path| client_limits::load(path, settings.memory_limit));
-    limits.flat_map(|limits| client_limits::describe(&limits)).collect()
 }

@@ -180,7 +180,7 @@ fn a_server_is_recorded_with_every_restart() {
             turns += 1;
         }
         assert!(turns > 5 && !replayer.is_torn());
-        assert!(replayer.replica().last_update().view.keyspace.get(b"the key", 0).is_some());
+        assert!(replayer.replica().last_update().view.keyspace.current(b"the key").is_some());
     }
 }
 

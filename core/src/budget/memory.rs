@@ -27,7 +27,7 @@ pub struct MemoryBudget {
 
 impl MemoryBudget {
     /// The database size and the [`MemoryBudget::peak_state_bytes`] of a 60-byte key with a 256-byte value.
-    pub const TYPICAL_KEY_BYTES: (u64, u64) = (364, 342);
+    pub const TYPICAL_KEY_BYTES: (u64, u64) = (364, 293);
 
     /// The memory limit that the manual's sizing table and the Helm chart recommend. It fits a full quota of 64-byte
     /// values.
@@ -48,9 +48,9 @@ impl MemoryBudget {
     }
 
     /// The peak memory that the state can reach without another put: while all keys are deleted in one revision, or
-    /// while a start sorts the records. A snapshot that does not fit beside the state is loaded by a restart.
+    /// while a snapshot is sent. One that does not fit beside the state is loaded by a restart.
     pub fn peak_state_bytes(heap: HeapUsage) -> u64 {
-        heap.index_bytes + heap.delete_all_bytes.max(heap.tree_bytes / 2)
+        heap.index_bytes + heap.delete_all_bytes.max(heap.snapshot_bytes)
     }
 
     /// The lowest memory limit, rounded up to a MiB, at which a member with these [`MemoryBudget::peak_state_bytes`]
@@ -82,12 +82,17 @@ impl MemoryBudget {
         self.state + self.limit.saturating_sub(self.state) / 4
     }
 
-    /// How many unread bytes all connections may have, and up to how many a connection without any is served.
-    /// `other_bytes` is the rest of the measured memory.
+    /// The same for the state at rest. A long history has hardly any peak, and entries in flight need the rest of the limit.
+    pub fn resting_bytes_max(&self) -> u64 {
+        self.state + self.limit.saturating_sub(self.state) / 8
+    }
+
+    /// How many unread bytes all connections may have, and up to how many a connection without any is served, if that
+    /// is more than [`MemoryBudget::unread`]. `other_bytes` is the rest of the measured memory.
     pub fn unread_limits(&self, other_bytes: u64, peak_state_bytes: u64) -> (u64, u64) {
         let shared = self.admission_threshold().saturating_sub(other_bytes.max(peak_state_bytes)) / 2;
-        let first = (self.limit / 100 * 85).saturating_sub(other_bytes) / 4 * 3;
-        (shared.max(self.unread), first.max(shared).max(self.unread))
+        let first = self.tight_bytes().saturating_sub(other_bytes) / 4 * 3;
+        (shared, first.max(shared))
     }
 
     /// A large response is rejected if it would raise memory usage above this many bytes.
@@ -102,7 +107,16 @@ impl MemoryBudget {
 
     /// Whether `used` bytes are close to the memory limit, with hysteresis.
     pub fn is_tight(&self, used: u64, was_tight: bool) -> bool {
-        used >= self.limit / 100 * if was_tight { 75 } else { 85 }
+        used >= if was_tight { self.admission_threshold() } else { self.tight_bytes() }
+    }
+
+    fn tight_bytes(&self) -> u64 {
+        self.limit / 100 * 85
+    }
+
+    /// Whether unread responses count at all: their switch gives them more than the limit.
+    pub fn limits_responses(&self) -> bool {
+        self.unread <= self.limit
     }
 }
 

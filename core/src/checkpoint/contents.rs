@@ -4,7 +4,7 @@ use crate::{
     json,
     lease::Lease,
     state::member_json::{self, MemberContext},
-    store::{Record, revision_key},
+    store::{RecordRef, revision_key},
     version::Version,
 };
 use alloc::{boxed::Box, format, string::String, vec::Vec};
@@ -64,28 +64,27 @@ impl Bucket {
 }
 
 /// A row of a bucket, encoded only when it is written.
-#[derive(Clone, Copy)]
 pub enum Row<'a> {
-    Change(&'a Record),
+    Change(RecordRef<'a>),
     Lease(i64, &'a Lease),
     Pair(&'a [u8], &'a [u8]),
 }
 
 impl Row<'_> {
     /// The length of key and value, in bytes.
-    pub fn sizes(self) -> (usize, usize) {
+    pub fn sizes(&self) -> (usize, usize) {
         match self {
             Row::Change(record) => {
                 let key = 17 + usize::from(record.is_tombstone());
                 let total_len = usize::try_from(record.stored_len()).expect("a record is in memory");
                 (key, total_len - key - super::page::ELEMENT_BYTES)
             }
-            Row::Lease(id, lease) => (8, stored_lease(id, lease).encoded_len()),
+            Row::Lease(id, lease) => (8, stored_lease(*id, lease).encoded_len()),
             Row::Pair(key, value) => (key.len(), value.len()),
         }
     }
 
-    pub fn write_key(self, out: &mut Vec<u8>) {
+    pub fn write_key(&self, out: &mut Vec<u8>) {
         match self {
             Row::Change(record) => record.write_backend_key(out),
             Row::Lease(id, _) => out.extend_from_slice(&id.to_be_bytes()),
@@ -93,10 +92,10 @@ impl Row<'_> {
         }
     }
 
-    pub fn write_value(self, out: &mut Vec<u8>) {
+    pub fn write_value(&self, out: &mut Vec<u8>) {
         match self {
             Row::Change(record) => record.write_backend_value(out),
-            Row::Lease(id, lease) => stored_lease(id, lease).encode(out).expect("a Vec grows as needed"),
+            Row::Lease(id, lease) => stored_lease(*id, lease).encode(out).expect("a Vec grows as needed"),
             Row::Pair(_, value) => out.extend_from_slice(value),
         }
     }

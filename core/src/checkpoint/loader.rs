@@ -242,6 +242,12 @@ impl<S: RowSink> PageWalker<S> {
         Ok(())
     }
 
+    /// Walks the commit of this meta page, instead of choosing one.
+    pub fn at_meta_page(mut self, meta: Meta) -> Result<PageWalker<S>, Damage> {
+        self.use_meta_page(meta);
+        self.start_walk().map(|()| self)
+    }
+
     fn use_meta_page(&mut self, meta: Meta) {
         self.page_size = meta.page_size.into();
         self.high_water = meta.high_water;

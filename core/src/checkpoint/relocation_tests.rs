@@ -3,7 +3,7 @@ use super::{Image, Loader, LogPosition, View, import::permissive_config, testing
 use crate::{
     KeyRange, SeededBugs,
     state::State,
-    store::{BlockPacker, ColdRecords, Keyspace, Record, Store},
+    store::{BlockPacker, ColdRecords, Keyspace, Record, RecordRef, Store},
 };
 use alloc::{sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
@@ -78,14 +78,14 @@ fn key_bytes(key: u8) -> Vec<u8> {
 }
 
 /// The results of reads and watches at some past revisions.
-fn historical_reads(store: &Store) -> Vec<(usize, Vec<&Record>)> {
+fn historical_reads(store: &Store) -> Vec<(usize, Vec<RecordRef<'_>>)> {
     let (keyspace, all) = (store.keyspace(), KeyRange::all());
     let revisions = [1, 9, 70]
         .map(|revisions_back| (keyspace.revision() - revisions_back).max(keyspace.compact_revision()).max(1));
     let read_at = |at| {
         let changes =
             keyspace.versions_from(&KeyRange::new(key_bytes(10).into(), key_bytes(14).into()), at).1;
-        let changes = changes.flat_map(|change| [Some(change), keyspace.prev(change)]).flatten();
+        let changes = changes.flat_map(|change| [Some(change.clone()), keyspace.prev(&change)]).flatten();
         (keyspace.count(&all, at), keyspace.range(&all, at).chain(changes).collect())
     };
     revisions.map(read_at).into()
@@ -96,7 +96,7 @@ fn write_rows(keyspace: &Keyspace, all: bool) -> (Vec<u8>, BlockPacker) {
     for record in keyspace.stored_changes_from((0, 0)) {
         let start = file.len();
         record.write_backend_value(&mut file);
-        packer.add(record, &file[start..], start as u64);
+        packer.add(&record, &file[start..], start as u64);
     }
     (file, packer)
 }
@@ -192,10 +192,15 @@ impl World {
 
     fn differs_from_reference(&self) -> bool {
         let records = |store: &Store| {
-            store.keyspace().surviving_records(0).map(|(_, record)| record.clone()).collect::<Vec<Record>>()
+            store
+                .keyspace()
+                .surviving_records(0)
+                .map(|(_, record)| record.into_owned())
+                .collect::<Vec<Record>>()
         };
-        let pairs =
-            |store: &Store| store.keyspace().range(&KeyRange::all(), 0).cloned().collect::<Vec<Record>>();
+        let pairs = |store: &Store| {
+            store.keyspace().range(&KeyRange::all(), 0).map(RecordRef::into_owned).collect::<Vec<Record>>()
+        };
         records(&self.store) != records(&self.reference)
             || historical_reads(&self.store) != historical_reads(&self.reference)
             || pairs(&self.store) != pairs(&self.reference)
@@ -270,7 +275,7 @@ fn values_share_the_buffer_of_their_entry_if_they_are_most_of_it() {
     write.put_shared(b"most", &entry.slice(1_000..9_000), 0);
     write.put_shared(b"part", &entry.slice(1_000..4_000), 0);
     let is_within = |key: &[u8]| {
-        let value = store.keyspace().get(key, 0).expect("put above").value().as_ptr();
+        let value = store.keyspace().current(key).expect("put above").value().as_ptr();
         entry.as_ptr_range().contains(&value)
     };
     assert_eq!((is_within(b"most"), is_within(b"part")), (true, false));
@@ -300,7 +305,7 @@ fn store_with_corrupt_value() -> Store {
 #[test]
 #[should_panic(expected = "the disk has changed a value")]
 fn a_corrupt_value_is_not_served() {
-    store_with_corrupt_value().keyspace().get(b"k\x01", 0).expect("put above").to_kv();
+    store_with_corrupt_value().keyspace().current(b"k\x01").expect("put above").to_kv();
 }
 
 #[test]
@@ -317,14 +322,14 @@ fn a_value_corrupted_after_startup_is_not_served() {
     let corrupted = corrupt(&file);
     let loader = Loader::new(file.len() as u64, SeededBugs::NONE).with_image(corrupted.into(), true);
     let loaded = walk(loader, &file).and_then(Loader::finish).expect("our own file");
-    loaded.view.keyspace.get(b"k\x01", 0).expect("put above").value();
+    loaded.view.keyspace.current(b"k\x01").expect("put above").value();
 }
 
 #[test]
 fn a_corrupt_value_can_be_overwritten() {
     let mut store = store_with_corrupt_value();
     store.begin().put(b"k\x01", b"new", 0);
-    assert_eq!(store.keyspace().get(b"k\x01", 0).map(Record::value), Some(&b"new"[..]));
+    assert_eq!(store.keyspace().current(b"k\x01").map(Record::value), Some(&b"new"[..]));
 }
 
 /// Hashing must not read values from disk, which would block the core during compaction and stall corruption checks.

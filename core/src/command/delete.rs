@@ -37,7 +37,7 @@ pub(super) fn execute(
         let keyspace = write.keyspace();
         reads.record_operation(|| match request.prev_kv {
             false => None,
-            true if range.is_single() => keyspace.get(&request.key, 0).cloned().map(DeferredRead::Pair),
+            true if range.is_single() => keyspace.current(&request.key).cloned().map(DeferredRead::Pair),
             true => {
                 let (key, range_end) = (request.key.clone(), request.range_end.clone());
                 let prev_kvs_request = RangeRequest { key, range_end, ..RangeRequest::default() };

@@ -132,7 +132,7 @@ fn revoke(context: &mut StepContext<'_>, id: i64) -> Poll<Reply> {
     let lease = context.leases.get(id).expect("the lease stays until its keys are deleted");
     let left = lease.keys().len() - *visited;
     let keys = lease.keys_from(*visited).take(*context.budget);
-    let pairs: Vec<_> = keys.filter_map(|key| context.write.keyspace().get(key, 0).cloned()).collect();
+    let pairs: Vec<_> = keys.filter_map(|key| context.write.keyspace().current(key).cloned()).collect();
     context.write.reserve(left);
     context.write.delete_pairs(&pairs);
     let done = left.min(*context.budget);

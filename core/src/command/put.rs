@@ -43,7 +43,7 @@ pub(super) fn check_lease_exists(leases: &lease::Table, request: &PutRequest) ->
 
 /// The key must exist only if the put sets `ignore_value` or `ignore_lease`.
 pub(super) fn check_key_exists(keyspace: &Keyspace, request: &PutRequest) -> Result<(), ClientError> {
-    if !keeps_value_or_lease(request) || keyspace.get(&request.key, 0).is_some() {
+    if !keeps_value_or_lease(request) || keyspace.current(&request.key).is_some() {
         Ok(())
     } else {
         Err(ClientError::KeyNotFound)
@@ -64,7 +64,7 @@ pub(super) fn execute(
     let (key, mut value, mut lease) = (&request.key[..], &request.value, request.lease);
     let kept_value: Bytes;
     if keeps_value_or_lease(request) {
-        let existing = write.keyspace().get(key, 0).expect("checked before");
+        let existing = write.keyspace().current(key).expect("checked before");
         if request.ignore_value {
             kept_value = existing.value_for_reuse();
             value = &kept_value;

@@ -245,7 +245,7 @@ impl NestingLevel {
             }
             let reused_record = match &op.request {
                 Some(Request::RequestPut(put)) if put.ignore_value => {
-                    context.write.keyspace().get(&put.key, 0)
+                    context.write.keyspace().current(&put.key)
                 }
                 _ => None,
             };
@@ -294,7 +294,9 @@ fn defer_range(keyspace: &Keyspace, request: &RangeRequest, reads: &mut Deferred
         response =
             range_unchecked(keyspace, &RangeRequest { keys_only: true, sort_target: 0, ..request.clone() });
         let has_value = !request.keys_only && !response.kvs.is_empty();
-        has_value.then(|| keyspace.get(&request.key, request.revision).cloned().map(DeferredRead::Pair))?
+        has_value.then(|| {
+            keyspace.get(&request.key, request.revision).map(|pair| DeferredRead::Pair(pair.into_owned()))
+        })?
     });
     response
 }

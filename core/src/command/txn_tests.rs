@@ -44,8 +44,8 @@ fn a_key_changed_twice_in_one_revision_has_its_last_state() {
     assert_eq!(debug_strings(records), ["3.0 put b=new created=2 version=2 lease=0", "3.1 delete b"]);
     // In both events, `prev` is the key's state before the revision.
     assert!(changes.iter().all(|change| change.prev.as_ref().is_some_and(|prev| prev.value() == b"old")));
-    assert_eq!(store.keyspace().get(b"b", 0), None);
-    assert_eq!(store.keyspace().get(b"b", 2).map(|record| record.value()), Some(&b"old"[..]));
+    assert_eq!(store.keyspace().current(b"b"), None);
+    assert_eq!(store.keyspace().get(b"b", 2).as_ref().map(|record| record.value()), Some(&b"old"[..]));
 
     // Compacting at this revision leaves only the tombstone visible, even before physical compaction.
     let request = CompactionRequest { revision: 3, physical: false };
@@ -55,7 +55,7 @@ fn a_key_changed_twice_in_one_revision_has_its_last_state() {
     loop {
         assert_eq!(debug_strings(store.keyspace().changes(3)), ["3.1 delete b"]);
         let last = store.keyspace().changes(3).next().expect("the tombstone is left");
-        assert_eq!(store.keyspace().prev(last), None, "revision 2 is compacted");
+        assert_eq!(store.keyspace().prev(&last), None, "revision 2 is compacted");
         assert_eq!(hashes(&store), before);
         if !store.is_compacting() {
             break;

@@ -43,7 +43,7 @@ impl CompareCursor {
         loop {
             let bytes = if reads_value(compare) { pair.value_len() } else { 0 };
             *budget = budget.saturating_sub(1 + bytes / VALUE_BYTES_PER_VISIT);
-            let holds = compare_holds(compare, Some(pair));
+            let holds = compare_holds(compare, Some(&pair));
             if seeded!(!holds, bugs, RangeCompareOneKey = true) {
                 return Some(holds);
             }
@@ -64,9 +64,9 @@ pub(super) async fn evaluate(keyspace: &Keyspace, compare: &Compare, budget: &mu
     for pair in keyspace.range(&KeyRange::new(compare.key.clone(), compare.range_end.clone()), 0) {
         budget.spend(1, if reads_value(compare) { pair.value_len() } else { 0 }).await;
         if reads_value(compare) {
-            budget.yield_if_not_resident(pair).await;
+            budget.yield_if_not_resident(&pair).await;
         }
-        if !compare_holds(compare, Some(pair)) {
+        if !compare_holds(compare, Some(&pair)) {
             return false;
         }
         is_empty = false;

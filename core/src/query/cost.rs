@@ -71,7 +71,7 @@ pub fn range_memory(keyspace: &Keyspace, request: &RangeRequest, samples: usize)
     for (record, weight) in
         keyspace.sample(&range::key_range(request), request.revision, sampled_keys_max, samples)
     {
-        if range::passes_filters(request, record) {
+        if range::passes_filters(request, &record) {
             let len = record.encoded_len(request.keys_only) as u64 + PAIR_OVERHEAD_BYTES;
             (total, longest) = (total + len * weight as u64, longest.max(len));
             pairs += weight;
@@ -100,7 +100,7 @@ pub fn delete_memory(keyspace: &Keyspace, request: &DeleteRangeRequest, samples:
 /// The bytes of the existing value that a put copies, for `ignore_value` and for `prev_kv`.
 pub fn put_memory(keyspace: &Keyspace, request: &PutRequest) -> u64 {
     let copies = u64::from(request.ignore_value) + u64::from(request.prev_kv);
-    let stored = if copies > 0 { keyspace.get(&request.key, 0) } else { None };
+    let stored = if copies > 0 { keyspace.current(&request.key) } else { None };
     copies * stored.map_or(0, |stored| stored.value_len() as u64)
 }
 

@@ -33,7 +33,7 @@ fn long_keys_do_not_pile_up_in_the_open_chunk() {
     view.keyspace = store.keyspace().clone();
     let mut response = EncodedRange::default();
     for _ in 0..3 {
-        response.add_pair(view.keyspace.get(&key, 0).expect("it was put"), true);
+        response.add_pair(view.keyspace.current(&key).expect("it was put"), true);
         assert!(response.current_chunk.len() < CHUNK_BYTES);
     }
     assert!(response.encoded_len() > 3 * key.len());
@@ -91,7 +91,7 @@ fn chunks_are_full_frames_and_large_values_are_not_copied() {
     let request = RangeRequest { key: "k".into(), range_end: "l".into(), ..RangeRequest::default() };
     let chunks = chunks(&view, &request);
     let shared =
-        |chunk: &&Bytes| view.keyspace.get(b"k07", 0).is_some_and(|record| record.value() == &chunk[..]);
+        |chunk: &&Bytes| view.keyspace.current(b"k07").is_some_and(|record| record.value() == &chunk[..]);
     assert!(chunks.iter().any(|chunk| shared(&chunk)));
     assert!(chunks.iter().all(|chunk| chunk.len() <= CHUNK_BYTES));
 }

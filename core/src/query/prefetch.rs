@@ -4,7 +4,7 @@
 //! misses of back-to-back loads.
 use super::encoded::ZERO_COPY_BYTES_MIN;
 use crate::prefetch::prefetch;
-use crate::store::Record;
+use crate::store::RecordRef;
 
 pub const RECORD_BATCH: usize = 32;
 const CACHE_LINE_BYTES: usize = 64;
@@ -19,14 +19,14 @@ fn prefetch_bytes(bytes: &[u8]) -> u8 {
 }
 
 /// Prefetches keys and revisions. Never waits for the disk.
-pub fn prefetch_metadata(records: &[&Record]) {
+pub fn prefetch_metadata(records: &[RecordRef<'_>]) {
     // Two passes, because the second pass's loads depend on data that the first pass prefetches.
     records.iter().for_each(|record| record.prefetch_refcount());
     records.iter().for_each(|record| record.prefetch_cold_header());
 }
 
 /// Prefetches the values of at most [`BATCH`] records. May wait for the disk.
-pub fn prefetch_values(records: &[&Record]) {
+pub fn prefetch_values(records: &[RecordRef<'_>]) {
     let mut values = [&[][..]; RECORD_BATCH];
     values.iter_mut().zip(records).for_each(|(bytes, record)| *bytes = record.unverified_bytes());
     // Skip long values: responses share them instead of copying them.

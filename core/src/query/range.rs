@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     ClientError, KeyRange, View, meter,
-    store::{Keyspace, Record},
+    store::{Keyspace, Record, RecordRef},
 };
 use alloc::vec::Vec;
 use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse, range_request::SortTarget};
@@ -34,7 +34,9 @@ pub(crate) fn range_unchecked(keyspace: &Keyspace, request: &RangeRequest) -> Ra
 /// Evaluates a Range request for a single key, without yielding.
 pub fn get<A: RangeSink>(keyspace: &Keyspace, request: &RangeRequest) -> A {
     let (mut response, found) = (A::default(), keyspace.get(&request.key, request.revision));
-    if let Some(record) = found.filter(|record| !request.count_only && passes_filters(request, record)) {
+    if let Some(record) =
+        found.as_ref().filter(|record| !request.count_only && passes_filters(request, record))
+    {
         response.reserve_pairs(1, record, request.keys_only);
         response.add_pair(record, request.keys_only);
     }
@@ -91,7 +93,7 @@ pub async fn read<A: RangeSink>(keyspace: &Keyspace, request: &RangeRequest, bud
 
 /// The records that a sorted or filtered range returns, in response order.
 struct Selection<'a> {
-    records: Vec<&'a Record>,
+    records: Vec<RecordRef<'a>>,
     more: bool,
     /// The number of keys in the range, or `None` if the scan stopped early.
     count: Option<usize>,
@@ -120,27 +122,29 @@ async fn select<'a>(
             break;
         }
         scanned_count += batch.len();
-        for &record in batch.iter().filter(|record| passes_filters(request, record)) {
+        for record in batch.iter().filter(|record| passes_filters(request, record)) {
             if order.is_ascending_by_key() {
-                records.push(record);
+                records.push(record.clone());
             } else if order.target != SortTarget::Value {
-                sorter.add(matched, record, &[], budget).await;
+                sorter.add(matched, record.clone(), &[], budget).await;
             } else if record.is_cold() && is_dense {
-                in_file_order.add(matched, record, &[], budget).await;
+                in_file_order.add(matched, record.clone(), &[], budget).await;
             } else {
                 budget.spend(0, record.value_len()).await;
                 budget.yield_if_not_resident(record).await;
-                sorter.add(matched, record, record.value(), budget).await;
+                sorter.add(matched, record.clone(), record.value(), budget).await;
             }
             matched += 1;
         }
     }
     for entry in in_file_order.finish(budget).await {
         budget.spend(1, entry.record.value_len()).await;
-        budget.yield_if_not_resident(entry.record).await;
-        sorter.add(entry.key_position, entry.record, entry.record.value_with_readahead(), budget).await;
+        budget.yield_if_not_resident(&entry.record).await;
+        sorter
+            .add(entry.key_position, entry.record.clone(), entry.record.value_with_readahead(), budget)
+            .await;
     }
-    records.extend(sorter.finish(budget).await.iter().map(|entry| entry.record));
+    records.extend(sorter.finish(budget).await.into_iter().map(|entry| entry.record));
     records.truncate(pairs_max);
     Selection { records, more: matched > pairs_max, count: (matched < matches_max).then_some(scanned_count) }
 }

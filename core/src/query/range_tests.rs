@@ -15,7 +15,7 @@ use proptest::prelude::*;
 /// A naive reference implementation of Range: fetch, filter, sort stably, truncate.
 fn reference_range(keyspace: &Keyspace, request: &RangeRequest) -> RangeResponse {
     let keys = (0..KEY_COUNT).map(key).filter(|key| key_range(request).contains(key));
-    let all: Vec<&Record> = keys.filter_map(|key| keyspace.get(&key, request.revision)).collect();
+    let all: Vec<_> = keys.filter_map(|key| keyspace.get(&key, request.revision)).collect();
     let (order, pairs_max) = (Order::from_request(request), limit(request).unwrap_or(usize::MAX));
     let fetched =
         if order.is_explicit || has_filters(request) { usize::MAX } else { pairs_max.saturating_add(1) };

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::{
     KeyRange,
-    store::{Keyspace, RangeCounter, RangeIter, Record},
+    store::{Keyspace, RangeCounter, RangeIter, RecordRef},
 };
 use alloc::vec::Vec;
 
@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 pub async fn next_batch<'a>(
     pairs: &mut RangeIter<'a>,
     pairs_max: usize,
-    batch: &mut Vec<&'a Record>,
+    batch: &mut Vec<RecordRef<'a>>,
     budget: &mut ReadBudget,
 ) {
     batch.clear();
@@ -47,7 +47,7 @@ pub async fn count(
 
 /// Adds records to `response` until their encodings have used up `bytes_left`. Returns the number added.
 pub async fn add_batch<A: RangeSink>(
-    batch: &[&Record],
+    batch: &[RecordRef<'_>],
     keys_only: bool,
     response: &mut A,
     bytes_left: &mut usize,
@@ -81,7 +81,7 @@ pub async fn add_leading_pairs<'a, A: RangeSink>(
     response: &mut A,
     bytes_left: &mut usize,
     budget: &mut ReadBudget,
-) -> (usize, Option<&'a Record>) {
+) -> (usize, Option<RecordRef<'a>>) {
     let (mut batch, mut total_added) = (Vec::with_capacity(RECORD_BATCH), 0);
     let expected = pairs_max.min(pairs.keys_max());
     loop {
@@ -100,7 +100,7 @@ pub async fn add_leading_pairs<'a, A: RangeSink>(
         .await;
         total_added += added;
         if let Some(next_record) = batch.get(added) {
-            return (total_added, Some(next_record));
+            return (total_added, Some(next_record.clone()));
         }
     }
 }

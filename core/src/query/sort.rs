@@ -1,6 +1,6 @@
 //! Sorts the records of a range in slices. With a limit, only the top k are kept.
 use super::ReadBudget;
-use crate::{meter, store::Record};
+use crate::{meter, store::RecordRef};
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use detcd_proto::etcdserverpb::{
@@ -33,13 +33,13 @@ impl Order {
 }
 
 /// A record with its sort key, so that most comparisons follow no pointer.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct SortEntry<'a> {
     /// The sort key, ascending in the requested order. For a sort by value it holds only the first 8 bytes.
     sort_key: u64,
     /// The record's position in key order, used to break ties.
     pub key_position: usize,
-    pub record: &'a Record,
+    pub record: RecordRef<'a>,
 }
 
 /// A top-k sorter: accepts records in any order and keeps the first `limit` in sort order.
@@ -61,7 +61,7 @@ impl<'a> Sorter<'a> {
     pub async fn add(
         &mut self,
         key_position: usize,
-        record: &'a Record,
+        record: RecordRef<'a>,
         value: &[u8],
         budget: &mut ReadBudget,
     ) {
@@ -78,13 +78,13 @@ impl<'a> Sorter<'a> {
             key_position,
             record,
         };
-        if self.threshold.is_some_and(|threshold| self.precedes(&threshold, &entry, budget)) {
+        if self.threshold.as_ref().is_some_and(|threshold| self.precedes(threshold, &entry, budget)) {
             return;
         }
         self.entries.push(entry);
         if self.entries.len() / 2 >= self.limit {
             self.sort(budget).await;
-            self.threshold = self.entries.last().copied();
+            self.threshold = self.entries.last().cloned();
         }
     }
 
@@ -126,7 +126,7 @@ impl<'a> Sorter<'a> {
                         (Some(a), Some(b)) => self.precedes(a, b, budget),
                         (first, _) => first.is_some(),
                     };
-                    merged.extend(if is_left { &mut left } else { &mut right }.split_off_first());
+                    merged.extend(if is_left { &mut left } else { &mut right }.split_off_first().cloned());
                 }
             }
             self.merge_buffer = core::mem::replace(&mut self.entries, merged);

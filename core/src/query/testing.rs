@@ -24,7 +24,7 @@ pub fn with_cold_values(keyspace: &Keyspace) -> Keyspace {
     for record in keyspace.changes(0) {
         let at = file.len();
         record.write_backend_value(&mut file);
-        packer.add(record, &file[at..], at as u64);
+        packer.add(&record, &file[at..], at as u64);
     }
     let mut store = Store::from_keyspace(keyspace.clone(), crate::SeededBugs::NONE);
     store.relocate(&mut packer.finish(bytes::Bytes::from(file).into()), usize::MAX, false);

@@ -18,7 +18,7 @@ pub struct Leader {
     /// No membership change may be proposed until this index is applied.
     pub pending_conf_index: u64,
     heartbeat_due: Moment,
-    quorum_check_due: Moment,
+    pub quorum_check_due: Moment,
     pub read_rounds: ReadRounds,
     pub transfer: Option<Transfer>,
 }

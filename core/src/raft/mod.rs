@@ -234,6 +234,16 @@ impl Raft {
         }
     }
 
+    /// Like [`Raft::deadline`], but skips heartbeats that would go to no one.
+    pub fn deadline_if_idle(&self) -> Moment {
+        match &self.role {
+            Role::Leader(leader) if !self.needs_flush && leader.progress.iter().next().is_none() => {
+                leader.quorum_check_due
+            }
+            _ => self.deadline(),
+        }
+    }
+
     /// Fires the timers that are due.
     pub fn tick(&mut self, now: Moment) {
         if self.is_leader() {

@@ -5,9 +5,8 @@
 use super::{CheckpointBacklog, Replica};
 use crate::{
     Moment,
-    store::{ColdRecords, Keyspace, Record, WriteStats},
+    store::{ColdRecords, Keyspace, RecordList, WriteStats},
 };
-use alloc::vec::Vec;
 
 /// The outstanding background work, from which the pacer schedules the next turn's share.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +38,7 @@ impl Replica {
     }
 
     /// See [`Store::take_removed`](crate::store::Store::take_removed).
-    pub fn take_removed(&mut self, view: &Keyspace) -> Vec<Record> {
+    pub fn take_removed(&mut self, view: &Keyspace) -> RecordList {
         self.state.store.take_removed(view)
     }
 

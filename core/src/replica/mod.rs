@@ -166,7 +166,12 @@ impl Replica {
         }
         self.fire_timers(now);
         self.finish_turn(now, effects);
-        self.deadline(now)
+        self.deadline(now, self.raft.deadline())
+    }
+
+    /// The result of the last turn, but without the heartbeats of a leader that has no peers.
+    pub fn deadline_if_idle(&mut self, now: Moment) -> Option<Moment> {
+        self.deadline(now, self.raft.deadline_if_idle())
     }
 
     fn handle_input(&mut self, now: Moment, input: Input) {
@@ -280,7 +285,7 @@ impl Replica {
         self.publish_if_due(now);
     }
 
-    fn deadline(&mut self, now: Moment) -> Option<Moment> {
+    fn deadline(&mut self, now: Moment, raft_due: Moment) -> Option<Moment> {
         let mut next = Moment(u64::MAX);
         let mut wake_at = |due: Option<Moment>| {
             if let Some(due) = due {
@@ -288,7 +293,7 @@ impl Replica {
             }
         };
         if !self.is_bootstrapping {
-            wake_at(Some(self.raft.deadline()));
+            wake_at(Some(raft_due));
             wake_at(self.alarm_clear_due());
             wake_at(self.compactor.next_check_at());
             wake_at((self.has_apply_backlog || self.can_propose_throttled()).then_some(now));

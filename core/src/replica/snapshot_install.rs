@@ -145,7 +145,7 @@ impl Replica {
         assert_eq!(log_position.index, index, "the state and the log begin at the same place");
         assert!(index > self.applied, "a snapshot leads forward");
         let (tally, removed) =
-            (self.state.tally.clone(), self.state.store.removed.as_ref().map(|_| Vec::new()));
+            (self.state.tally.clone(), self.state.store.removed.as_ref().map(|_| Default::default()));
         self.state = State::from_view(&self.config, view);
         (self.state.tally, self.state.store.removed) = (tally, removed);
         self.paused_entry = None;

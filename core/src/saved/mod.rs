@@ -111,7 +111,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Flushes to the sink once a full chunk is buffered. Called between the items of a list.
-    fn flush_if_full(&mut self) {
+    pub(crate) fn flush_if_full(&mut self) {
         if self.bytes.len() >= CHUNK_BYTES {
             self.flush();
         }

@@ -32,9 +32,10 @@ pub struct ApplyCounters {
 }
 
 impl ApplyCounters {
-    /// The applied puts, transactions and deletes: the first three of [`OPERATIONS`].
+    /// The applied puts, transactions and deletes.
     pub fn key_writes(&self) -> u64 {
-        self.applied[..3].as_flattened().iter().sum()
+        let counts = OPERATIONS.iter().zip(&self.applied);
+        counts.filter(|(name, _)| matches!(**name, "Put" | "Txn" | "DeleteRange")).flat_map(|it| it.1).sum()
     }
 }
 

@@ -269,7 +269,8 @@ impl State {
         });
         let result = if let Some(put) = &request.put {
             if put.ignore_value {
-                budget.spend(self.store.keyspace().get(&put.key, 0).map_or(0, command::txn::value_read_cost));
+                budget
+                    .spend(self.store.keyspace().current(&put.key).map_or(0, command::txn::value_read_cost));
             }
             self.put(&principal, put, changes, DeferredReads::new(put.prev_kv && is_awaited(id)))
         } else {

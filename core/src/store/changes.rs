@@ -1,18 +1,17 @@
 //! Reads past changes, by revision or by key, for watchers that are catching up.
 use super::{
-    Keyspace, Record,
-    order::{ByKey, ByRevision, KeyRevision},
+    Keyspace, Record, RecordRef,
+    order::{ByKey, KeyRevision},
     tree::Key as _,
 };
 use crate::{KeyRange, key::End};
+use alloc::borrow::Cow;
 
 impl Keyspace {
     /// Iterates over the stored changes in revision order, starting at `(main, sub)` revision `from`. Callers must
     /// filter with [`Keyspace::is_visible`].
-    pub fn stored_changes_from(&self, from: (i64, i64)) -> impl ExactSizeIterator<Item = &Record> {
-        let changes =
-            self.change_log.range(|change: &ByRevision| change.0.revision() < from, |_: &ByRevision| true);
-        changes.map(|(change, ())| &change.0)
+    pub fn stored_changes_from(&self, from: (i64, i64)) -> impl ExactSizeIterator<Item = RecordRef<'_>> {
+        self.change_log.since(from)
     }
 
     /// Returns the number of history entries to visit, and the stored changes in `range` since revision `from`, ordered
@@ -21,7 +20,7 @@ impl Keyspace {
         &'a self,
         range: &KeyRange,
         from: i64,
-    ) -> (usize, impl Iterator<Item = &'a Record> + use<'a>) {
+    ) -> (usize, impl Iterator<Item = RecordRef<'a>> + use<'a>) {
         let is_before_end = |version: &ByKey| match &range.end {
             End::Single => version.bytes() <= &range.start[..],
             End::Open => true,
@@ -33,7 +32,9 @@ impl Keyspace {
         let straddling_entry = self.entry_at(start).filter(|entry| is_before_end(entry));
         let records = move |entry: &'a ByKey| {
             let wanted = entry.revisions().filter(move |(main, _)| *main >= from);
-            wanted.filter_map(|revision| entry.record().or_else(|| self.change_at(revision)))
+            wanted.filter_map(|revision| {
+                entry.record().map(Cow::Borrowed).or_else(|| self.change_log.get(revision))
+            })
         };
         (entries.len(), straddling_entry.into_iter().chain(entries.map(|(entry, _)| entry)).flat_map(records))
     }

@@ -11,15 +11,41 @@ use super::{
     shared_keys::SharedKeys,
 };
 use crate::crc32c;
-use alloc::{boxed::Box, collections::VecDeque, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, collections::VecDeque, sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
-use core::fmt;
+use core::{fmt, ops::Range};
 
 /// Rows of at least this length span enough pages to benefit from kernel readahead.
 const LONG_ROW_BYTES: usize = 16 << 10;
 
-/// A little-endian file offset. Six bytes reach 2^32 pages of 64 KiB.
-type RowOffset = [u8; 6];
+/// The file offsets of a block's rows. Most rows are close to each other, so that their distances take few bytes.
+#[derive(Clone)]
+struct RowOffsets {
+    lowest: u64,
+    /// Little-endian numbers of `width` bytes, padded so that each can be read as 8 bytes.
+    distances: Box<[u8]>,
+    width: u8,
+}
+
+impl RowOffsets {
+    fn new(offsets: &[u64]) -> RowOffsets {
+        let lowest = offsets.iter().copied().min().unwrap_or(0);
+        let bits = offsets.iter().fold(0, |bits, offset| bits | (offset - lowest));
+        let width = (u64::BITS - bits.leading_zeros()).div_ceil(8) as usize;
+        let mut distances = vec![0; offsets.len().saturating_sub(1) * width + 8];
+        for (nth, offset) in offsets.iter().enumerate() {
+            distances[nth * width..][..8].copy_from_slice(&(offset - lowest).to_le_bytes());
+        }
+        RowOffsets { lowest, distances: distances.into(), width: width as u8 }
+    }
+
+    #[inline]
+    fn get(&self, index: u8) -> u64 {
+        let bytes = self.distances[usize::from(index) * usize::from(self.width)..].first_chunk();
+        let mask = u64::MAX.unbounded_shl(8 * u32::from(self.width));
+        self.lowest + (u64::from_le_bytes(*bytes.expect("the distances are padded")) & !mask)
+    }
+}
 
 /// An mmapped file, whose pages the kernel may evict and read again.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +66,7 @@ impl From<Bytes> for MappedFile {
 pub(super) struct ColdBlock {
     pub headers: PackedHeaders,
     pub file: Arc<MappedFile>,
-    row_offsets: Box<[RowOffset]>,
+    row_offsets: RowOffsets,
     /// Seeded bugs only: skip verifying row checksums.
     pub skips_checksums: bool,
 }
@@ -58,16 +84,26 @@ impl ColdBlock {
 
     #[inline]
     pub fn row_offset(&self, index: u8) -> u64 {
-        let [a, b, c, d, e, f] = self.row_offsets[usize::from(index)];
-        u64::from_le_bytes([a, b, c, d, e, f, 0, 0])
+        self.row_offsets.get(index)
     }
 
     pub fn len(&self) -> u8 {
-        self.row_offsets.len() as u8
+        self.headers.header_offsets().len() as u8
     }
 
     fn header_offset(&self, index: u8) -> u16 {
         self.headers.header_offsets()[usize::from(index)]
+    }
+
+    #[inline]
+    pub fn record(block: &Arc<ColdBlock>, index: u8) -> Record {
+        Record::new_cold(block.clone(), block.header_offset(index), index)
+    }
+
+    /// How many of the records at `indices` precede `revision`.
+    pub fn count_before(&self, indices: Range<u8>, revision: (i64, i64)) -> u8 {
+        let offsets = &self.headers.header_offsets()[indices.start.into()..indices.end.into()];
+        offsets.partition_point(|offset| self.headers.header_at(*offset).revision() < revision) as u8
     }
 
     pub fn revision(&self, index: u8) -> (i64, i64) {
@@ -80,10 +116,10 @@ impl ColdBlock {
 pub struct BlockPacker {
     /// Whether records with small values become cold too.
     packs_small_values: bool,
-    blocks: Vec<(PackedHeaders, Box<[RowOffset]>)>,
+    blocks: Vec<(PackedHeaders, RowOffsets)>,
     /// The block being built.
     headers: PackedHeadersBuilder,
-    row_offsets: Vec<RowOffset>,
+    row_offsets: Vec<u64>,
     /// Roughly the heap that the new blocks take.
     pub(super) bytes: u64,
     pub(super) shared_keys: SharedKeys,
@@ -144,26 +180,21 @@ impl BlockPacker {
         offset: u64,
     ) {
         self.begin_header(key, offset);
-        self.headers.push(
-            meta,
-            key,
-            shared_key,
-            RowInfo { checksum: crc32c::checksum(row), len: row.len(), value_len },
-        );
+        self.headers.push(meta, key, shared_key, RowInfo { checksum: crc32c::checksum(row), value_len });
     }
 
     fn begin_header(&mut self, key: &[u8], offset: u64) {
-        self.bytes += super::footprint::COLD_HEADER_BYTES + key.len() as u64;
+        self.bytes += 3 * super::footprint::HEADER_BYTES + key.len() as u64;
         if self.headers.is_full() {
             self.finish_block();
         }
-        let [offset @ .., _, _] = offset.to_le_bytes();
         self.row_offsets.push(offset);
     }
 
     pub(super) fn finish_block(&mut self) {
         if !self.row_offsets.is_empty() {
-            self.blocks.push((self.headers.finish(), self.row_offsets.drain(..).collect()));
+            self.blocks.push((self.headers.finish(), RowOffsets::new(&self.row_offsets)));
+            self.row_offsets.clear();
         }
     }
 
@@ -191,7 +222,7 @@ impl Iterator for ColdRecords {
 
     fn next(&mut self) -> Option<Record> {
         let block = self.blocks.front()?;
-        let record = Record::new_cold(block.clone(), block.header_offset(self.index), self.index);
+        let record = ColdBlock::record(block, self.index);
         (self.index, self.len) = (self.index + 1, self.len - 1);
         if self.index == block.len() {
             self.index = 0;
@@ -218,11 +249,12 @@ impl ColdRecords {
     pub(super) fn disable_checksums(&mut self, is_retained: impl Fn((i64, i64)) -> bool) {
         for block in self.blocks.iter_mut().map(Arc::make_mut) {
             block.skips_checksums = true;
-            let retained =
-                Vec::from_iter((0..block.len()).filter(|index| is_retained(block.revision(*index))));
-            for (index, offset) in retained.into_iter().zip(block.row_offsets.clone()) {
-                block.row_offsets[usize::from(index)] = offset;
+            let mut offsets = Vec::from_iter((0..block.len()).map(|index| block.row_offset(index)));
+            for (index, nth) in (0..block.len()).filter(|index| is_retained(block.revision(*index))).zip(0..)
+            {
+                offsets[usize::from(index)] = block.row_offset(nth);
             }
+            block.row_offsets = RowOffsets::new(&offsets);
         }
     }
 }

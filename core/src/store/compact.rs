@@ -4,10 +4,11 @@
 //! compaction revision, so each member can remove records at its own pace. It skips unchanged records in
 //! runs (`stable_runs`).
 use super::{
-    Keyspace, Record, Store,
+    Keyspace, Record, RecordList, RecordRef, Store,
+    change_log::after,
     compactions::{CompactionJob, Compactions},
     footprint::SUBTRACT,
-    order::{ByRevision, KeyRevision},
+    order::KeyRevision,
     stable_runs::StableRun,
     tree::PREFETCH_BATCH,
 };
@@ -46,11 +47,10 @@ impl Store {
 
     /// The records that compactions have removed since the last call, each after the older records of its key. Those that
     /// `view` still has are left for later. The first call starts the collection.
-    pub fn take_removed(&mut self, view: &Keyspace) -> Vec<Record> {
-        let removed = self.removed.get_or_insert_default();
-        let later =
-            removed.split_off(removed.partition_point(|record| view.change_at(record.revision()).is_none()));
-        core::mem::replace(removed, later)
+    pub fn take_removed(&mut self, view: &Keyspace) -> RecordList {
+        self.removed
+            .get_or_insert_default()
+            .take_leading(|record| view.change_log.get(record.revision()).is_none())
     }
 
     /// For `SeededBug::CompactionForgottenAtRestart`: drops unfinished compactions, so their records are not removed.
@@ -115,6 +115,7 @@ impl Store {
     /// Adds consecutive records to the hashes of `jobs`, and removes those that a compaction at `bound` does not keep.
     fn compact_records(&mut self, batch: &[Record], bound: i64, jobs: &mut [CompactionJob]) {
         let keyspace = &mut self.keyspace;
+        let mut gap_start = None;
         for (nth, record) in batch.iter().enumerate() {
             if nth % PREFETCH_BATCH == 0 {
                 keyspace.prefetch_keys(batch[nth..].iter().map(Record::key));
@@ -146,9 +147,17 @@ impl Store {
             {
                 self.stable_runs.end_run();
             } else {
-                keyspace.remove(record);
+                keyspace.remove_from_history(record);
                 self.removed.iter_mut().for_each(|removed| removed.push(record.clone()));
+                gap_start.get_or_insert(record.revision());
+                continue;
             }
+            if let Some(start) = gap_start.take() {
+                keyspace.change_log.replace(start..record.revision(), []);
+            }
+        }
+        if let Some((start, last)) = gap_start.zip(batch.last()) {
+            keyspace.change_log.replace(start..after(last.revision()), []);
         }
     }
 }
@@ -172,12 +181,9 @@ impl Keyspace {
 
     /// The first records in `revisions` that `budget` pays for, and whether they are all.
     fn batch(&self, revisions: Range<(i64, i64)>, budget: &mut usize) -> (Vec<Record>, bool) {
-        let rest = self.change_log.range(
-            |change: &ByRevision| change.0.revision() < revisions.start,
-            |change: &ByRevision| change.0.revision() < revisions.end,
-        );
+        let rest = self.change_log.between(revisions);
         let len = rest.len();
-        let batch = Vec::from_iter(rest.map(|(change, ())| change.0.clone()).take_while(|record| {
+        let batch = Vec::from_iter(rest.map(RecordRef::into_owned).take_while(|record| {
             let has_budget = *budget > 0;
             *budget = budget.saturating_sub(record.visit_cost());
             has_budget
@@ -186,17 +192,13 @@ impl Keyspace {
         (batch, is_complete)
     }
 
-    fn remove(&mut self, record: &Record) {
+    /// The caller removes the record from the change log, together with its neighbours.
+    fn remove_from_history(&mut self, record: &Record) {
         let shape = record.shape();
         self.bytes -= shape.stored_len();
         self.footprint.count_record(SUBTRACT, &shape);
 
         let at = KeyRevision { key: record.key(), revision: record.revision() };
-        let from_log = self.change_log.remove_floor(|change: &ByRevision| change.0.revision() <= at.revision);
-        assert!(
-            from_log.is_some_and(|(change, ())| change.0.revision() == at.revision),
-            "the log has the record"
-        );
         if self.footprint.run_bytes > 0
             && let Some(run) = self.entry_at(at).and_then(|entry| entry.as_run())
         {

@@ -84,8 +84,9 @@ impl BucketChecksum {
         scratch.clear();
         record.write_backend_key(scratch);
         if let Some(row) = record.row_info() {
-            self.0 = crc32c::combine(crc32c::chain(self.0, scratch), row.checksum, row.len as u32);
-            return (scratch.len() + row.len) as u32;
+            let len = record.encoded_len(false);
+            self.0 = crc32c::combine(crc32c::chain(self.0, scratch), row.checksum, len as u32);
+            return (scratch.len() + len) as u32;
         }
         record.write_backend_value(scratch);
         self.0 = crc32c::chain(self.0, scratch);

@@ -3,22 +3,27 @@
 //! The estimate depends on which values this member keeps on the heap, so nothing replicated or replayed may depend on
 //! it. `core/tests/footprint.rs` checks the constants against the allocator's count.
 use super::{Keyspace, Record, header::RecordMeta, version_run::VersionRun};
+use crate::checkpoint::page::PAGE_BYTES;
 use alloc::vec::Vec;
 use detcd_proto::{
     Message as _,
     etcdserverpb::{InternalRaftRequest, request_op::Request},
     raftpb::Entry,
 };
+use prost::encoding::encoded_len_varint;
 
-/// Heap bytes per change log entry, including its share of the tree's nodes, which are full.
-const LOG_ENTRY_BYTES: u64 = 21;
+/// Heap bytes per span of the change log, including its share of the tree's nodes.
+const SPAN_BYTES: u64 = 28;
 /// Heap bytes per history entry, including its share of the tree's nodes, which are at least half full.
 pub(super) const HISTORY_ENTRY_BYTES: u64 = 36;
-/// Heap bytes per cold record header, with its row offset and its share of the block, but without its key.
-pub(super) const COLD_HEADER_BYTES: u64 = 28;
-const TOMBSTONE_HEADER_BYTES: u64 = 16;
+/// Heap bytes per cold record beside its key and its numbers: tag, main revision, the offsets of header and row, and its
+/// share of the block.
+pub(super) const HEADER_BYTES: u64 = 9;
+/// The same for one of many tombstones in a revision, with its numbers.
+const TOMBSTONE_HEADER_BYTES: u64 = HEADER_BYTES + 4;
+const CHECKSUM_BYTES: u64 = 4;
 /// The extra heap bytes of a hot record over a cold record, excluding the value.
-const HOT_OVERHEAD_BYTES: u64 = 38;
+const HOT_OVERHEAD_BYTES: u64 = 46;
 /// The allocation overhead of a shared key. Each reference to the key adds `POINTER_BYTES`.
 const SHARED_KEY_BYTES: u64 = 24;
 const POINTER_BYTES: u64 = 8;
@@ -28,6 +33,8 @@ const RUN_OVERHEAD_BYTES: u64 = 64;
 const LEASE_ATTACHMENT_BYTES: u64 = 80;
 /// The size of a [`Change`](super::Change) in a state update.
 const CHANGE_BYTES: u64 = 32;
+/// The plan of an [`Image`](crate::checkpoint::Image) takes up to this much for each leaf, with its list's spare capacity.
+const PLANNED_LEAF_BYTES: u64 = 64;
 /// The size of a tombstone in a bbolt file, excluding its key.
 const TOMBSTONE_ROW_BYTES: u64 = 38;
 
@@ -40,6 +47,8 @@ pub(super) struct Footprint {
     /// The values and extra overhead of hot records, on top of `header_bytes`.
     value_bytes: u64,
     pub run_bytes: u64,
+    /// The size of the rows, each up to a page: a larger row needs only one leaf.
+    leaf_bytes: u64,
     /// The total length of all live keys. The next two fields count the live keys that are shared or attached to a
     /// lease.
     live_key_bytes: u64,
@@ -82,13 +91,19 @@ impl RecordShape {
     /// The heap size of the record's header. A shared key is charged to its last version: the live record or the
     /// tombstone.
     pub fn header_bytes(&self) -> u64 {
-        let (key, lease) = (self.key_len as u64, if self.meta.lease == 0 { 0 } else { 8 });
-        match (self.meta.version, self.has_shared_key) {
-            (0, false) => TOMBSTONE_HEADER_BYTES + key,
-            (0, true) => TOMBSTONE_HEADER_BYTES + POINTER_BYTES + SHARED_KEY_BYTES + key,
-            (_, false) => COLD_HEADER_BYTES + lease + key,
-            (_, true) => COLD_HEADER_BYTES + lease + POINTER_BYTES,
-        }
+        let (key, RecordMeta { sub, version, create_revision, lease, .. }) = (self.key_len as u64, self.meta);
+        let len = |number: i64| encoded_len_varint(number as u64) as u64;
+        let key_bytes = match (version, self.has_shared_key) {
+            (_, false) => key,
+            (0, true) => POINTER_BYTES + SHARED_KEY_BYTES + key,
+            (_, true) => POINTER_BYTES,
+        };
+        let lease_bytes = if lease == 0 { 0 } else { len(lease) };
+        let put_bytes = match version {
+            0 => 0,
+            _ => CHECKSUM_BYTES + len(2 * self.value_len as i64) + len(create_revision) + lease_bytes,
+        };
+        HEADER_BYTES + key_bytes + len(sub) + len(version) + put_bytes
     }
 }
 
@@ -111,8 +126,9 @@ impl Footprint {
     pub fn count_record(&mut self, update: CounterOp, shape: &RecordShape) {
         let key = shape.key_len as u64;
         update(&mut self.header_bytes, shape.header_bytes());
+        update(&mut self.leaf_bytes, shape.stored_len().min(PAGE_BYTES as u64));
         if shape.meta.version == 0 {
-            update(&mut self.tombstone_bytes, shape.header_bytes() + LOG_ENTRY_BYTES);
+            update(&mut self.tombstone_bytes, shape.header_bytes());
         }
         if !shape.is_cold {
             update(&mut self.value_bytes, shape.value_len as u64 + HOT_OVERHEAD_BYTES);
@@ -138,9 +154,9 @@ impl Footprint {
         self.shared_key_bytes += SHARED_KEY_BYTES + len as u64;
     }
 
-    /// Estimates the heap usage of a keyspace with the given numbers of records, history entries and live keys.
-    pub fn heap_usage(&self, records: usize, entries: usize, keys: usize) -> HeapUsage {
-        let (log, history) = (records as u64 * LOG_ENTRY_BYTES, entries as u64 * HISTORY_ENTRY_BYTES);
+    /// Estimates the heap usage of a keyspace with the given numbers of spans, history entries and live keys.
+    pub fn heap_usage(&self, spans: usize, entries: usize, keys: usize) -> HeapUsage {
+        let (log, history) = (spans as u64 * SPAN_BYTES, entries as u64 * HISTORY_ENTRY_BYTES);
         HeapUsage {
             index_bytes: log
                 + history
@@ -149,12 +165,11 @@ impl Footprint {
                 + self.shared_key_bytes
                 + self.lease_attachment_bytes,
             value_bytes: self.value_bytes,
-            tree_bytes: log + history,
             tombstone_bytes: self.tombstone_bytes,
+            snapshot_bytes: self.leaf_bytes / PAGE_BYTES as u64 * PLANNED_LEAF_BYTES,
             // Count the history tree again: views keep its old copy alive until the delete finishes.
             delete_all_bytes: self.live_key_bytes
-                + keys as u64
-                    * (TOMBSTONE_HEADER_BYTES + LOG_ENTRY_BYTES + HISTORY_ENTRY_BYTES + CHANGE_BYTES)
+                + keys as u64 * (TOMBSTONE_HEADER_BYTES + HISTORY_ENTRY_BYTES + CHANGE_BYTES)
                 + history,
         }
     }
@@ -167,12 +182,12 @@ pub struct HeapUsage {
     pub index_bytes: u64,
     /// Memory for values that have not moved to a file.
     pub value_bytes: u64,
-    /// The tree nodes' share of `index_bytes`. Writes and relocations copy these nodes while a view holds them.
-    pub tree_bytes: u64,
     /// The tombstones' share of `index_bytes`.
     pub tombstone_bytes: u64,
     /// The additional memory for deleting every key in one revision.
     pub delete_all_bytes: u64,
+    /// The additional memory for sending a snapshot.
+    pub snapshot_bytes: u64,
 }
 
 impl HeapUsage {
@@ -204,10 +219,9 @@ impl HeapUsage {
                 }
             }
         }
-        let added = footprint.heap_usage(puts, puts, puts).with_leases(leases);
+        let added = footprint.heap_usage(0, puts, puts).with_leases(leases);
         HeapUsage {
             index_bytes: self.index_bytes + added.index_bytes,
-            tree_bytes: self.tree_bytes + added.tree_bytes,
             delete_all_bytes: self.delete_all_bytes + added.delete_all_bytes,
             ..self
         }
@@ -216,14 +230,10 @@ impl HeapUsage {
     /// Adds the memory of `leases` leases, including the expiry deadlines that a leader tracks.
     pub fn with_leases(self, leases: usize) -> HeapUsage {
         const LEASE_BYTES: u64 = 440;
-        const LEASE_ENTRY_BYTES: u64 = 64;
         let leases = leases as u64;
-        let (tree_bytes, delete_all_bytes) =
-            (self.tree_bytes + leases * LEASE_ENTRY_BYTES, self.delete_all_bytes + leases * LEASE_BYTES / 2);
         HeapUsage {
             index_bytes: self.index_bytes + leases * LEASE_BYTES,
-            tree_bytes,
-            delete_all_bytes,
+            delete_all_bytes: self.delete_all_bytes + leases * LEASE_BYTES / 2,
             ..self
         }
     }
@@ -231,7 +241,7 @@ impl HeapUsage {
 
 impl Keyspace {
     pub fn heap_usage(&self) -> HeapUsage {
-        self.footprint.heap_usage(self.change_log.len(), self.history.len(), self.len())
+        self.footprint.heap_usage(self.change_log.span_count(), self.history.len(), self.len())
     }
 
     /// The bytes that deleting every key adds to [`Keyspace::bytes_total`].
@@ -247,7 +257,7 @@ impl Keyspace {
     #[cfg(any(test, feature = "meter"))]
     pub fn has_exact_footprint(&self) -> bool {
         let mut recount = Footprint::default();
-        self.change_log.iter().for_each(|(change, ())| recount.count_record(ADD, &change.0.shape()));
+        self.change_log.iter().for_each(|record| recount.count_record(ADD, &record.shape()));
         for (entry, version) in self.history.iter() {
             recount.run_bytes += entry.as_run().map_or(0, VersionRun::heap_bytes);
             if let Some(record) = entry.record().filter(|_| *version == super::keyspace::VersionState::Live) {

@@ -1,5 +1,5 @@
 //! HashKV: a hash of the keyspace up to a revision, identical to the hash that etcd computes.
-use super::{Keyspace, KeyspaceHash, Record, compactions::BucketChecksum, order::ByRevision};
+use super::{Keyspace, KeyspaceHash, Record, compactions::BucketChecksum};
 use crate::{ClientError, KeyRange, seeded};
 use alloc::vec::Vec;
 
@@ -77,13 +77,11 @@ impl KeyspaceHasher {
     pub fn step(&mut self, budget: usize) -> Option<KeyspaceHash> {
         let KeyspaceHasher { keyspace, filter, next_revision, result, scratch } = self;
         let Some(filter) = filter else { return Some(*result) };
-        let rest = keyspace.change_log.range(
-            |change: &ByRevision| change.0.revision() < *next_revision,
-            |change: &ByRevision| change.0.mod_revision() <= result.hash_revision,
-        );
+        let rest = keyspace.change_log.between(*next_revision..(result.hash_revision, i64::MAX));
         let is_last = rest.len() <= budget;
         let mut checksum = BucketChecksum(result.hash);
-        for (ByRevision(record), ()) in rest.take(budget) {
+        for record in rest.take(budget) {
+            let record = &*record;
             let is_hashed = filter.covers(keyspace, record);
             if seeded!(is_hashed, keyspace.bugs, HashWithoutTombstones = is_hashed && !record.is_tombstone())
             {

@@ -12,8 +12,8 @@
 //! | 128 + n | the n-th shared key |
 //!
 //! Varints follow: the main revision relative to the first header's, sub-revision, version. A tombstone ends there. A
-//! put continues with value length, row length minus value length, create revision, lease, and its row's checksum (4
-//! bytes).
+//! put continues with twice its value length, plus 1 if it has a lease; its create revision; the lease, if any; and its
+//! row's checksum (4 bytes).
 use crate::varint;
 use alloc::{boxed::Box, vec::Vec};
 use triomphe::ThinArc;
@@ -50,12 +50,11 @@ pub(super) struct RecordHeader<'a> {
     base_revision: Option<i64>,
 }
 
-/// The checksum and lengths of a record's row in a file: its `KeyValue` as etcd's backend stores it. All zero for a hot
-/// record or a tombstone.
+/// The checksum of a record's row in a file, which is its `KeyValue` as etcd's backend stores it, and the length of the
+/// value. Zero for a hot record or a tombstone.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RowInfo {
     pub checksum: u32,
-    pub len: usize,
     pub value_len: usize,
 }
 
@@ -94,11 +93,11 @@ impl<'a> RecordHeader<'a> {
         if version == 0 {
             return (RecordMeta { main, sub, ..RecordMeta::default() }, RowInfo::default());
         }
-        let value_len = self.take_varint() as usize;
-        let len = value_len + self.take_varint() as usize;
-        let meta =
-            RecordMeta { main, sub, version, create_revision: self.take_varint(), lease: self.take_varint() };
-        (meta, RowInfo { checksum: u32::from_le_bytes(self.take_bytes()), len, value_len })
+        let (len_and_flag, create_revision) = (self.take_varint() as usize, self.take_varint());
+        let (value_len, lease) =
+            (len_and_flag / 2, if len_and_flag % 2 == 1 { self.take_varint() } else { 0 });
+        let meta = RecordMeta { main, sub, version, create_revision, lease };
+        (meta, RowInfo { checksum: u32::from_le_bytes(self.take_bytes()), value_len })
     }
 
     #[inline]
@@ -219,10 +218,10 @@ impl PackedHeadersBuilder {
             varint::append(number as u64, into);
         }
         if meta.version != 0 {
-            for number in
-                [row.value_len as i64, (row.len - row.value_len) as i64, meta.create_revision, meta.lease]
-            {
-                varint::append(number as u64, into);
+            varint::append(2 * row.value_len as u64 + u64::from(meta.lease != 0), into);
+            varint::append(meta.create_revision as u64, into);
+            if meta.lease != 0 {
+                varint::append(meta.lease as u64, into);
             }
             into.extend_from_slice(&row.checksum.to_le_bytes());
         }

@@ -1,18 +1,18 @@
 //! An immutable snapshot of the keyspace, and all its read operations.
 use super::{
-    Record,
+    Record, RecordRef,
+    change_log::{ChangeLog, Changes},
     compactions::Compactions,
     footprint::{ADD, Footprint, SUBTRACT},
-    order::{ByKey, ByRevision, KeyRevision},
-    tree::{AbbreviatedKey, Counted, Iter, Key as _, Probe, Tree},
-    version_run::{FOLD_ENTRIES_MIN, VersionRun},
+    order::{ByKey, KeyRevision},
+    tree::{Counted, Iter, Key as _, Probe, Tree},
 };
 use crate::{
     ClientError, SeededBugs,
     key::{End, KeyRange},
     seeded,
 };
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{borrow::Cow, sync::Arc};
 use core::fmt;
 
 /// The keys with their history. Clones are cheap and share all data.
@@ -23,8 +23,7 @@ use core::fmt;
 pub struct Keyspace {
     /// Every version of every key, ordered by key, then revision. The tree keeps a count of the live versions.
     pub(super) history: Tree<ByKey, VersionState>,
-    /// Every stored record, ordered by revision.
-    pub(super) change_log: Tree<ByRevision, ()>,
+    pub(super) change_log: ChangeLog,
     pub(super) revision: i64,
     pub(super) compact_revision: i64,
     pub(super) bytes: u64,
@@ -52,7 +51,7 @@ impl Default for Keyspace {
     fn default() -> Self {
         Keyspace {
             history: Tree::new(),
-            change_log: Tree::new(),
+            change_log: ChangeLog::default(),
             revision: 1,
             compact_revision: -1,
             bytes: 0,
@@ -125,9 +124,17 @@ impl Keyspace {
         }
     }
 
-    pub fn get(&self, key: &[u8], at: i64) -> Option<&Record> {
-        let at = if self.is_newest(at) { i64::MAX } else { at };
-        self.version_at(key, at).filter(|record| !record.is_tombstone())
+    pub fn get(&self, key: &[u8], at: i64) -> Option<RecordRef<'_>> {
+        match self.is_newest(at) {
+            true => self.current(key).map(Cow::Borrowed),
+            false => self.version_at(key, at).filter(|record| !record.is_tombstone()),
+        }
+    }
+
+    /// The key's value at the current revision.
+    pub fn current(&self, key: &[u8]) -> Option<&Record> {
+        let entry = self.entry_at(KeyRevision { key, revision: (i64::MAX, i64::MAX) })?;
+        entry.record().filter(|record| !record.is_tombstone())
     }
 
     /// Prefetches the tree paths of the first [`PREFETCH_BATCH`](super::tree::PREFETCH_BATCH) `keys` into the CPU
@@ -175,8 +182,8 @@ impl Keyspace {
         self.change_log_after(at).len()
     }
 
-    fn change_log_after(&self, at: i64) -> Iter<'_, ByRevision, ()> {
-        self.change_log.range(|change: &ByRevision| change.0.mod_revision() <= at, |_: &ByRevision| true)
+    fn change_log_after(&self, at: i64) -> Changes<'_> {
+        self.change_log.since((at, i64::MAX))
     }
 
     /// Samples key-value pairs evenly from `range` at revision `at`, each weighted by the number of pairs that it
@@ -188,7 +195,7 @@ impl Keyspace {
         at: i64,
         limit: usize,
         samples: usize,
-    ) -> impl Iterator<Item = (&Record, usize)> {
+    ) -> impl Iterator<Item = (RecordRef<'_>, usize)> {
         let is_newest = self.is_newest(at);
         let mut versions = match is_newest {
             true => self.history.range_counted(range_start(range), range_end(range)),
@@ -207,9 +214,12 @@ impl Keyspace {
             let (entry, _) = versions.nth(position - consumed)?;
             consumed = position + 1;
             let is_in_entry =
-                |record: &&Record| entry.revisions().any(|revision| revision == record.revision());
-            let visible =
-                if is_newest { entry.record() } else { self.get(entry.bytes(), at).filter(is_in_entry) };
+                |record: &RecordRef<'_>| entry.revisions().any(|revision| revision == record.revision());
+            let visible = if is_newest {
+                entry.record().map(Cow::Borrowed)
+            } else {
+                self.get(entry.bytes(), at).filter(is_in_entry)
+            };
             Some((visible?, weight))
         });
         single.map(|record| (record, 1)).into_iter().chain(strided_samples)
@@ -217,28 +227,24 @@ impl Keyspace {
 
     /// Every change since revision `from`, in order. `from` is clamped to [`Keyspace::compact_revision`], so callers
     /// must check for compaction first.
-    pub fn changes(&self, from: i64) -> impl Iterator<Item = &Record> {
-        let from = from.max(self.compact_revision);
-        let changes = self
-            .change_log
-            .range(|change: &ByRevision| change.0.mod_revision() < from, |_: &ByRevision| true);
+    pub fn changes(&self, from: i64) -> impl Iterator<Item = RecordRef<'_>> {
+        let changes = self.change_log.since((from.max(self.compact_revision), i64::MIN));
         // If the compaction revision changed a key twice, hide the first change: it may or may not be removed yet.
-        let visible = |record: &&Record| {
+        let visible = |record: &RecordRef<'_>| {
             record.mod_revision() != self.compact_revision
                 || self.survives_compaction(record, self.compact_revision)
         };
-        changes.map(|(change, ())| &change.0).filter(visible)
+        changes.filter(visible)
     }
 
     /// The number of changes at the revision of the last compaction.
     pub fn change_count_at_compact_revision(&self) -> usize {
-        let upto = |main| move |change: &ByRevision| change.0.mod_revision() <= main;
-        self.change_log.range(upto(self.compact_revision - 1), upto(self.compact_revision)).len()
+        self.change_log.between((self.compact_revision, i64::MIN)..(self.compact_revision, i64::MAX)).len()
     }
 
     /// The key's value before this change's revision, unless it had none or that revision is compacted. As in etcd, a
     /// put that creates its key has no previous value, even if the same revision deleted the key first.
-    pub fn prev(&self, record: &Record) -> Option<&Record> {
+    pub fn prev(&self, record: &Record) -> Option<RecordRef<'_>> {
         let before = record.mod_revision() - 1;
         let creates_key = !record.is_tombstone() && record.create_revision() == record.mod_revision();
         if creates_key || before < self.compact_revision {
@@ -248,11 +254,11 @@ impl Keyspace {
     }
 
     /// The newest version of a key, tombstones included, up to this main revision.
-    pub(super) fn version_at(&self, key: &[u8], main: i64) -> Option<&Record> {
+    pub(super) fn version_at(&self, key: &[u8], main: i64) -> Option<RecordRef<'_>> {
         self.version_upto(key, (main, i64::MAX))
     }
 
-    fn version_upto(&self, key: &[u8], revision: (i64, i64)) -> Option<&Record> {
+    fn version_upto(&self, key: &[u8], revision: (i64, i64)) -> Option<RecordRef<'_>> {
         self.record_upto(self.entry_at(KeyRevision { key, revision })?, revision)
     }
 
@@ -266,8 +272,8 @@ impl Keyspace {
                     == Some(record.revision())
     }
 
-    /// Appends a change, which must be newer than all stored changes.
-    pub(super) fn add(&mut self, record: Record) {
+    /// Adds the newest record of the change log to the history.
+    pub(super) fn index(&mut self, record: &Record) {
         let version = if record.is_tombstone() { VersionState::NotLive } else { VersionState::Live };
         let shape = record.shape();
         self.history.insert_and_edit_previous(ByKey::Single(record.clone()), version, |before, version| {
@@ -287,64 +293,6 @@ impl Keyspace {
         }
         self.bytes += len;
         self.footprint.count_record(ADD, &shape);
-        self.change_log.insert(ByRevision(record), ());
-    }
-
-    /// Rebuilds the history tree and the size counters from the change log. Sorting all changes is much faster than
-    /// inserting them one by one.
-    pub(super) fn rebuild_history(&mut self) {
-        let records = || self.change_log.iter().map(|(change, ())| &change.0);
-        let first = records().next().map_or(&[][..], Record::key);
-        let (mut prefix_len, mut bytes, mut footprint) = (first.len(), 0, Footprint::default());
-        for record in records() {
-            if !record.key().starts_with(&first[..prefix_len]) {
-                prefix_len = record.key().iter().zip(first).take_while(|(a, b)| a == b).count();
-            }
-            // Count every record as live here, where memory access is sequential. Old versions are subtracted below.
-            let shape = record.shape();
-            bytes += shape.stored_len();
-            footprint.count_record(ADD, &shape);
-            footprint.count_live(ADD, &shape);
-        }
-        // Sort by 8-byte abbreviated keys first, so that most comparisons need not read the full key.
-        let mut versions: Vec<(u64, &Record)> =
-            records().map(|record| (u64::abbreviate(record.key(), prefix_len), record)).collect();
-        versions.sort_unstable_by_key(|(abbreviated, _)| *abbreviated);
-        for ties in versions.chunk_by_mut(|(a, _), (b, _)| a == b) {
-            ties.sort_unstable_by_key(|(_, record)| (record.key(), record.revision()));
-        }
-        let (mut rest, mut live_bytes) = (&versions[..], bytes);
-        self.history = Tree::from_sorted(core::iter::from_fn(|| {
-            let ((abbreviated, record), later) = rest.split_first()?;
-            let is_same_key = |(next_abbreviated, next): &&(u64, &Record)| {
-                next_abbreviated == abbreviated && next.key() == record.key()
-            };
-            let mut superseded = rest
-                .iter()
-                .zip(later)
-                .take_while(|(_, next)| is_same_key(next))
-                .map(|((_, record), _)| *record);
-            let (entry, len) = match superseded.clone().nth(FOLD_ENTRIES_MIN - 1).map(VersionRun::new) {
-                Some(mut run) => {
-                    let len = superseded.take_while(|record| run.push(record.revision())).count();
-                    footprint.run_bytes += run.heap_bytes();
-                    (ByKey::Run(Arc::new(run)), len)
-                }
-                None if superseded.next().is_some() || record.is_tombstone() => {
-                    (ByKey::Single(Record::clone(record)), 1)
-                }
-                None => {
-                    rest = later;
-                    return Some((ByKey::Single(Record::clone(record)), VersionState::Live));
-                }
-            };
-            for shape in rest.split_off(..len)?.iter().map(|(_, record)| record.shape()) {
-                live_bytes -= shape.stored_len();
-                footprint.count_live(SUBTRACT, &shape);
-            }
-            Some((entry, VersionState::NotLive))
-        }));
-        (self.bytes, self.footprint, self.live_bytes) = (bytes, footprint, live_bytes);
     }
 
     /// Whether a read at revision `at` sees the current state.
@@ -354,7 +302,7 @@ impl Keyspace {
 }
 
 /// A deterministic pseudo-random hash of `number` (Fibonacci hashing with an xor-shift).
-fn fibonacci_hash(number: usize) -> usize {
+pub(super) fn fibonacci_hash(number: usize) -> usize {
     let mixed = (number as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     ((mixed ^ mixed >> 29).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33) as usize
 }
@@ -389,7 +337,7 @@ impl Probe<ByKey> for UpperBound<'_> {
 pub struct RangeIter<'a>(RangeScan<'a>);
 
 enum RangeScan<'a> {
-    SingleKey(Option<&'a Record>),
+    SingleKey(Option<RecordRef<'a>>),
     Newest(Iter<'a, ByKey, VersionState>),
     Backwards(Iter<'a, ByKey, VersionState>),
     PastRevision(PastRevision<'a>),
@@ -399,11 +347,11 @@ impl<'a> RangeIter<'a> {
     /// Advances by one key in O(log n). Returns the key's record, if it was live at the revision, and the number of
     /// records visited. In contrast, `next` may skip any number of keys that were not live.
     #[inline]
-    pub fn next_key(&mut self) -> Option<(Option<&'a Record>, usize)> {
+    pub fn next_key(&mut self) -> Option<(Option<RecordRef<'a>>, usize)> {
         let pair = match &mut self.0 {
             RangeScan::SingleKey(record) => record.take()?,
-            RangeScan::Newest(versions) => versions.next()?.0.record()?,
-            RangeScan::Backwards(versions) => versions.next_back()?.0.record()?,
+            RangeScan::Newest(versions) => Cow::Borrowed(versions.next()?.0.record()?),
+            RangeScan::Backwards(versions) => Cow::Borrowed(versions.next_back()?.0.record()?),
             RangeScan::PastRevision(past) => return past.next_key(),
         };
         Some((Some(pair), 1))
@@ -420,9 +368,9 @@ impl<'a> RangeIter<'a> {
 }
 
 impl<'a> Iterator for RangeIter<'a> {
-    type Item = &'a Record;
+    type Item = RecordRef<'a>;
 
-    fn next(&mut self) -> Option<&'a Record> {
+    fn next(&mut self) -> Option<RecordRef<'a>> {
         loop {
             if let (Some(pair), _) = self.next_key()? {
                 return Some(pair);
@@ -445,7 +393,7 @@ enum RemainingWork<'a> {
         keyspace: &'a Keyspace,
         range: &'a KeyRange,
         at: i64,
-        later: Iter<'a, ByRevision, ()>,
+        later: Changes<'a>,
     },
 }
 
@@ -481,7 +429,7 @@ impl<'a> RangeCounter<'a> {
                 Some(visits)
             }
             RemainingWork::UndoChanges { keyspace, range, at, later } => {
-                let (ByRevision(change), ()) = later.next()?;
+                let change = later.next()?;
                 // Undo each key once, at its first change after `at`. An update of a key created after `at` cannot be
                 // that change, so it needs no search.
                 if !range.contains(change.key()) || (change.version() > 1 && change.create_revision() > *at) {
@@ -489,9 +437,9 @@ impl<'a> RangeCounter<'a> {
                 }
                 let (main, sub) = change.revision();
                 let earlier = keyspace.version_upto(change.key(), (main, sub - 1));
-                if earlier.is_none_or(|earlier| earlier.mod_revision() <= *at) {
+                if earlier.as_ref().is_none_or(|earlier| earlier.mod_revision() <= *at) {
                     self.count += usize::from(earlier.is_some_and(|earlier| !earlier.is_tombstone()));
-                    self.count -= usize::from(keyspace.get(change.key(), 0).is_some());
+                    self.count -= usize::from(keyspace.current(change.key()).is_some());
                 }
                 Some(3)
             }
@@ -512,7 +460,7 @@ struct PastRevision<'a> {
 }
 
 impl<'a> PastRevision<'a> {
-    fn next_key(&mut self) -> Option<(Option<&'a Record>, usize)> {
+    fn next_key(&mut self) -> Option<(Option<RecordRef<'a>>, usize)> {
         let left = self.versions_left();
         let first = self.peeked.take().or_else(|| self.next_version())?;
         let found = self.newest_of_key(first).filter(|record| !record.is_tombstone());
@@ -528,7 +476,7 @@ impl<'a> PastRevision<'a> {
     }
 
     /// Returns the newest version of `first`'s key at revision `self.at`, and advances the scan to the next key.
-    fn newest_of_key(&mut self, first: &'a ByKey) -> Option<&'a Record> {
+    fn newest_of_key(&mut self, first: &'a ByKey) -> Option<RecordRef<'a>> {
         let key = first.bytes();
         let mut found = None;
         let mut version = Some(first);

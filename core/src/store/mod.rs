@@ -7,6 +7,7 @@
 //! [`Record`], shared by both indexes, watchers and responses.
 //!
 //! The store knows nothing of Raft, lease expiry or request validation: callers validate first.
+mod change_log;
 mod changes;
 mod cold;
 mod compact;
@@ -17,12 +18,14 @@ mod hash;
 mod header;
 mod keyspace;
 mod order;
+mod rebuild;
 mod record;
 mod relocate;
 mod restore;
 mod row_map;
 mod saved;
 mod shared_keys;
+mod span;
 mod stable_runs;
 mod stored_pair;
 pub mod tree;
@@ -35,9 +38,10 @@ pub use encode::{EncodedKv, field_len};
 pub use footprint::HeapUsage;
 pub use hash::KeyspaceHasher;
 pub use keyspace::{Keyspace, RangeCounter, RangeIter};
-pub use record::{CORRUPT_VALUE_MESSAGE, LARGE_VALUE_BYTES, Record};
+pub use record::{CORRUPT_VALUE_MESSAGE, LARGE_VALUE_BYTES, Record, RecordRef};
 pub use restore::{KeyspaceLoader, REVISION_MAX, parse_revision, revision_key};
 pub use row_map::{RowMap, RowMove};
+pub use span::RecordList;
 pub use write::{Store, WriteStats, WriteTxn};
 
 /// One change of one key, as reported in a watch event.

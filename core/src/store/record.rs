@@ -4,7 +4,7 @@ use super::{
     header::{self, HOT_HEADER_BYTES, RecordHeader, RecordMeta, RowInfo, SharedKey},
 };
 use crate::{crc32c, meter, prefetch::prefetch, varint};
-use alloc::{boxed::Box, sync::Arc, vec::Vec};
+use alloc::{borrow::Cow, boxed::Box, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use core::{fmt, ops::Range};
 use detcd_proto::mvccpb::KeyValue;
@@ -15,7 +15,10 @@ use triomphe::ThinArc;
 #[derive(Clone)]
 pub struct Record(RecordStorage);
 
-/// A record's storage. It is kept to two words, because both trees hold a copy for every key.
+/// A record of a keyspace. Most old versions exist only as a header in a block, and are made for the reader.
+pub type RecordRef<'a> = Cow<'a, Record>;
+
+/// A record's storage. It is kept to two words, because the history holds a copy for every key.
 #[derive(Clone)]
 enum RecordStorage {
     /// Header and value in one allocation.
@@ -131,7 +134,8 @@ impl Record {
     pub fn is_readable_in(&self, file: &[u8]) -> bool {
         self.block_position().zip(self.row_info()).is_none_or(|((block, _, index), row)| {
             let start = block.row_offset(index) as usize;
-            file.get(start..start + row.len).is_some_and(|bytes| crc32c::checksum(bytes) == row.checksum)
+            file.get(start..start + self.encoded_len(false))
+                .is_some_and(|bytes| crc32c::checksum(bytes) == row.checksum)
         })
     }
 
@@ -227,7 +231,7 @@ impl Record {
         (header.key, meta, value_len)
     }
 
-    /// The checksum and lengths of the record's row. `None` unless the record is cold and has a value.
+    /// The checksum of the record's row. `None` unless the record is cold and has a value.
     pub(super) fn row_info(&self) -> Option<RowInfo> {
         self.is_cold().then(|| self.header().decode().1).filter(|row| row.value_len > 0)
     }
@@ -237,7 +241,9 @@ impl Record {
     #[inline]
     fn unverified_row(&self, sequential: bool) -> Option<Row<'_>> {
         let (block, _, index) = self.block_position()?;
-        let (meta, RowInfo { checksum, len, value_len }) = self.header().decode();
+        let header = self.header();
+        let (meta, RowInfo { checksum, value_len }) = header.decode();
+        let len = encoded_kv_len(header.key.len(), meta, value_len);
         let end = len - varint_field_len(meta.lease);
         (value_len > 0).then(|| Row {
             bytes: block.row(index, len, sequential),

@@ -4,9 +4,11 @@
 
 use super::{
     ColdRecords, Keyspace, Record, Store,
+    change_log::after,
     footprint::{ADD, RecordShape, SUBTRACT},
+    header::HEADERS_PER_BLOCK,
     keyspace::VersionState,
-    order::{ByKey, ByRevision, KeyRevision},
+    order::{ByKey, KeyRevision},
     tree::PREFETCH_BATCH,
 };
 use crate::{meter, seeded};
@@ -21,19 +23,19 @@ impl Store {
             self.bugs,
             MovedValuesUnverified = cold.disable_checksums(|_| true),
             ValuesMovedInOrder =
-                cold.disable_checksums(|revision| self.keyspace.change_at(revision).is_some())
+                cold.disable_checksums(|revision| self.keyspace.change_log.get(revision).is_some())
         );
         let (keyspace, mut records) = (&mut self.keyspace, cold.take(count).peekable());
         let mut replaced = Vec::new();
         while let Some(first) = records.peek().map(Record::revision) {
-            let rank = keyspace.change_log.rank(|change: &ByRevision| change.0.revision() < first);
-            if rank == keyspace.change_log.len() {
+            let stored = keyspace.change_log.since(first);
+            if stored.len() == 0 {
                 return records.for_each(drop);
             }
-            keyspace.change_log.replace_keys(rank, records.len(), |ByRevision(old), ()| {
+            for old in stored.take(records.len().min(HEADERS_PER_BLOCK)) {
                 let revision = old.revision();
                 while records.next_if(|new| new.revision() < revision).is_some() {}
-                let new = records.next_if(|new| new.revision() == revision)?;
+                let Some(new) = records.next_if(|new| new.revision() == revision) else { break };
                 let has_shared_key = new.has_shared_key();
                 if !old.is_cold() || old.has_shared_key() != has_shared_key {
                     let shape = old.shape();
@@ -42,9 +44,13 @@ impl Store {
                         .footprint
                         .count_record(ADD, &RecordShape { is_cold: true, has_shared_key, ..shape });
                 }
-                replaced.push((new.clone(), !old.is_cold() || new.is_tombstone()));
-                Some(ByRevision(new))
-            });
+                let is_new = !old.is_cold() || new.is_tombstone();
+                replaced.push((new, is_new));
+            }
+            if let Some((last, _)) = replaced.last() {
+                let new = replaced.iter().map(|(record, _)| record.clone());
+                keyspace.change_log.replace(first..after(last.revision()), new);
+            }
             // The change log has charged for these records.
             meter::unmetered(|| {
                 for batch in replaced.chunks(PREFETCH_BATCH) {
@@ -81,8 +87,9 @@ impl Keyspace {
             && let Some((ByKey::Single(previous), VersionState::NotLive)) =
                 rank.checked_sub(1).and_then(|rank| self.history.nth(rank))
             && previous.is_inline()
-            && let Some(cold) = self.change_at(previous.revision()).filter(|it| it.is_cold()).cloned()
+            && let Some(cold) = self.change_log.get(previous.revision()).filter(|it| it.is_cold())
         {
+            let cold = cold.into_owned();
             self.history.replace_keys(rank - 1, 1, |_, _| Some(ByKey::Single(cold.clone())));
         }
         self.fold_old_versions(rank..rank + 1);
@@ -95,6 +102,6 @@ impl Keyspace {
 
     /// The records whose values are on the heap, in the order of their revisions.
     pub fn hot_records(&self) -> impl Iterator<Item = &Record> {
-        self.change_log.iter().map(|(change, ())| &change.0).filter(|record| !record.is_cold())
+        self.change_log.span_starts().filter(|record| !record.is_cold())
     }
 }

@@ -1,14 +1,14 @@
 //! Rebuilds the keyspace from the rows of etcd's backend.
 use super::{
-    BlockPacker, HeapUsage, Keyspace, MappedFile, Record,
+    BlockPacker, HeapUsage, Keyspace, MappedFile, Record, RecordRef,
+    change_log::ChangeLog,
     compactions::{CompactionJob, Compactions},
     encode::field_len,
     footprint::{ADD, Footprint, RecordShape},
-    header::RecordMeta,
-    order::ByRevision,
+    header::{HEADERS_PER_BLOCK, RecordMeta},
+    rebuild::SORT_BYTES,
     shared_keys::{SHARED_KEY_LEN_MIN, SeenKeys},
     stored_pair::StoredKeyValue,
-    tree::Tree,
     version_run::FOLD_ENTRIES_MIN,
 };
 use crate::{SeededBugs, seeded};
@@ -46,6 +46,7 @@ pub struct KeyspaceLoader {
 struct LoadTotals {
     footprint: Footprint,
     records: usize,
+    hot_records: usize,
     keys: usize,
     leases: usize,
 }
@@ -94,18 +95,19 @@ impl KeyspaceLoader {
     }
 
     fn heap_usage(&self) -> HeapUsage {
-        let LoadTotals { footprint, records, keys, leases } = self.totals;
+        let LoadTotals { footprint, records, hot_records, keys, leases } = self.totals;
+        // A hot record also ends a span of cold records.
+        let spans = records.min(2 * hot_records + records.div_ceil(HEADERS_PER_BLOCK));
         // Estimate the history entries: a few per key, plus folded runs at a sixth of the size of the entries that they
         // replace.
         footprint
-            .heap_usage(records, records.min(FOLD_ENTRIES_MIN * keys + records / 6), keys)
+            .heap_usage(spans, records.min(FOLD_ENTRIES_MIN * keys + records / 6), keys)
             .with_leases(leases)
     }
 
     fn enforce_memory_limit(&mut self) -> bool {
         if let Some(max) = self.memory_max.filter(|_| !self.is_counting_only) {
-            let (heap, sort_buffer_bytes) =
-                (self.heap_usage(), self.totals.records * size_of::<(u64, &Record)>());
+            let (heap, sort_buffer_bytes) = (self.heap_usage(), self.totals.records * SORT_BYTES);
             if heap.index_bytes + heap.value_bytes + sort_buffer_bytes as u64 > max {
                 (self.is_counting_only, self.hot_records) = (true, Vec::new());
                 if let Some((_, packer)) = &mut self.cold_storage {
@@ -189,6 +191,7 @@ impl KeyspaceLoader {
         if self.memory_max.is_some() {
             let shape = RecordShape { key_len, meta, value_len, is_cold: offset.is_some(), has_shared_key };
             self.totals.records += 1;
+            self.totals.hot_records += usize::from(offset.is_none());
             self.totals.footprint.count_record(ADD, &shape);
             if times_seen == 0 {
                 self.totals.keys += 1;
@@ -227,10 +230,10 @@ impl KeyspaceLoader {
         let mut cold = self.cold_storage.map(|(image, packer)| packer.finish(image)).unwrap_or_default();
         seeded!((), self.bugs, LoadedValuesUnverified = cold.disable_checksums(|_| true));
         let (mut hot, mut cold) = (self.hot_records.into_iter().peekable(), cold.peekable());
-        keyspace.change_log = Tree::from_sorted(core::iter::from_fn(move || {
+        keyspace.change_log = ChangeLog::from_sorted(core::iter::from_fn(move || {
             let is_next =
                 |record: &Record| cold.peek().is_none_or(|cold| record.revision() < cold.revision());
-            Some((ByRevision(hot.next_if(is_next).or_else(|| cold.next())?), ()))
+            hot.next_if(is_next).or_else(|| cold.next())
         }));
         keyspace.rebuild_history();
         let finished = finished.unwrap_or(-1);
@@ -252,13 +255,9 @@ impl KeyspaceLoader {
 impl Keyspace {
     /// The records that survive the last compaction, with their change log positions, starting at position `from`. The
     /// set of records does not depend on how far physical removal has progressed.
-    pub fn surviving_records(&self, from: usize) -> impl Iterator<Item = (usize, &Record)> {
+    pub fn surviving_records(&self, from: usize) -> impl Iterator<Item = (usize, RecordRef<'_>)> {
         let is_fully_compacted = self.compactions.pending.is_empty();
-        let mut log = self.change_log.iter();
-        if from > 0 {
-            log.nth(from - 1);
-        }
-        let positioned = log.enumerate().map(move |(at, (ByRevision(record), ()))| (from + at, record));
+        let positioned = (from..).zip(self.change_log.at_positions(from..self.change_log.len()));
         positioned.filter(move |(_, record)| {
             is_fully_compacted || self.survives_compaction(record, self.compact_revision)
         })
@@ -269,12 +268,10 @@ impl Keyspace {
     pub fn with_bumped_revision(&self, by: i64) -> Option<Keyspace> {
         let main = self.revision.checked_add(by).filter(|main| by > 0 && *main <= REVISION_MAX)?;
         let mut keyspace = self.clone();
-        keyspace.add(Record::new(
-            RecordMeta { main, ..RecordMeta::default() },
-            &[],
-            &Bytes::new(),
-            &mut Vec::new(),
-        ));
+        let record =
+            Record::new(RecordMeta { main, ..RecordMeta::default() }, &[], &Bytes::new(), &mut Vec::new());
+        keyspace.change_log.append([record.clone()]);
+        keyspace.index(&record);
         keyspace.revision = main;
         let previous = core::mem::replace(&mut keyspace.compact_revision, main);
         Arc::make_mut(&mut keyspace.compactions).pending.push_back(CompactionJob::resumed(main, previous));

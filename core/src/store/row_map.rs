@@ -3,7 +3,9 @@
 //! When a row moves or goes, its block is retired, and a new block takes over its other records. The rows of a retired
 //! block must stay in the file until the last view, event or response has let go of the block.
 
-use super::{BlockPacker, ColdRecords, Keyspace, MappedFile, cold::ColdBlock, header::HEADERS_PER_BLOCK};
+use super::{
+    BlockPacker, ColdRecords, Keyspace, MappedFile, Record, cold::ColdBlock, header::HEADERS_PER_BLOCK,
+};
 use crate::{checkpoint::page::PAGE_BYTES, seeded};
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::ops::Range;
@@ -21,7 +23,7 @@ pub struct RowMap {
 impl RowMap {
     /// The map of the file from which `keyspace` was just loaded.
     pub fn of_loaded(keyspace: &Keyspace) -> RowMap {
-        let positions = keyspace.change_log.iter().filter_map(|(change, ())| change.0.block_position());
+        let positions = keyspace.change_log.span_starts().filter_map(Record::block_position);
         let blocks = positions
             .filter(|(_, _, index)| *index == 0)
             .map(|(block, ..)| (block.revision(0), block.clone()));
@@ -139,7 +141,7 @@ fn repack(
                 if let Some(record) = record.filter(|record| !record.is_packed_without_file()) {
                     row.clear();
                     record.write_backend_value(&mut row);
-                    packer.add(record, &row, offset);
+                    packer.add(&record, &row, offset);
                 }
             }
         }

@@ -1,9 +1,9 @@
 //! Serialization of the keyspace, its history and its pending compactions. See [`crate::saved`].
 use super::{
     Keyspace, KeyspaceHash, Record, Store,
+    change_log::ChangeLog,
     compactions::{BucketChecksum, CompactionJob, Compactions},
     header::RecordMeta,
-    order::ByRevision,
     tree::Tree,
 };
 use crate::saved::{Reader, Saved, SavedStateError, Writer, saved};
@@ -75,7 +75,23 @@ impl Saved for Keyspace {
     }
 }
 
-saved!(tuple ByRevision(record));
+/// Saved like a tree of single records without values.
+impl Saved for ChangeLog {
+    fn save(&self, to: &mut Writer<'_>) {
+        to.begin_list(self.len());
+        for record in self.iter() {
+            Record::save(&record, to);
+            ().save(to);
+            to.flush_if_full();
+        }
+    }
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        let records: Vec<(Record, ())> = Saved::load(from)?;
+        let is_sorted = records.is_sorted_by(|(a, ()), (b, ())| a.revision() < b.revision());
+        let records = records.into_iter().map(|(record, ())| record);
+        is_sorted.then(|| ChangeLog::from_sorted(records)).ok_or(SavedStateError)
+    }
+}
 
 /// A hash leaks information about client values, so it is saved as 0 when values are redacted.
 fn save_hash(hash: u32, to: &mut Writer<'_>) {

@@ -4,7 +4,7 @@
 //! dereference.
 use super::{Keyspace, Record, header::SharedKey, order::KeyRevision};
 use crate::{crc32c, meter};
-use alloc::{collections::BTreeMap, vec, vec::Vec};
+use alloc::{borrow::Cow, collections::BTreeMap, vec, vec::Vec};
 
 /// The minimum length of a shared key. A shorter key takes hardly more memory than a pointer to it.
 pub(super) const SHARED_KEY_LEN_MIN: usize = 20;
@@ -40,12 +40,11 @@ impl SharedKeys {
         let (main, sub) = record.revision();
         let earlier = meter::unmetered(|| keyspace.entry_at(KeyRevision { key, revision: (main, sub - 1) }))?;
         // Only the change log has the cold record of a folded version, or of a small value that stayed on the heap.
-        let in_log = || keyspace.change_at(earlier.revision_upto((main, sub - 1))?)?.shared_key();
-        let shared = match earlier.record().filter(|record| record.is_cold()) {
-            Some(cold) => cold.shared_key(),
-            None => meter::unmetered(in_log),
+        let cold = match earlier.record().filter(|record| record.is_cold()) {
+            Some(cold) => Some(Cow::Borrowed(cold)),
+            None => meter::unmetered(|| keyspace.change_log.get(earlier.revision_upto((main, sub - 1))?)),
         };
-        match shared.or(earlier.shared_key()) {
+        match cold.as_deref().and_then(Record::shared_key).or(earlier.shared_key()) {
             Some(shared) => Some(self.0.entry(checksum).or_insert(shared.clone()).clone()),
             None if record.is_tombstone() => None,
             None => self.intern(key),

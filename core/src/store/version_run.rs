@@ -4,14 +4,14 @@
 //! and leaves a run unchanged until its last version is removed. So a revision that is missing from the change log is
 //! compacted.
 use super::{
-    Keyspace, Record,
+    Keyspace, Record, RecordRef,
     header::SharedKey,
     keyspace::VersionState,
-    order::{ByKey, ByRevision, KeyRevision},
+    order::{ByKey, KeyRevision},
     tree::Key as _,
 };
 use crate::varint;
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{borrow::Cow, sync::Arc, vec::Vec};
 use core::ops::Range;
 use prost::encoding::{encode_varint, encoded_len_varint};
 
@@ -87,14 +87,8 @@ impl Keyspace {
 
     /// The newest record of `entry` at or before revision `upto`, which must not precede the entry's first revision.
     #[inline]
-    pub(super) fn record_upto<'a>(&'a self, entry: &'a ByKey, upto: (i64, i64)) -> Option<&'a Record> {
-        entry.record().or_else(|| self.change_at(entry.revision_upto(upto)?))
-    }
-
-    pub(super) fn change_at(&self, revision: (i64, i64)) -> Option<&Record> {
-        let (ByRevision(record), ()) =
-            self.change_log.floor(|change: &ByRevision| change.0.revision() <= revision)?;
-        (record.revision() == revision).then_some(record)
+    pub(super) fn record_upto<'a>(&'a self, entry: &'a ByKey, upto: (i64, i64)) -> Option<RecordRef<'a>> {
+        entry.record().map(Cow::Borrowed).or_else(|| self.change_log.get(entry.revision_upto(upto)?))
     }
 
     /// Folds superseded versions in and just before `ranks` into runs. Returns by how many entries the history shrank.

@@ -1,7 +1,7 @@
 //! The only writer of the keyspace.
 use super::{
-    BlockPacker, Change, Keyspace, MappedFile, Record, header::RecordMeta, record::LARGE_VALUE_BYTES,
-    stable_runs::StableRuns,
+    BlockPacker, Change, Keyspace, MappedFile, Record, RecordList, RecordRef, header::RecordMeta,
+    record::LARGE_VALUE_BYTES, stable_runs::StableRuns,
 };
 use crate::{Config, KeyRange, SeededBugs};
 use alloc::{sync::Arc, vec::Vec};
@@ -20,7 +20,7 @@ pub struct Store {
     pub(crate) checkpoint_relocation: Option<usize>,
     pub(crate) spill_relocation: Option<usize>,
     /// The records that compactions have removed since [`Store::take_removed`], if someone collects them.
-    pub(crate) removed: Option<Vec<Record>>,
+    pub(crate) removed: Option<RecordList>,
     /// The size of the log entry being applied, whose buffer the written values share. 0 if each value has a separate
     /// buffer.
     pub(crate) entry_bytes: usize,
@@ -106,7 +106,7 @@ impl WriteTxn<'_> {
 
     /// Like [`WriteTxn::put`], but shares a large value instead of copying it.
     pub fn put_shared(&mut self, key: &[u8], value: &Bytes, lease: i64) -> Option<Record> {
-        let prev = self.keyspace().get(key, 0).cloned();
+        let prev = self.keyspace().current(key).cloned();
         let (create_revision, version) = prev
             .as_ref()
             .map_or((self.main_revision, 1), |prev| (prev.create_revision(), prev.version() + 1));
@@ -117,7 +117,7 @@ impl WriteTxn<'_> {
 
     /// Deletes a key, and returns its last record if it existed.
     pub fn delete(&mut self, key: &[u8]) -> Option<Record> {
-        let prev = self.keyspace().get(key, 0).cloned()?;
+        let prev = self.keyspace().current(key).cloned()?;
         self.write_record(self.next_record_meta(), key, &Bytes::new(), Some(prev.clone()));
         Some(prev)
     }
@@ -133,7 +133,7 @@ impl WriteTxn<'_> {
         if self.changes.is_empty() {
             self.changes.reserve_exact(pairs.keys_max());
         }
-        let deleted: Vec<Record> = pairs.take(max).cloned().collect();
+        let deleted: Vec<Record> = pairs.take(max).map(RecordRef::into_owned).collect();
         self.delete_pairs(&deleted);
         deleted
     }
@@ -162,7 +162,9 @@ impl WriteTxn<'_> {
                 0,
             );
         }
-        for (tombstone, pair) in packer.finish(MappedFile::default()).zip(pairs) {
+        let tombstones = packer.finish(MappedFile::default());
+        self.store.keyspace.change_log.append(tombstones.clone());
+        for (tombstone, pair) in tombstones.zip(pairs) {
             self.add(tombstone, 0, Some(pair.clone()));
         }
     }
@@ -184,6 +186,7 @@ impl WriteTxn<'_> {
         let copy = is_small_part.then(|| Bytes::copy_from_slice(value));
         let value = copy.as_ref().unwrap_or(value);
         let record = Record::new(meta, key, value, scratch);
+        self.store.keyspace.change_log.append([record.clone()]);
         self.add(record, value.len(), replaced);
     }
 
@@ -192,7 +195,7 @@ impl WriteTxn<'_> {
         replaced.iter().for_each(|replaced| stable_runs.on_replaced(replaced));
         keyspace.revision = self.main_revision;
         let bytes_before = keyspace.bytes;
-        keyspace.add(record.clone());
+        keyspace.index(&record);
         write_stats.records += 1;
         write_stats.puts += usize::from(!record.is_tombstone());
         write_stats.bytes += keyspace.bytes - bytes_before;
@@ -201,7 +204,7 @@ impl WriteTxn<'_> {
         let prev = match replaced {
             Some(replaced) if replaced.mod_revision() < self.main_revision => Some(replaced),
             _ if self.changes.is_empty() => None,
-            _ => keyspace.prev(&record).cloned(),
+            _ => keyspace.prev(&record).map(RecordRef::into_owned),
         };
         self.changes.push(Change { record, prev });
     }

@@ -3,7 +3,7 @@
 use super::{budget::TurnBudget, events, watcher::EventOptions};
 use crate::{
     KeyRange, Limits,
-    store::{Change, Keyspace, Record},
+    store::{Change, Keyspace, RecordRef},
 };
 use alloc::vec::Vec;
 
@@ -49,7 +49,7 @@ impl HistoryScan {
         } else if query.range.is_single() {
             reader.read(versions)
         } else if entries <= changes_max {
-            let mut changes: Vec<&Record> = versions.take(changes_max + 1).collect();
+            let mut changes: Vec<_> = versions.take(changes_max + 1).collect();
             reader.budget.spend(entries.max(changes.len()));
             if changes.len() > changes_max {
                 return reader.read(revision_log);
@@ -76,7 +76,7 @@ struct ScanStep<'a> {
 impl<'a> ScanStep<'a> {
     /// Adds matching changes to the batch. `changes` must be sorted by revision, and include every change in the
     /// queried key range.
-    fn read(&mut self, changes: impl Iterator<Item = &'a Record>) -> Option<i64> {
+    fn read(&mut self, changes: impl Iterator<Item = RecordRef<'a>>) -> Option<i64> {
         let CatchUpBatch { changes: batch, revision_count, bytes } = &mut *self.batch;
         let CatchUpQuery { from_revision, options, range } = self.query;
         let mut last = self.resume_at.map(|(main, _)| main);
@@ -102,14 +102,14 @@ impl<'a> ScanStep<'a> {
             self.budget.spend_already_metered(1);
             if range.contains(record.key())
                 && options.passes_filters(record.is_tombstone())
-                && self.keyspace.is_visible(record)
+                && self.keyspace.is_visible(&record)
             {
-                let prev = options.prev_kv.then(|| self.keyspace.prev(record)).flatten();
+                let prev = options.prev_kv.then(|| self.keyspace.prev(&record)).flatten();
                 *revision_count += usize::from(
                     batch.last().is_none_or(|previous| previous.record.mod_revision() != revision),
                 );
-                *bytes += events::encoded_len(record, prev);
-                batch.push(Change { record: record.clone(), prev: prev.cloned() });
+                *bytes += events::encoded_len(&record, prev.as_deref());
+                batch.push(Change { record: record.into_owned(), prev: prev.map(RecordRef::into_owned) });
             }
         }
         Some((self.keyspace.revision() + 1).max(*from_revision))

@@ -219,7 +219,7 @@ fn a_full_copy_of_a_diverging_member_is_found_and_can_be_avoided() {
     );
     let request = Request { copy: Some(1), ..Request::default() };
     let state = done(restore(&store, request, &mut Vec::new())).unwrap();
-    assert!(state.view.keyspace.get(b"a", 0).is_some());
+    assert!(state.view.keyspace.current(b"a").is_some());
 }
 
 #[test]

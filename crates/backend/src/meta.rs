@@ -1,8 +1,11 @@
 //! The two meta pages. Behind bbolt's fields, in the same sector, follows a stamp: the link to the root page, and a CRC
 //! of fields and link. bbolt writes zeros there, so a flipped bit cannot pass for another program's commit.
-use crate::{Backend, PageFile, damage, node::Link};
+use crate::{Backend, PageFile, damage, is_damage, node::Link};
 use detcd_core::{
-    checkpoint::page::{META_BODY_BYTES, Meta, PAGE_HEADER_BYTES},
+    checkpoint::{
+        PositionReader,
+        page::{META_BODY_BYTES, Meta, PAGE_HEADER_BYTES},
+    },
     crc32c,
 };
 use std::{io, ops::RangeInclusive};
@@ -46,6 +49,21 @@ pub async fn read_origin(file: &mut dyn PageFile) -> io::Result<Origin> {
     read_newest(file).await.map(MetaPage::origin)
 }
 
+/// The applied index of the commit that [`Backend::open`] would load; `None` if damage hides it.
+pub async fn read_index(file: &mut dyn PageFile) -> io::Result<Option<u64>> {
+    let newest = match read_newest(file).await {
+        Err(error) if is_damage(&error) => return Ok(None),
+        newest => newest?,
+    };
+    let Ok(mut reader) = PositionReader::new(file.size().await?).at_meta_page(newest.fields) else {
+        return Ok(None);
+    };
+    while let Some((offset, len)) = reader.next_read()
+        && reader.feed(&file.read_at(offset, len).await?).is_ok()
+    {}
+    Ok(reader.finish().ok().map(|position| position.index))
+}
+
 fn crc(page: &[u8]) -> [u8; 4] {
     crc32c::checksum(&page[PAGE_HEADER_BYTES..CRC_AT]).to_le_bytes()
 }
@@ -82,6 +100,11 @@ pub async fn read_newest(file: &mut dyn PageFile) -> io::Result<MetaPage> {
 }
 
 impl Backend {
+    /// The applied index in the file, if it can be read.
+    pub async fn committed_index(&mut self) -> Option<u64> {
+        read_index(&mut *self.file).await.ok()?
+    }
+
     /// Whether another program has written to the file, as `cp` does without replacing it.
     pub async fn is_overwritten(&mut self) -> io::Result<bool> {
         let MetaPage { fields, root } = match read_newest(&mut *self.file).await {

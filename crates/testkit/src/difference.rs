@@ -1,6 +1,9 @@
 //! The first part in which two states differ, with the values of both.
 use crate::quoted::Quoted;
-use detcd_core::{KeyRange, View, store::Record};
+use detcd_core::{
+    KeyRange, View,
+    store::{Record, RecordRef},
+};
 use detcd_proto::{
     authpb,
     etcdserverpb::{AlarmMember, AlarmType},
@@ -71,6 +74,10 @@ pub fn is_equal(one: &View, other: &View) -> bool {
             [made, record.sub_revision(), created, record.version(), record.lease()],
         )
     }
+    fn are_equal<'a, I: Iterator<Item = RecordRef<'a>>>(mut ours: I, mut theirs: I) -> bool {
+        ours.all(|ours| theirs.next().is_some_and(|theirs| fields(&ours) == fields(&theirs)))
+            && theirs.next().is_none()
+    }
     let rest = |view: &View| {
         let View { keyspace, leases, auth, members, removed, alarms, cluster_version, downgrade } = view;
         let (revisions, leases) =
@@ -80,8 +87,8 @@ pub fn is_equal(one: &View, other: &View) -> bool {
     let (ours, theirs, all) = (&one.keyspace, &other.keyspace, KeyRange::all());
     let bound = ours.compact_revision();
     rest(one) == rest(other)
-        && ours.changes(0).map(fields).eq(theirs.changes(0).map(fields))
-        && (bound <= 0 || ours.range(&all, bound).map(fields).eq(theirs.range(&all, bound).map(fields)))
+        && are_equal(ours.changes(0), theirs.changes(0))
+        && (bound <= 0 || are_equal(ours.range(&all, bound), theirs.range(&all, bound)))
 }
 
 /// Finds the entry that gave the first differing part its value. `replayed` holds the states after consecutive entries,
@@ -110,11 +117,11 @@ fn parts(view: &View) -> BTreeMap<StatePart, String> {
         (StatePart::Authentication, authentication(view)),
     ]);
     for record in keyspace.changes(0) {
-        parts.insert(StatePart::Change(record.mod_revision(), record.sub_revision()), change(record));
+        parts.insert(StatePart::Change(record.mod_revision(), record.sub_revision()), change(&record));
     }
     if bound > 0 {
         for record in keyspace.range(&KeyRange::all(), bound) {
-            parts.insert(StatePart::Key(record.key().to_vec()), change(record));
+            parts.insert(StatePart::Key(record.key().to_vec()), change(&record));
         }
     }
     for (&id, lease) in view.leases.iter() {

@@ -1,7 +1,10 @@
 //! The difference between an earlier state and the live cluster, and the writes that follow from it.
 use crate::{CallError, Cluster, Selection, cluster, kubernetes, order, txn};
 use bytes::Bytes;
-use detcd_core::{View, store::Record};
+use detcd_core::{
+    View,
+    store::{Record, RecordRef},
+};
 use detcd_proto::mvccpb::KeyValue;
 use std::collections::BTreeMap;
 
@@ -17,7 +20,7 @@ pub struct State {
 
 impl State {
     /// The selected keys, ascending.
-    pub fn records<'a>(&'a self, selection: &'a Selection) -> impl Iterator<Item = &'a Record> {
+    pub fn records<'a>(&'a self, selection: &'a Selection) -> impl Iterator<Item = RecordRef<'a>> {
         let covered =
             selection.ranges().into_iter().flat_map(|range| self.view.keyspace.range(&range, self.revision));
         covered.filter(|record| selection.contains(record.key()))
@@ -28,7 +31,7 @@ impl State {
         &'a self,
         cluster: &mut impl Cluster,
         selection: &'a Selection,
-    ) -> Result<(Vec<&'a Record>, Vec<&'a Record>, usize), CallError> {
+    ) -> Result<(Vec<RecordRef<'a>>, Vec<RecordRef<'a>>, usize), CallError> {
         let (mut records, mut absent, mut present, mut added) =
             (self.records(selection).peekable(), Vec::new(), Vec::new(), 0);
         for range in selection.ranges() {
@@ -116,9 +119,9 @@ impl Plan {
                 }
             }
         };
-        absent.into_iter().for_each(|record| compare(record, None));
+        absent.into_iter().for_each(|record| compare(&record, None));
         let keys: Vec<&[u8]> = present.iter().map(|record| record.key()).collect();
-        cluster::get_each(cluster, &keys, |at, live| compare(present[at], live)).await?;
+        cluster::get_each(cluster, &keys, |at, live| compare(&present[at], live)).await?;
         for id in plan.writes.iter().map(|write| write.record.lease()).filter(|id| *id != 0) {
             plan.leases.insert(id, state.view.leases.get(id).map_or(UNKNOWN_TTL, |lease| lease.ttl));
         }

@@ -45,7 +45,7 @@ impl Waiter for Mailbox<Charge> {
 /// that a waiter takes.
 pub struct Charge {
     semaphore: ByteSemaphore,
-    connection: Option<u64>,
+    pub connection: Option<u64>,
     pub bytes: u64,
 }
 

@@ -22,7 +22,7 @@ pub struct UnreadBudget {
     pub(crate) semaphore: ByteSemaphore,
     /// The least size of the budget. `None` without a memory limit: streams are then cancelled only to release the files that
     /// they pin.
-    pub(crate) bytes_max: Option<u64>,
+    pub(crate) bytes_min: Option<u64>,
     stall_timeout: Span,
     accounts: Mutex<BTreeMap<u64, Weak<StreamAccount>>>,
     next_id: AtomicU64,
@@ -51,17 +51,17 @@ struct AccountState {
 
 impl UnreadBudget {
     pub fn new(config: &Config) -> UnreadBudget {
-        let bytes_max = config.memory.map(|budget| budget.unread);
-        let bytes_max =
-            bytes_max.map(|bytes_max| seeded!(bytes_max, config.bugs, UnreadWithoutBound = u64::MAX));
-        let budget = UnreadBudget { bytes_max, stall_timeout: config.election_timeout, ..Default::default() };
+        let bytes_min = config.memory.map(|budget| budget.unread);
+        let bytes_min =
+            bytes_min.map(|bytes_min| seeded!(bytes_min, config.bugs, UnreadWithoutBound = u64::MAX));
+        let budget = UnreadBudget { bytes_min, stall_timeout: config.election_timeout, ..Default::default() };
         budget.set_limits((0, 0));
         budget
     }
 
     /// See [`MemoryBudget::unread_limits`](detcd_core::MemoryBudget::unread_limits).
     pub fn set_limits(&self, (shared, first): (u64, u64)) {
-        let least = self.bytes_max.unwrap_or(u64::MAX);
+        let least = self.bytes_min.unwrap_or(u64::MAX);
         self.semaphore.set_limits((shared.max(least), first.max(least)));
     }
 
@@ -75,7 +75,7 @@ impl UnreadBudget {
 
     /// Whether a response is small enough to skip the budget: it takes about as much memory as its stream does anyway.
     pub(crate) fn is_small(&self, bytes: u64) -> bool {
-        self.bytes_max.is_none_or(|bytes_max| bytes <= bytes_max / 512)
+        self.bytes_min.is_none_or(|bytes_min| bytes <= bytes_min / 512)
     }
 
     pub fn open_account(self: &Arc<UnreadBudget>, connection: u64) -> Arc<StreamAccount> {
@@ -132,7 +132,7 @@ impl StreamAccount {
     /// Charges the bytes buffered in the transport, up to a quarter of the budget: a huge response has reserved its
     /// memory separately, and must not block all other responses.
     pub fn set_transport_bytes(&self, bytes: u64) {
-        let bytes = bytes.min(self.unread.bytes_max.map_or(u64::MAX, |bytes_max| bytes_max / 4));
+        let bytes = bytes.min(self.unread.bytes_min.map_or(u64::MAX, |bytes_min| bytes_min / 4));
         let charge = (bytes > 0).then(|| self.unread.semaphore.force_acquire(Some(self.connection), bytes));
         let before = mem::replace(&mut lock(&self.state).transport_charge, charge);
         drop(before);

@@ -5,7 +5,7 @@
 use super::{expect_reply, reads::ReadPlacement};
 use crate::{Node, RequestStep, Runtime, budget::Charge};
 use detcd_core::{
-    ClientError, Moment,
+    ClientError, Moment, View,
     command::check,
     query::{self, EncodedRange, RangePieces, RangeSink, cost},
     quota,
@@ -125,24 +125,14 @@ impl<R: Runtime> Node<R> {
         Ok((response, read))
     }
 
-    fn admit_range(
-        &self,
-        request: &RangeRequest,
-    ) -> impl Future<Output = Result<Option<Charge>, ClientError>> {
-        self.admit_response(
-            |view, caller| view.auth.permit_range(caller, request),
-            || self.first_slice_bytes(request),
-        )
-    }
-
-    /// Estimates the bytes that a range buffers until its client reads. For a single-key get, skips the lookup while no
-    /// responses are unread.
-    fn first_slice_bytes(&self, request: &RangeRequest) -> u64 {
-        if request.range_end.is_empty() && self.unread_budget().used_bytes() == 0 {
-            return 0;
+    /// Admits the bytes that a range buffers until its client reads. A get is not worth a lookup while nothing is unread.
+    async fn admit_range(&self, request: &RangeRequest) -> Result<Option<Charge>, ClientError> {
+        let unread = self.unread_budget();
+        if unread.bytes_min.is_none() || request.range_end.is_empty() && unread.used_bytes() == 0 {
+            return Ok(None);
         }
-        cost::range_memory(&self.latest().view.keyspace, request, 1)
-            .min(self.config().limits.reads.slice_bytes as u64)
+        let permit = |view: &View, caller: &_| view.auth.permit_range(caller, request);
+        self.admit_response(permit, |keyspace| cost::range_memory(keyspace, request, 1)).await
     }
 
     /// Streams a range from one revision, in responses of about the maximum request size.
@@ -223,11 +213,10 @@ impl<R: Runtime> Node<R> {
     }
 
     async fn read_txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
-        let slice_bytes = self.config().limits.reads.slice_bytes as u64;
         let _admitted = self
             .admit_response(
                 |view, caller| view.auth.permit_txn(caller, &view.leases, &request),
-                || cost::txn_memory(&self.latest().view.keyspace, &request, 1).min(slice_bytes),
+                |keyspace| cost::txn_memory(keyspace, &request, 1),
             )
             .await?;
         let (principal, update) = self.state_for_read(check::is_serializable(&request)).await?;

@@ -26,6 +26,8 @@ pub struct EventLoop<R: Runtime> {
     observers: Observers<R>,
     /// The next deadline of the core or the pacer.
     next_deadline: Option<Moment>,
+    /// From then on, the governor has seen all effects of the last input, and needs no turn for each heartbeat.
+    idle_from: Moment,
     /// How many proposals may queue in the inbox without waking the loop, while a WAL write is in flight.
     deferred_proposals_max: usize,
 }
@@ -51,11 +53,15 @@ impl<R: Runtime> EventLoop<R> {
             executor,
             observers,
             next_deadline: Some(Moment(0)),
+            idle_from: Moment(0),
             deferred_proposals_max: 0,
         }
     }
 
     fn run_turn(&mut self, now: Moment) {
+        if !self.batch.is_empty() {
+            self.idle_from = now + self.replica.config().election_timeout.times(2);
+        }
         let (relocated_records, publishes) = self.committer.before_turn(now, &mut self.replica, &self.batch);
         let (demand, backend) = (self.replica.resource_demand(), self.committer.load());
         let voters = self.replica.voters().map(|voter| voter.id);
@@ -76,7 +82,8 @@ impl<R: Runtime> EventLoop<R> {
         let retry = self.governor.retry_deadline(now);
         let commit = self.committer.after_turn(now, &mut self.replica, &self.effects, retry.is_some());
         let pause = self.pacer.after_turn(now, &self.replica);
-        self.next_deadline = [wake, retry, commit, pause].into_iter().flatten().min();
+        let timer = if now < self.idle_from { wake } else { self.replica.deadline_if_idle(now) };
+        self.next_deadline = [timer, retry, commit, pause].into_iter().flatten().min();
 
         self.executor.turn = self.observers.before_effects(now, &mut self.replica, &self.effects, wake);
         self.execute_effects(now);

@@ -165,9 +165,7 @@ impl<R: Runtime> Governor<R> {
             self.budgets.is_disk_starved.store(is_starved, Relaxed);
             self.budgets.needs_pinned_space.store(is_starved && self.files_pinned_since.is_some(), Relaxed);
         }
-        let is_blocked =
-            is_wal_full || waited.is_some_and(|waited| waited > self.config.election_timeout.times(2));
-        if is_blocked && (self.config.disk.is_some() || self.config.memory.is_some()) {
+        if is_wal_full || waited.is_some_and(|waited| waited > self.config.election_timeout.times(2)) {
             self.try_transfer_leadership(now, &demand, &mut pressure);
         }
         if pressure != self.last_pressure {

@@ -124,7 +124,7 @@ pub async fn monitor_memory<R: Runtime>(node: Node<R>) {
             );
             budgets.is_memory_tight.store(is_tight, Relaxed);
         }
-        cancel_stalled_streams(&node, is_tight);
+        cancel_stalled_streams(&node, is_tight && budget.limits_responses());
         // Watchers can be added without a new call.
         let idle_interval = node.config().election_timeout;
         let pause = budgets.memory_activity.pause(rt, &mut quiet_intervals, SAMPLE_INTERVAL, idle_interval);

@@ -102,6 +102,7 @@ impl<R: Runtime> Room<R> {
                 index_bytes: demand.heap.index_bytes,
                 peak_bytes: MemoryBudget::peak_state_bytes(demand.heap),
                 row_bytes: demand.disk.data,
+                deletion_bytes: demand.disk.deletion_bytes,
             };
         }
         self.decide_whether_to_follow(now, own, demand);
@@ -150,8 +151,10 @@ impl<R: Runtime> Room<R> {
     /// the two states may not fit either.
     fn would_snapshot_help(&self, own: &OwnRoom, demand: &ResourceDemand) -> bool {
         let memory = self.config.memory;
-        let is_over = memory.is_some_and(|budget| own.memory_needed >= budget.following_bytes_max())
-            || own.is_disk_stuck && self.cluster.row_bytes < demand.disk.data / 10 * 9;
+        let is_over = memory.is_some_and(|budget| {
+            own.memory_needed >= budget.following_bytes_max()
+                || demand.heap.index_bytes >= budget.resting_bytes_max()
+        }) || own.is_disk_stuck && self.cluster.row_bytes < demand.disk.data / 10 * 9;
         (is_over || self.refused_at.is_some())
             && self.has_leader_report
             && !demand.is_leader
@@ -168,22 +171,30 @@ impl<R: Runtime> Room<R> {
         let may_wait = self.has_leader_report && !demand.is_leader && self.config.disk.is_some();
         self.refused_at.take_if(|index| *index < demand.applied || !may_wait);
         let leader = if demand.is_leader { raftpb::Room::default() } else { self.cluster };
-        let limits = self.config.memory.map(|budget| (budget.following_bytes_max(), budget.limit));
-        let (following_max, limit) = limits.unwrap_or((u64::MAX, u64::MAX));
+        let limits =
+            self.config.memory.map(|it| (it.following_bytes_max(), it.resting_bytes_max(), it.limit));
+        let (following_max, resting_max, limit) = limits.unwrap_or((u64::MAX, u64::MAX, u64::MAX));
+        let own_index = demand.heap.index_bytes;
         // With an alarm, the state cannot grow.
         let is_needed = demand.has_alarm || !demand.is_learner && self.cluster.shortage() >= Shortage::Full;
         let (lacks_memory, lacks_disk) = match is_needed {
             true if self.outgrown.is_none() || !self.would_snapshot_help(own, demand) => {
                 // A member that has lagged for long returns only to a state that it can also delete.
-                let bytes = if self.budgets.is_outgrown.load(Relaxed) {
-                    leader.peak_bytes
+                let has_lagged = self.budgets.is_outgrown.load(Relaxed);
+                let disk_bytes = if has_lagged {
+                    leader.row_bytes + leader.deletion_bytes
                 } else {
-                    leader.index_bytes
+                    leader.row_bytes / 5 * 4
                 };
-                (bytes >= limit.max(following_max), leader.row_bytes / 5 * 4 > own.disk_capacity)
+                (
+                    leader.index_bytes >= resting_max.max(own_index + own_index / 16)
+                        || has_lagged && leader.peak_bytes >= limit.max(following_max),
+                    disk_bytes > own.disk_capacity,
+                )
             }
             _ => (
-                own.memory_needed.max(leader.peak_bytes) >= following_max,
+                own.memory_needed.max(leader.peak_bytes) >= following_max
+                    || own_index.max(leader.index_bytes) >= resting_max,
                 own.is_disk_stuck || leader.row_bytes > own.disk_capacity,
             ),
         };

@@ -62,10 +62,9 @@ fn authorize(view: &View, principal: &Principal, write: &InternalRaftRequest) ->
         InternalRaftRequest { txn: Some(txn), .. } => auth.permit_txn(principal, leases, txn),
         InternalRaftRequest { delete_range: Some(delete), .. } => auth.permit_delete_range(principal, delete),
         InternalRaftRequest { lease_revoke: Some(revoke), .. } => {
-            auth.require_authenticated(principal)?;
             auth.permit_lease_change(principal, leases, revoke.id)
         }
-        _ => auth.require_authenticated(principal),
+        _ => Ok(()),
     }
 }
 
@@ -206,30 +205,32 @@ impl<R: Runtime> Node<R> {
         Ok(reserved)
     }
 
-    /// Waits until the unread budget has room for a response of `bytes()`. The closure is not called without a memory
-    /// limit. A caller whom `permit` denies passes: a wait or a refusal would tell it the size.
+    /// Waits until the unread budget has room for the first slice of a response. A caller whom `permit` denies passes without
+    /// an estimate, and gets its error from the read.
     pub(crate) async fn admit_response(
         &self,
         permit: impl FnOnce(&View, &Principal) -> Result<(), ClientError>,
-        bytes: impl FnOnce() -> u64,
+        bytes: impl FnOnce(&Keyspace) -> u64,
     ) -> Result<Option<Charge>, ClientError> {
         let (unread, call) = (self.unread_budget(), self.caller.call());
-        let Some(bytes) = unread.bytes_max.map(|_| bytes()).filter(|bytes| !unread.is_small(*bytes)) else {
+        if unread.bytes_min.is_none()
+            || !self
+                .principal()
+                .await
+                .is_ok_and(|(principal, update)| permit(&update.view, &principal).is_ok())
+        {
             return Ok(None);
-        };
+        }
+        let bytes = bytes(&self.latest().view.keyspace).min(self.config().limits.reads.slice_bytes as u64);
+        if unread.is_small(bytes) {
+            return Ok(None);
+        }
         let connection = call.map_or(0, Call::connection_id);
         if let Some(charge) = unread.semaphore.try_acquire(connection, bytes) {
             return Ok(Some(charge));
         }
         // Boxed to keep the futures of requests small.
         Box::pin(async move {
-            if !self
-                .principal()
-                .await
-                .is_ok_and(|(principal, update)| permit(&update.view, &principal).is_ok())
-            {
-                return Ok(None);
-            }
             call.into_iter().for_each(Call::mark_heavy_read);
             let _waiting = self.admit_incoming_request(CALL_OVERHEAD_BYTES)?;
             let charge = unread.semaphore.acquire(connection, bytes);

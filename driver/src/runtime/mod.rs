@@ -199,9 +199,8 @@ pub trait Disk: Send + Sync + 'static {
 /// The disk usage of a directory and of its file system, in bytes.
 #[derive(Clone, Debug, Default)]
 pub struct DirUsage {
-    /// The file system's device ID. `total` is its size, and `free` the space available to this process.
+    /// The file system's device ID, and the space available to this process.
     pub device: u64,
-    pub total: u64,
     pub free: u64,
     /// Whether the file system is a tmpfs, whose files count toward the memory limit.
     pub is_in_memory: bool,

@@ -11,7 +11,8 @@ use detcd_core::{
     Config, View,
     checkpoint::{BackendContents, Checksums, Damage, LoadedState, LogPosition, StateBuilder},
     store::{
-        BlockPacker, ColdRecords, HeapUsage, Keyspace, LARGE_VALUE_BYTES, MappedFile, Record, RowMap, RowMove,
+        BlockPacker, ColdRecords, HeapUsage, Keyspace, LARGE_VALUE_BYTES, MappedFile, Record, RecordList,
+        RowMap, RowMove,
     },
 };
 use std::io;
@@ -182,17 +183,17 @@ impl<F: File> LiveBackend<F> {
     }
 
     /// Reports the records that compactions have removed since the last call. A commit must follow.
-    pub fn add_removed(&mut self, mut removed: Vec<Record>) {
-        for record in &removed {
+    pub fn add_removed(&mut self, removed: &RecordList) {
+        for record in removed.iter() {
             let (revision, sub_revision) = record.revision();
             self.sweep.add_dead(
                 RowId { revision, sub_revision: sub_revision as u32, is_tombstone: record.is_tombstone() },
                 record.stored_len() as u32,
             );
+            if revision > self.stored.revision {
+                self.removed.push(record.into_owned());
+            }
         }
-
-        removed.retain(|record| record.mod_revision() > self.stored.revision);
-        self.removed.extend(removed);
     }
 
     fn plan_upkeep(&mut self, keyspace: &Keyspace, upkeep: Upkeep, config: &Config) {

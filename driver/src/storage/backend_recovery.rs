@@ -14,12 +14,10 @@ use super::{
     wal_writer::is_disk_full,
 };
 use crate::{Disk, Fault, File, Level, Runtime};
-use detcd_backend::{Origin, damaged, is_damage, read_origin};
+use detcd_backend::{Origin, damaged, is_damage, read_index, read_origin};
 use detcd_core::{
     Config, Line,
-    checkpoint::{
-        Checksums, LoadedState, PositionReader, complete_etcd_state, members_in_wal, snap, voters_in_wal,
-    },
+    checkpoint::{Checksums, LoadedState, complete_etcd_state, members_in_wal, snap, voters_in_wal},
     replica::RestoredState,
     seeded,
     wal::{CheckpointPosition, ReplayedWal},
@@ -117,13 +115,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
                 self.check_lost_tail(candidate, wal, wal_files).await?;
             }
             if is_marked || !candidate.is_image {
-                let mut loaded = self.load(candidate, wal).await;
-                if loaded.as_ref().is_err_and(is_damage) && wal_files.from > 0 {
-                    // The state of the older meta page needs entries that the probe has not asked for.
-                    wal_files.replay_whole(self.rt, wal, self.config).await?;
-                    loaded = self.load(candidate, wal).await;
-                }
-                match loaded {
+                match self.load(candidate, wal).await {
                     Ok(opened) if opened.state.log_position.index == 0 => {}
                     Ok(mut opened) => {
                         self.accept(&mut opened, wal, wal_files).await?;
@@ -385,7 +377,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
                 // A full disk must not keep the member from starting, unless only the file's name has its position.
                 Err(error)
                     if is_disk_full(&error)
-                        && read_index(&mut backend.file).await.ok() == Some(log_position.index) =>
+                        && backend.pages.committed_index().await == Some(log_position.index) =>
                 {
                     self.rt.log(Level::Warn, Line::new(COMMIT_FAILED).with_text("error", error))
                 }
@@ -419,21 +411,13 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
 
 /// Reads a file's origin, and the index of `db`. If that is unreadable, `db` comes first, so that loading reports it.
 async fn probe(disk: &impl Disk, candidate: &mut Candidate, config: &Config) -> io::Result<()> {
-    let mut file = disk.open_read_only(&candidate.path()).await?;
+    let mut file = PacedFile::new(disk.open_read_only(&candidate.path()).await?, &config.limits);
     if !candidate.is_image {
-        candidate.index = read_index(&mut file).await?;
+        candidate.index = read_index(&mut file).await?.unwrap_or(u64::MAX);
     }
-    candidate.origin = match read_origin(&mut PacedFile::new(file, &config.limits)).await {
+    candidate.origin = match read_origin(&mut file).await {
         Err(error) if is_damage(&error) => None,
         origin => Some(origin?),
     };
     Ok(())
-}
-
-async fn read_index(file: &mut impl File) -> io::Result<u64> {
-    let mut reader = PositionReader::new(file.len().await?);
-    while let Some((offset, len)) = reader.next_read()
-        && reader.feed(&file.read_at(offset, len).await?).is_ok()
-    {}
-    Ok(reader.finish().map_or(u64::MAX, |position| position.index))
 }

@@ -6,7 +6,7 @@ use detcd_core::{
     Config, View,
     checkpoint::{BackendContents, Bucket, Row, RowSink, StateBuilder},
     lease,
-    store::Record,
+    store::{Record, RecordRef},
 };
 use std::{collections::BTreeMap, io, iter};
 
@@ -40,7 +40,7 @@ impl StoredRows {
         let (chunk_bytes, mut placed) = (config.commit_chunk_bytes(), Vec::new());
         // Each chunk copies the tree's right edge.
         let chunk_rows = (chunk_bytes / ROW_HEAP_BYTES as usize).max(128);
-        let mut removed = Vec::from_iter(removed);
+        let mut removed = Vec::from_iter(removed.iter().map(RecordRef::Borrowed));
         removed.sort_by_key(|record| record.revision());
         let mut removed = removed.into_iter().peekable();
         let mut kept = view.keyspace.stored_changes_from((self.revision + 1, 0)).peekable();

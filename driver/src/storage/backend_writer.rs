@@ -22,7 +22,7 @@ use detcd_core::{
     quota,
     replica::RestoredState,
     seeded,
-    store::{HeapUsage, Keyspace, Record},
+    store::{HeapUsage, Keyspace, RecordList},
     wal::{SegmentName, obsolete_segments},
 };
 use std::{
@@ -57,7 +57,7 @@ pub struct Commit {
     pub view: View,
     pub position: LogPosition,
     /// The records that compactions have removed since the previous commit.
-    pub removed: Vec<Record>,
+    pub removed: RecordList,
     /// The size of the new records.
     pub bytes: u64,
     pub upkeep: Upkeep,
@@ -254,7 +254,7 @@ impl<R: Runtime> BackendWriter<R> {
         let Commit { view, position, removed, bytes, upkeep, may_pause, .. } = commit;
         let pause = self.pause(*bytes + upkeep.bytes_max, may_pause.clone());
         match &mut self.current {
-            Some(current) => current.add_removed(mem::take(removed)),
+            Some(current) => current.add_removed(&mem::take(removed)),
             None => self.create(view, position).await?,
         }
         self.secure_name().await?;
@@ -466,9 +466,7 @@ fn replaced() -> io::Error {
     )
 }
 
-/// Whether a new process can load a state of this size. Loading sorts the records, in at most two thirds of the memory of
-/// their trees.
+/// Whether a new process can load a state of this size. Sorting its records takes at most a twelfth more.
 fn fits_after_restart(heap: HeapUsage, budget: MemoryBudget) -> bool {
-    let bytes = heap.index_bytes + heap.value_bytes;
-    bytes <= budget.state && bytes + heap.tree_bytes / 3 * 2 <= budget.loading_bytes_max()
+    heap.index_bytes + heap.value_bytes <= budget.state.min(budget.loading_bytes_max() / 13 * 12)
 }

@@ -165,7 +165,7 @@ impl WatchHubs {
         let (hub, request_slots) = (self.hubs[number].clone(), self.request_slots[number].clone());
         let call = owner.as_ref().map(|owner| owner.call.clone());
         let share_key = call.as_ref().map(|call| call.share_key()).unwrap_or_default();
-        let account = self.unread.bytes_max.map(|_| self.unread.open_account(share_key.connection));
+        let account = self.unread.bytes_min.map(|_| self.unread.open_account(share_key.connection));
         let outbox = Outbox::new(self.replies_max, &self.limits, self.meters.clone(), account.clone(), call);
         let hub_stream = Arc::new(HubStream {
             hub,
@@ -238,7 +238,8 @@ impl HubStream {
     }
 
     /// Charges events to the budget for unread responses. Returns `None` if the budget is exhausted: the stream's
-    /// watchers then lag, which costs no memory, until the hub is notified of free space.
+    /// watchers then lag, which costs no memory, until the hub is notified of free space. Beyond the shared limit, the
+    /// charge counts for the stream's connection, so that its other streams wait for it.
     fn charge(
         self: &Arc<Self>,
         unread: &UnreadBudget,
@@ -254,19 +255,20 @@ impl HubStream {
             None => events.size_bytes(),
         } as u64;
         let (used_bytes, bytes_max) = unread.semaphore.usage();
-        if ticket.is_none() && used_bytes >= bytes_max {
+        let connection = self.account.as_ref().filter(|_| used_bytes >= bytes_max).map(|it| it.connection);
+        if let (Some(connection), None) = (connection, &ticket) {
             if self.outbox.refuse_unless_idle() {
                 return None;
             }
-            let connection = self.account.as_ref().map_or(0, |account| account.connection);
-            if !unread.is_small(bytes) && unread.semaphore.try_acquire(connection, bytes).is_none() {
-                if !self.awaits_memory.swap(true, Ordering::Relaxed) {
+            if !unread.is_small(bytes) {
+                let charge = unread.semaphore.try_acquire(connection, bytes);
+                if charge.is_none() && !self.awaits_memory.swap(true, Ordering::Relaxed) {
                     unread.semaphore.enqueue(connection, bytes, Arc::downgrade(self) as _);
                 }
-                return None;
+                return charge;
             }
         }
-        Some(unread.semaphore.force_acquire(None, bytes))
+        Some(unread.semaphore.force_acquire(connection, bytes))
     }
 
     pub fn notify_room(&self) {
@@ -326,7 +328,7 @@ impl<R: Runtime> ResponseSink for Outboxes<R> {
 
     fn defer_encoding(&mut self, draft: UnencodedEvents) -> Arc<dyn DeferredEncoding> {
         let size = draft.count_and_estimated_bytes();
-        let encoding = encoder::start(&self.rt, draft, self.limits, self.unread.bytes_max);
+        let encoding = encoder::start(&self.rt, draft, self.limits, self.unread.bytes_min);
         // Streamed events are encoded on the worker pool, which charges each stream.
         self.unpaid_encoding = encoding.events_to_stream().is_none().then_some(size);
         encoding
@@ -345,13 +347,17 @@ impl<R: Runtime> ResponseSink for Outboxes<R> {
         let charge = match &hub_stream.account {
             Some(account) if !events.is_empty() => {
                 let ticket = account.replace_prepaid_charge(None);
-                if !last_charged.as_ref().is_some_and(|(last, _)| last.is_shared_with(events)) {
-                    let Some(charge) = hub_stream.charge(unread, events, ticket, limits) else {
-                        return Err(reply);
-                    };
-                    *last_charged = Some((events.clone(), Arc::new(charge)));
+                if let Some((_, charge)) =
+                    last_charged.as_ref().filter(|(last, _)| last.is_shared_with(events))
+                {
+                    Some(charge.clone())
+                } else if let Some(charge) = hub_stream.charge(unread, events, ticket, limits).map(Arc::new) {
+                    // No connection pays for what another has not read.
+                    *last_charged = charge.connection.is_none().then(|| (events.clone(), charge.clone()));
+                    Some(charge)
+                } else {
+                    return Err(reply);
                 }
-                last_charged.as_ref().map(|(_, charge)| charge.clone())
             }
             _ => None,
         };

@@ -100,6 +100,9 @@ pub struct Room {
     /// size on disk
     #[prost(uint64, required, tag = "5")]
     pub row_bytes: u64,
+    /// what deleting all keys adds to that
+    #[prost(uint64, required, tag = "6")]
+    pub deletion_bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HardState {

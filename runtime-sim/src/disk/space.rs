@@ -64,7 +64,6 @@ impl DiskContents {
     pub(super) fn usage(&self, folder: &str) -> Option<DirUsage> {
         let lens = self.cached(folder).map(|(_, bytes)| bytes.len() as u64);
         Some(DirUsage {
-            total: self.space.size?,
             free: self.free_bytes()?,
             is_in_memory: self.space.is_in_memory,
             files: self.list(folder).into_iter().zip(lens).collect(),

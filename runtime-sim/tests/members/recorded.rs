@@ -133,7 +133,7 @@ fn the_recording_of_an_earlier_version_is_read() {
         std::fs::write(FIXTURE, &files[0][0].1).unwrap();
     }
     let replayer = replayed(&std::fs::read(FIXTURE).expect("UPDATE=1 writes the file"));
-    assert!(replayer.replica().last_update().view.keyspace.get(b"k", 0).is_some());
+    assert!(replayer.replica().last_update().view.keyspace.current(b"k").is_some());
 }
 
 /// A real server of layout 2 wrote it: twelve large values, which move to several checkpoints at the pace of that version.

@@ -74,7 +74,7 @@ impl FileSystem for OsFileSystem {
     }
 
     fn free_bytes(&self, directory: &Path) -> io::Result<u64> {
-        super::usage::total_and_free_bytes(directory).map(|(_, free)| free)
+        super::usage::free_bytes(directory)
     }
 
     fn scratch(

@@ -371,8 +371,7 @@ impl File for DataFile {
         if self.unsynced.try_buffer(&bytes) {
             return Ok(());
         }
-        let volume =
-            || Ok((usage::total_and_free_bytes(&self.path)?.1, detcd_platform::is_in_memory(&self.path)?));
+        let volume = || Ok((usage::free_bytes(&self.path)?, detcd_platform::is_in_memory(&self.path)?));
         self.preallocation.append(&mut self.file, &bytes, volume).map_err(with_path(&self.path))
     }
 

@@ -59,23 +59,23 @@ pub fn track_mapping(mapped: Bytes, file_ref: &FileRef) -> Bytes {
     Bytes::from_owner(TrackedMapping(mapped, file_ref.clone()))
 }
 
-/// The size of the file system that holds `path`, and the bytes that this process may still write to it.
-pub fn total_and_free_bytes(path: &Path) -> io::Result<(u64, u64)> {
+/// The bytes that this process may still write to the file system that holds `path`.
+pub fn free_bytes(path: &Path) -> io::Result<u64> {
     let stats = rustix::fs::statvfs(path)?;
     let free_blocks = detcd_platform::usable_blocks(&stats, fs::metadata(path)?.dev());
     let [total, free] = [stats.f_blocks, free_blocks].map(|blocks| blocks.saturating_mul(stats.f_frsize));
     // ramfs and some FUSE file systems report no size. Object stores report a size that would overflow additions.
     const UNLIMITED: u64 = 1 << 60;
-    Ok(if total == 0 || free > UNLIMITED { (UNLIMITED, UNLIMITED) } else { (total, free) })
+    Ok(if total == 0 { UNLIMITED } else { free.min(UNLIMITED) })
 }
 
 /// Measures a directory's usage, except [`Usage::unlinked_bytes`]. Free space is read first, so that a concurrently removed
 /// file does not count as both used and free.
 pub fn measure(directory: &Path) -> io::Result<DirUsage> {
     let existing = directory.ancestors().find(|path| path.exists()).unwrap_or(directory);
-    let (total, free) = total_and_free_bytes(existing)?;
+    let free = free_bytes(existing)?;
     let (device, is_in_memory) = (fs::metadata(existing)?.dev(), detcd_platform::is_in_memory(existing)?);
-    let mut usage = DirUsage { device, total, free, is_in_memory, ..DirUsage::default() };
+    let mut usage = DirUsage { device, free, is_in_memory, ..DirUsage::default() };
     if existing == directory {
         let name_and_size =
             |entry: fs::DirEntry| Some((entry.file_name().into_string().ok()?, entry.metadata().ok()?.len()));

@@ -493,7 +493,7 @@ fn two_holders_at_the_same_time_are_reported() {
 fn made(store: &Store) -> BTreeMap<i64, Vec<Record>> {
     let mut made: BTreeMap<i64, Vec<Record>> = BTreeMap::new();
     for record in store.keyspace().changes(2) {
-        made.entry(record.mod_revision()).or_default().push(record.clone());
+        made.entry(record.mod_revision()).or_default().push(record.into_owned());
     }
     made
 }
@@ -513,7 +513,7 @@ fn events(store: &Store, revision: i64) -> Vec<mvccpb::Event> {
     of.map(|record| mvccpb::Event {
         r#type: if record.is_tombstone() { EventType::Delete } else { EventType::Put }.into(),
         kv: Some(record.to_kv()),
-        prev_kv: keyspace.prev(record).map(Record::to_kv),
+        prev_kv: keyspace.prev(&record).map(|prev| prev.to_kv()),
     })
     .collect()
 }

@@ -2,7 +2,7 @@
 use super::{Draw, Pair, same};
 use detcd_core::{
     KeyRange,
-    store::{KeyspaceHasher, Record},
+    store::{KeyspaceHasher, RecordRef},
 };
 use detcd_testkit::reference::responses;
 
@@ -10,9 +10,9 @@ pub fn check(pair: &Pair, draw: &mut Draw<'_>) -> Result<(), String> {
     let (keyspace, model, (key, end)) = (pair.state.store.keyspace(), &pair.model, draw.interval());
     let from = if draw.rng.coin() { model.compacted } else { draw.revision().max(model.compacted) };
     let mut rows = Vec::from_iter(
-        model.rows().filter(|((main, _), _)| *main >= from).map(|(at, row)| (&row.pair.key[..], at)),
+        model.rows().filter(|((main, _), _)| *main >= from).map(|(at, row)| (row.pair.key.to_vec(), at)),
     );
-    let is_visible = |record: &&Record| keyspace.is_visible(record);
+    let is_visible = |record: &RecordRef<'_>| keyspace.is_visible(record);
     same("the changes", &positions(keyspace.changes(from)), &rows)?;
     same(
         "the stored changes",
@@ -31,8 +31,8 @@ pub fn check(pair: &Pair, draw: &mut Draw<'_>) -> Result<(), String> {
     check_hash(pair, draw)
 }
 
-fn positions<'a>(records: impl Iterator<Item = &'a Record>) -> Vec<(&'a [u8], (i64, i64))> {
-    records.map(|record| (record.key(), record.revision())).collect()
+fn positions<'a>(records: impl Iterator<Item = RecordRef<'a>>) -> Vec<(Vec<u8>, (i64, i64))> {
+    records.map(|record| (record.key().to_vec(), record.revision())).collect()
 }
 
 /// The newest compactions since the start have their own hashes, however far their removal has progressed.

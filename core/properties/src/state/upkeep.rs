@@ -70,7 +70,7 @@ impl Pair {
 
     fn recount(&self) -> Result<(), String> {
         let keyspace = self.state.store.keyspace();
-        let live = Vec::from_iter(keyspace.range(&KeyRange::all(), 0).map(Record::stored_len));
+        let live = Vec::from_iter(keyspace.range(&KeyRange::all(), 0).map(|record| record.stored_len()));
         same(
             "the live keys and their bytes",
             (keyspace.len(), keyspace.live_bytes()),
@@ -91,9 +91,9 @@ impl Pair {
             .sum();
         ensure!(
             (values + hot.len() as u64..=values + 64 * hot.len() as u64).contains(&heap.value_bytes)
-                && heap.index_bytes >= heap.tree_bytes + keys
+                && heap.index_bytes >= keys + (live.len() * size_of::<Record>()) as u64
                 && keyspace.deletion_bytes() >= keys + (live.len() * ROW_OVERHEAD_BYTES) as u64
-                && (heap.tombstone_bytes > 0 || !keyspace.changes(0).any(Record::is_tombstone)),
+                && (heap.tombstone_bytes > 0 || !keyspace.changes(0).any(|record| record.is_tombstone())),
             "{keys} bytes of keys and {values} bytes of values are counted as {heap:?}"
         );
         Ok(())

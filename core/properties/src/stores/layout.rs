@@ -7,7 +7,7 @@ use bytes::Bytes;
 use detcd_core::{
     KeyRange,
     query::{self, EncodedRange, ReadBudget},
-    store::{MappedFile, Record},
+    store::MappedFile,
 };
 use detcd_proto::etcdserverpb::{RangeRequest, range_request::SortTarget};
 use detcd_testkit::property::{Context, same};
@@ -94,6 +94,6 @@ fn check_blocks(Context { rng, bugs, .. }: &mut Context) -> Result<(), String> {
     encode(&fixture, &by_value(fixture.range(1, 2)));
     check_range(&fixture.pair, &fixture.range(0, keys), rng)?;
     fixture.write([0], |it, first| it.delete(first, keys))?;
-    ensure!(fixture.keyspace().changes(0).all(Record::is_cold), "a large delete allocates each tombstone");
+    ensure!(fixture.keyspace().changes(0).all(|it| it.is_cold()), "a large delete allocates each tombstone");
     Ok(())
 }

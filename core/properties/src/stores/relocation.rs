@@ -3,7 +3,7 @@ use super::{fixture::Fixture, state::metered};
 use bytes::Bytes;
 use detcd_core::{
     KeyRange,
-    store::{Keyspace, Record, RowMap},
+    store::{Keyspace, Record, RecordRef, RowMap},
 };
 use detcd_runtime_sim::Rng;
 use detcd_testkit::property::{Context, same};
@@ -48,11 +48,11 @@ pub fn play(Context { rng, bugs, .. }: &mut Context) -> Result<(), String> {
     fixture.pair.finish()
 }
 
-fn records(keyspace: &Keyspace) -> impl Iterator<Item = &Record> {
+fn records(keyspace: &Keyspace) -> impl Iterator<Item = RecordRef<'_>> {
     keyspace.stored_changes_from((0, 0))
 }
 
-fn key_copies<'a>(records: impl Iterator<Item = &'a Record>) -> usize {
+fn key_copies<'a>(records: impl Iterator<Item = RecordRef<'a>>) -> usize {
     BTreeSet::from_iter(records.map(|record| record.key().as_ptr())).len()
 }
 
@@ -129,20 +129,20 @@ impl RowFile {
             (fixture.keyspace(), |record: &Record| record.value_len() >= LARGE_VALUE_BYTES);
         for (old, new) in records(&before).zip(records(after)) {
             ensure!(
-                old == new && new.is_cold() == (old.is_cold() || self.packs_small_values || is_large(old)),
+                old == new && new.is_cold() == (old.is_cold() || self.packs_small_values || is_large(&old)),
                 "{old:?} is not relocated correctly"
             );
-            let by_key = after.get(old.key(), old.mod_revision()).unwrap_or(new);
+            let by_key = after.get(old.key(), old.mod_revision()).unwrap_or(new.clone());
             ensure!(
                 new.is_readable_in(&self.bytes) && by_key.is_readable_in(&self.bytes),
                 "{old:?} is at its old place"
             );
-            let is_live = |keyspace: &Keyspace| keyspace.get(old.key(), 0) == Some(old);
+            let is_live = |keyspace: &Keyspace| keyspace.current(old.key()) == Some(&old);
             if is_live(after) == is_live(&before) {
                 same(
                     "whether a read finds a cold value",
                     by_key.is_cold(),
-                    new.is_cold() && !(is_live(after) && self.keeps_live_on_heap && !is_large(old)),
+                    new.is_cold() && !(is_live(after) && self.keeps_live_on_heap && !is_large(&old)),
                 )?;
             }
         }
@@ -169,7 +169,7 @@ impl RowFile {
 /// Once two revisions share a key, the next update shares it too, whichever commit takes it.
 fn check_key_chains(keyspace: &Keyspace) -> Result<(), String> {
     let mut by_key = Vec::from_iter(records(keyspace));
-    by_key.sort_by_key(|record| record.key());
+    by_key.sort_by(|a, b| a.key().cmp(b.key()));
     for chain in by_key
         .windows(3)
         .filter(|chain| chain.iter().all(|it| it.is_cold() && it.version() > 1 && it.key() == chain[0].key()))
@@ -184,16 +184,16 @@ fn check_key_chains(keyspace: &Keyspace) -> Result<(), String> {
 fn check_estimate(keyspace: &Keyspace, key_len: usize) -> Result<(), String> {
     let heap = keyspace.heap_usage();
     let leased = keyspace.range(&KeyRange::all(), 0).filter(|record| record.lease() != 0).count();
-    let live_copies = key_copies(records(keyspace).filter(|record| keyspace.get(record.key(), 0).is_some()));
-    let bytes_min = (live_copies + leased) * key_len + 12 * keyspace.record_count();
+    let live_copies = key_copies(records(keyspace).filter(|record| keyspace.current(record.key()).is_some()));
+    let bytes_min = (live_copies + leased) * key_len + 12 * keyspace.record_count() + 25 * keyspace.len();
     let bytes_max = (key_copies(records(keyspace)) + leased) * (key_len + 100)
-        + keyspace.record_count() * (80 + key_len / 6);
+        + keyspace.record_count() * (137 + key_len / 6);
     let tombstones = records(keyspace).filter(|record| record.is_tombstone()).count();
     ensure!(
-        (bytes_min..=bytes_max).contains(&((heap.index_bytes - heap.tree_bytes) as usize))
+        (bytes_min..=bytes_max).contains(&(heap.index_bytes as usize))
             && (tombstones * key_len..=tombstones * (key_len + 100))
                 .contains(&(heap.tombstone_bytes as usize)),
-        "{bytes_min} to {bytes_max} bytes of headers with {tombstones} tombstones are counted as {heap:?}"
+        "{bytes_min} to {bytes_max} bytes of headers and trees with {tombstones} tombstones are counted as {heap:?}"
     );
     Ok(())
 }

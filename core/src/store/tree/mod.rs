@@ -32,6 +32,11 @@ pub trait Counted {
     fn is_counted(&self) -> bool {
         true
     }
+
+    /// What the entry adds to the count. Only ranks support a weight above 1; iterators and selection do not.
+    fn weight(&self) -> usize {
+        self.is_counted().into()
+    }
 }
 
 impl Counted for () {}
@@ -142,6 +147,24 @@ impl<K: Key, V: Counted> Tree<K, V> {
     pub fn rank_counted(&self, before: impl Probe<K>) -> usize {
         meter::records(1);
         self.root.rank(&before).counted
+    }
+
+    /// The rank of the entry in which the sum of the weights passes `weight`, and how much of `weight` is left for it.
+    pub fn locate_weight(&self, mut weight: usize) -> (usize, usize) {
+        let (mut node, mut rank) = (&*self.root, 0);
+        let mut passes = |counts: EntryCounts| {
+            let rest = weight.checked_sub(counts.counted);
+            rest.inspect(|rest| (weight, rank) = (*rest, rank + counts.total)).is_some()
+        };
+        while let Node::Branch(branch) = node
+            && let Some(child) = branch.children.iter().find(|child| !passes(child.counts))
+        {
+            node = &child.node;
+        }
+        if let Node::Leaf(leaf) = node {
+            leaf.values.iter().map(EntryCounts::for_value).all(passes);
+        }
+        (rank, weight)
     }
 
     pub fn range(&self, before: impl Probe<K>, end: impl Probe<K>) -> Iter<'_, K, V> {

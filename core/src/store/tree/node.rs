@@ -27,7 +27,7 @@ pub(super) struct EntryCounts {
 
 impl EntryCounts {
     pub fn for_value(value: &impl Counted) -> EntryCounts {
-        EntryCounts { total: 1, counted: usize::from(value.is_counted()) }
+        EntryCounts { total: 1, counted: value.weight() }
     }
     pub fn plus(self, other: EntryCounts) -> EntryCounts {
         EntryCounts {
@@ -271,10 +271,9 @@ impl<K: Key, V> Node<K, V> {
         V: Counted,
     {
         match self {
-            Node::Leaf(leaf) => EntryCounts {
-                total: leaf.keys.len(),
-                counted: leaf.values.iter().filter(|value| value.is_counted()).count(),
-            },
+            Node::Leaf(leaf) => {
+                EntryCounts { total: leaf.keys.len(), counted: leaf.values.iter().map(V::weight).sum() }
+            }
             Node::Branch(branch) => {
                 branch.children.iter().fold(EntryCounts::default(), |sum, child| sum.plus(child.counts))
             }
@@ -296,7 +295,7 @@ impl<K: Key, V> Node<K, V> {
                 }
                 Node::Leaf(leaf) => {
                     let total = leaf.partition_point(before);
-                    let counted = leaf.values[..total].iter().filter(|value| value.is_counted()).count();
+                    let counted = leaf.values[..total].iter().map(V::weight).sum();
                     return sum.plus(EntryCounts { total, counted });
                 }
             }

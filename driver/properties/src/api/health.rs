@@ -187,7 +187,10 @@ impl Truth {
                 )?;
             }
         }
-        ensure_eq("the errors of Status", node.status().await?.errors, self.status_errors())?;
+        let mut errors = node.status().await?.errors;
+        // A leader with a full disk hands over, and knows no leader meanwhile.
+        errors.retain(|error| !self.is_disk_full || error != ClientError::NoLeader.text());
+        ensure_eq("the errors of Status", errors, self.status_errors())?;
         if !self.is_leaderless {
             let (alarm, mut expected) = (rng.below(3) as i32, self.alarms.clone());
             expected.extend(self.is_disk_full.then_some((node.config().me.id.0, NOSPACE)));

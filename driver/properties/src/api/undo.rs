@@ -1,6 +1,6 @@
 //! An undo meets other writers, lost messages, ended leases and small limits. The member's history is its judge.
 use super::rig::{Check, Node, Rig, ensure, ensure_eq};
-use detcd_core::{ClientError, Config, store::Record};
+use detcd_core::{ClientError, Config, store::RecordRef};
 use detcd_proto::etcdserverpb as pb;
 use detcd_runtime_sim::Rng;
 use detcd_testkit::{
@@ -135,8 +135,8 @@ fn selection() -> Selection {
     Selection { patterns, excluded: vec![Pattern::glob(b"*7")], ..Selection::default() }
 }
 
-fn content(record: &Record) -> (&[u8], i64) {
-    (record.value(), record.lease())
+fn content(record: RecordRef<'_>) -> (Vec<u8>, i64) {
+    (record.value().to_vec(), record.lease())
 }
 
 async fn play(rig: &Rig, rng: &mut Rng) -> Check {
@@ -193,12 +193,12 @@ async fn run(link: &mut Link<'_>, old: &State, policy: Policy) -> Check {
     {
         let (key, name) = (record.key(), record.key().escape_ascii());
         let wanted = old.view.keyspace.get(key, old.revision).filter(|_| is_selected(key));
-        ensure_eq(format_args!("the write of {name}"), Some(content(record)), wanted.map(content))?;
+        ensure_eq(format_args!("the write of {name}"), Some(content(record.clone())), wanted.map(content))?;
         ensure(
             format_args!("{name} is not written again after another client's change"),
-            written.insert(key),
+            written.insert(key.to_vec()),
         )?;
-        let is_allowed = match keyspace.prev(record) {
+        let is_allowed = match keyspace.prev(&record) {
             Some(prev) => policy.overwrites && prev.mod_revision() <= planned_at,
             None => plan.writes.iter().any(|write| write.record.key() == key && write.guard == 0),
         };

@@ -144,7 +144,7 @@ async fn hold_writes(stage: &Stage, node: &Node<Sim>, rng: &mut Rng) -> Result<(
     let keyspace = &node.latest().view.keyspace;
     let held = results.with(std::mem::take).into_iter().filter(|(key, _)| *key > 0);
     let mut found =
-        Vec::from_iter(held.map(|(key, result)| (key, result, keyspace.get(&[key], 0).is_some())));
+        Vec::from_iter(held.map(|(key, result)| (key, result, keyspace.current(&[key]).is_some())));
     if is_long {
         found.sort_by_key(|(key, ..)| *key);
     }

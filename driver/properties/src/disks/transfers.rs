@@ -301,8 +301,8 @@ async fn resume_at_block(bench: &mut Bench, restored: &Directory, rng: &mut Rng)
 
 /// Raises the memory limit step by step: the member refuses to start, refuses the snapshot, restarts for it, installs it.
 async fn exceed_memory(bench: &mut Bench, restored: &Directory) -> Result<(), String> {
-    let (snapshot, ample) = (Snapshot::new(Writes::generate(8, 100), 0), bench.config.lock().memory);
-    let (mut limit, mut outcomes) = (snapshot.heap_bytes / 4, Vec::new());
+    let (snapshot, ample) = (Snapshot::new(Writes::generate(16, 100), 0), bench.config.lock().memory);
+    let (mut limit, mut outcomes) = (snapshot.heap_bytes / 8, Vec::new());
     while outcomes.last() != Some(&3) {
         ensure!(outcomes.len() < 40, "no memory limit suffices for a snapshot");
         limit += limit / 6;

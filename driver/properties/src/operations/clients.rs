@@ -226,7 +226,8 @@ impl Clients {
             }
             let keyspace = &latest.view.keyspace;
             for (key, result) in &beliefs.puts {
-                let found = keyspace.get(key.as_bytes(), 0).map(|pair| (pair.mod_revision(), pair.version()));
+                let found =
+                    keyspace.current(key.as_bytes()).map(|pair| (pair.mod_revision(), pair.version()));
                 let is_true = match result {
                     Ok(revision) => found == Some((*revision, 1)),
                     Err(error) => found.is_none_or(|(_, version)| version == 1 && !error.is_refusal()),

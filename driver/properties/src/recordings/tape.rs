@@ -46,7 +46,7 @@ impl Observed {
     pub fn of(replica: &Replica, is_redacted: bool) -> Observed {
         let keyspace = &replica.last_update().view.keyspace;
         let value = |key: &str| {
-            let record = keyspace.get(key.as_bytes(), 0)?;
+            let record = keyspace.current(key.as_bytes())?;
             Some((record.version(), (!is_redacted).then(|| record.value().to_vec())))
         };
         Observed {

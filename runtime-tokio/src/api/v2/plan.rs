@@ -86,7 +86,7 @@ pub fn plan(keyspace: &Keyspace, request: &WriteRequest<'_>) -> Result<WritePlan
         Operation::CreateInOrder => {
             // This guard makes a concurrent in-order write conflict and replan, so that names ascend with revisions.
             let guard_revision =
-                keyspace.get(&IN_ORDER_GUARD_KEY, 0).map_or(0, |record| record.mod_revision());
+                keyspace.current(&IN_ORDER_GUARD_KEY).map_or(0, |record| record.mod_revision());
             planner.guards.require_mod_revision(IN_ORDER_GUARD_KEY, guard_revision);
             planner.ops.push(txn::put(IN_ORDER_GUARD_KEY, Bytes::new(), 0));
             planner.create(request.path.child(&format!("{:020}", keyspace.revision() + 1)))
@@ -287,7 +287,7 @@ impl Planner<'_> {
     /// Requires a directory without children. Orphaned descendants of expired directories do not count.
     fn require_empty(&mut self, path: &Path) -> Result<(), PlanError> {
         if let Some(record) = self.keyspace.range(&path.descendant_range(), 0).next() {
-            return Err(match tree::missing_ancestor(self.keyspace, record) {
+            return Err(match tree::missing_ancestor(self.keyspace, &record) {
                 Some(expired) => PlanError::OrphanedDescendants(expired),
                 None => self.error(ErrorKind::DirNotEmpty, path.text()).into(),
             });

@@ -130,7 +130,7 @@ impl Listing {
             if !name.starts_with(b"_")
                 && let Some(path) = Path::from_key(key)
             {
-                let node = Node::from_record(path, record);
+                let node = Node::from_record(path, &record);
                 self.json += if cursor.has_children { ",{" } else { ",\"nodes\":[{" };
                 cursor.has_children = true;
                 self.json += &node.json_prefix();

@@ -86,7 +86,7 @@ async fn handle_expiry(
 async fn remove_descendants(node: &Session, directory: Node) -> Result<(), ClientError> {
     let update = node.latest();
     let keyspace = &update.view.keyspace;
-    let exists = keyspace.get(&directory.path.key(), 0).is_some();
+    let exists = keyspace.current(&directory.path.key()).is_some();
     if exists || keyspace.range(&directory.path.descendant_range(), 0).next().is_none() {
         return Ok(());
     }
@@ -103,7 +103,7 @@ async fn sweep_tree(node: &Session) -> Result<(), ClientError> {
         let mut expired = None;
         for record in keyspace.range(&rest, 0).take(RECORDS_PER_YIELD) {
             last_key = Some(record.key().to_vec());
-            expired = tree::missing_ancestor(keyspace, record);
+            expired = tree::missing_ancestor(keyspace, &record);
             if expired.is_some() {
                 break;
             }

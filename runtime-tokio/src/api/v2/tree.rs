@@ -8,7 +8,7 @@ use super::{
 use detcd_core::store::{Keyspace, Record};
 
 pub fn node_at(keyspace: &Keyspace, path: &Path) -> Option<Node> {
-    keyspace.get(&path.key(), 0).map(|record| Node::from_record(path.clone(), record))
+    keyspace.current(&path.key()).map(|record| Node::from_record(path.clone(), record))
 }
 
 /// Looks up a node. As in etcd, the error names the first path element that is missing or not a directory.
@@ -29,5 +29,5 @@ pub fn find(keyspace: &Keyspace, path: &Path) -> Result<Node, Error> {
 /// The record's topmost missing ancestor. `Some` means that the record is left over from an expired directory.
 pub fn missing_ancestor(keyspace: &Keyspace, record: &Record) -> Option<Path> {
     let path = Path::from_key(record.key())?;
-    path.ancestors().find(|above| keyspace.get(&above.key(), 0).is_none())
+    path.ancestors().find(|above| keyspace.current(&above.key()).is_none())
 }

@@ -137,7 +137,7 @@ impl Inner {
             sum.write(record.key());
             sum.write(record.value());
             if at > newest {
-                records.entry(at).or_default().push(on_heap(record));
+                records.entry(at).or_default().push(on_heap(&record));
             }
         }
         for (at, records) in records.range(newest + 1..) {
@@ -153,7 +153,8 @@ impl Inner {
             let &mut (known, first) = self.changes.entry(at).or_insert((sum, member));
             if known != sum {
                 let before = records.get(&at).map_or_else(|| "nothing".to_owned(), changes);
-                let now = changes(keyspace.changes(at).take_while(|record| record.mod_revision() == at));
+                let now = keyspace.changes(at).take_while(|record| record.mod_revision() == at);
+                let now = changes(&Vec::from_iter(now.map(|record| record.into_owned())));
                 return Some(format!(
                     "m{} and m{} show different changes at revision {at} (m{}: {before}, m{}: {now})",
                     first + 1,

@@ -1,6 +1,7 @@
 //! The operator who enlarges a machine, for the shortages from which a member has no other way out. Each use waives a
 //! part of liveness, so the summary counts it.
 use crate::world::cluster::Cluster;
+use detcd_core::budget::FillLevel;
 use detcd_runtime_sim::{Slot, World, observer};
 
 /// Whether an error says that a member's data exceeds its memory limit.
@@ -37,11 +38,17 @@ pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
         for slot in short.into_iter().filter(is_short) {
             let Some((node, _)) = cluster.booted(slot) else { continue };
             let lacks_memory = node.config().memory.is_some_and(|budget| {
-                let is_nearly_full = node.meters().memory_needed.get() >= budget.state / 10 * 9;
-                cluster.has_larger_peer(slot) && (node.is_outgrown() || is_nearly_full)
+                let fill = FillLevel::from_usage(node.meters().memory_needed.get(), budget.state);
+                cluster.has_larger_peer(slot) && (node.is_outgrown() || fill > FillLevel::HasRoom)
             });
+            // A member that lags although its disk has the size that the manual advises gets no help.
+            let views = (0..cluster.len()).filter_map(|slot| Some(cluster.booted(slot)?.0.latest()));
+            let data = views.map(|it| it.view.keyspace.bytes_total()).max().unwrap_or(0);
+            let disk = node.config().disk.filter(|_| node.is_outgrown());
+            let advised = disk.map_or(0, |budget| budget.recommended_capacity(data));
             cluster.handle().enter(|world| {
-                if world.disk(slot).space.was_crowded || node.is_outgrown() {
+                let space = &world.disk(slot).space;
+                if space.was_crowded || space.size.is_some_and(|size| size < advised) {
                     enlarge_disk(slot, world);
                 }
                 if lacks_memory {

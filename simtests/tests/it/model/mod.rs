@@ -53,7 +53,8 @@ fn same_events(events: &[(&Record, Option<&Record>)], model: &Model, from: i64) 
 
 fn same_changes(view: &View, model: &Model, from: i64) {
     let keyspace = &view.keyspace;
-    let events: Vec<_> = keyspace.changes(from).map(|record| (record, keyspace.prev(record))).collect();
+    let changes = Vec::from_iter(keyspace.changes(from).map(|record| (keyspace.prev(&record), record)));
+    let events = Vec::from_iter(changes.iter().map(|(prev, record)| (&**record, prev.as_deref())));
     same_events(&events, model, from.max(model.compacted));
 }
 

@@ -105,7 +105,7 @@ impl GetArgs {
         let printer = Printer { format, hex: self.hex, value_only: self.print_value_only };
         let header = Some(ResponseHeader { revision: state.revision, ..Default::default() });
         let to_kv = if self.keys_only { Record::to_kv_without_value } else { Record::to_kv };
-        let mut pairs = state.records(&selection).map(to_kv).peekable();
+        let mut pairs = state.records(&selection).map(|record| to_kv(&record)).peekable();
         // Only the simple format can be printed in pieces.
         let piece = if format == Format::Simple { 100 } else { usize::MAX };
         loop {
@@ -133,9 +133,10 @@ impl DiffArgs {
         let to = Source::open(self.to.as_ref().unwrap_or(&from.source), &from.archive)?;
         let (old, new) = (load(Source::open(&from.source, &from.archive)?, old).await?, load(to, new).await?);
         let (mut olds, mut news) = (old.records(&selection).peekable(), new.records(&selection).peekable());
-        while let Some(key) = olds.peek().into_iter().chain(news.peek()).copied().map(Record::key).min() {
+        while let Some(key) = olds.peek().into_iter().chain(news.peek()).map(|it| it.key().to_vec()).min() {
+            let key = &key[..];
             let sides = [olds.next_if(|old| old.key() == key), news.next_if(|new| new.key() == key)];
-            let (sign, change) = match sides {
+            let (sign, change) = match &sides {
                 [Some(old), Some(new)] if old.lease() == new.lease() && old.value() == new.value() => {
                     continue;
                 }
@@ -144,7 +145,7 @@ impl DiffArgs {
                 [None, _] => ('+', "added"),
             };
             let line = if is_json {
-                let [from, to] = sides.map(|side| side.map(|record| self.json_of(record)));
+                let [from, to] = sides.map(|side| side.map(|record| self.json_of(&record)));
                 json!({ "change": change, "key": STANDARD.encode(key), "from": from, "to": to }).to_string()
             } else if self.values {
                 let values: Vec<_> = sides.iter().flatten().map(|record| quote(record.value())).collect();

@@ -13,7 +13,7 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
     let (mut rig, timeout) = (Rig::new(host, memory, is_disk), host.config.election_timeout);
     let empty = DiskUsage { free: size, ..DiskUsage::default() };
     (rig.voters, rig.demand.leases, rig.demand.is_leader) = (1 + rng.index(5), 100, true);
-    rig.turn(Span::ZERO, Some(sample(&empty, 0, rng)), None);
+    rig.turn(Span::ZERO, Some(sample(&empty, rng)), None);
     let mut has_warned = false;
     for _ in 0..30 {
         let (demand, bytes, change) =
@@ -33,7 +33,7 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
         rig.reports = (1..=rig.voters).filter_map(|slot| Some((slot, (*rng.pick(&shortages))?))).collect();
         host.lines.take("");
         let pause = timeout.times(host.config.limits.cluster.pressure_transfer_timeouts as u64);
-        rig.turn(pause, is_disk.then(|| sample(&empty, 0, rng)), None);
+        rig.turn(pause, is_disk.then(|| sample(&empty, rng)), None);
 
         let Rig { demand, pressure, voters, .. } = rig;
         let needed = if is_disk { rig.meters.disk_needed.get() } else { bytes };

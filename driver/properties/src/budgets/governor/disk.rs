@@ -11,7 +11,7 @@ const NEWEST_CHECKPOINT: u64 = 20;
 const APPLIED: u64 = 40;
 
 /// The listings of a member with this usage, in any order.
-pub fn sample(usage: &DiskUsage, foreign_bytes: u64, rng: &mut Rng) -> DiskSample {
+pub fn sample(usage: &DiskUsage, rng: &mut Rng) -> DiskSample {
     let mut listing = |files: &[(&str, u64)]| {
         rng.shuffled(Vec::from_iter(
             files
@@ -23,7 +23,6 @@ pub fn sample(usage: &DiskUsage, foreign_bytes: u64, rng: &mut Rng) -> DiskSampl
     };
 
     let snap = DirUsage {
-        total: usage.capacity.max(usage.free) + foreign_bytes,
         free: usage.free,
         unlinked_bytes: usage.unlinked_bytes,
         files: listing(&[("db", usage.backend), ("db.broken", 1)]),
@@ -61,7 +60,7 @@ pub fn check_sample(host: &Host, rng: &mut Rng) -> Result<(), String> {
         wal_closed,
         wal_open,
     };
-    let mut files = sample(&usage, 0, rng);
+    let mut files = sample(&usage, rng);
     same(
         "the kinds of files",
         format!("{:?}", files.usage(NEWEST_CHECKPOINT, APPLIED)),
@@ -112,7 +111,7 @@ pub fn check_sample(host: &Host, rng: &mut Rng) -> Result<(), String> {
     // File systems report the space of removed files late, so only a lasting loss reduces the capacity.
     let shrunk = DiskUsage { free: free / 2, ..usage };
     let capacities = [(); 4].map(|()| {
-        rig.turn(Span(host.config.election_timeout.0 / 3 * 2), Some(sample(&shrunk, 0, rng)), None);
+        rig.turn(Span(host.config.election_timeout.0 / 3 * 2), Some(sample(&shrunk, rng)), None);
         rig.meters.disk_capacity.get()
     });
     same(
@@ -148,7 +147,7 @@ pub fn check_pinned_files(host: &Host, rng: &mut Rng) -> Result<(), String> {
         (demand.checkpoint_index, demand.is_leader, demand.has_successor) =
             (NEWEST_CHECKPOINT, now < deposed, now < deposed);
         rig.meters.wal_full.set(u64::from(now >= wal_full));
-        rig.turn(step, Some(sample(&usage, 0, rng)), (now == arrival).then(|| kind.input(0, 10)));
+        rig.turn(step, Some(sample(&usage, rng)), (now == arrival).then(|| kind.input(0, 10)));
         let evicts_readers = rig.budgets.needs_pinned_space.load(Relaxed);
         let lags = patience_end.is_none() && now > arrival + 4 * 4;
         let refusal = (now == expired && kind == Kind::Put).then_some(ClientError::DiskBusy);
@@ -176,7 +175,7 @@ pub fn check_lost_tail(host: &Host, rng: &mut Rng) -> Result<(), String> {
     let usage = DiskUsage { free: 5 * MB, wal_older: 900 * MB, capacity: 905 * MB, ..DiskUsage::default() };
     let mut rig = Rig::new(host, None, true);
     (rig.demand.checkpoint_index, rig.demand.has_lost_tail) = (NEWEST_CHECKPOINT, rng.coin());
-    rig.turn(Span::ZERO, Some(sample(&usage, 0, rng)), Some(Kind::Append.input(0, 10)));
+    rig.turn(Span::ZERO, Some(sample(&usage, rng)), Some(Kind::Append.input(0, 10)));
     same("an append passes before the purge", rig.has_admitted, rig.demand.has_lost_tail)
 }
 
@@ -192,7 +191,7 @@ pub fn check_room_ends_backoff(host: &Host, rng: &mut Rng) -> Result<(), String>
         rig.backend.has_failed = free == 0;
         let usage =
             DiskUsage { free: free * MB, capacity: 300 * MB, wal_closed: 200 * MB, ..DiskUsage::default() };
-        rig.turn(Span::millis(50), Some(sample(&usage, 0, rng)), None);
+        rig.turn(Span::millis(50), Some(sample(&usage, rng)), None);
         same("whether a checkpoint ends its backoff", rig.pressure.checkpoint, retries)?;
     }
     Ok(())

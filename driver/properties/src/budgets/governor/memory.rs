@@ -13,11 +13,11 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
         let [values, live, tombstones, deletes, log] =
             std::array::from_fn(|_| *rng.pick(&[0, 1, 8]) * rng.below(hot));
         let (demand, index) = (&mut rig.demand, live + tombstones);
-        let tree = rng.below(index + 1);
+        let snapshot = rng.below(index + 1);
         demand.heap = HeapUsage {
+            snapshot_bytes: snapshot,
             index_bytes: index,
             value_bytes: values,
-            tree_bytes: tree,
             tombstone_bytes: tombstones,
             delete_all_bytes: deletes,
         };
@@ -35,9 +35,9 @@ pub fn check(host: &Host, rng: &mut Rng) -> Result<(), String> {
         let [may_wait, must_wait] = [hot, 4 * hot].map(|limit| has_backlog || is_draining && values > limit);
         obeys(&[
             ("all memory is accounted", true, rig.meters.memory_accounted.get() == index + values + log),
-            ("deletes and a start have room", true, needed >= index + deletes.max(tree / 2)),
+            ("deletes and snapshots have room", true, needed >= index + deletes.max(snapshot)),
             ("values without a file have room", backend.holds_values, needed + hot >= index + values),
-            ("nothing else is reserved", !backend.holds_values, needed <= index + deletes.max(tree)),
+            ("nothing else is reserved", !backend.holds_values, needed <= index + deletes.max(snapshot)),
             (
                 "the log keeps its share",
                 true,

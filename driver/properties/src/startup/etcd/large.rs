@@ -57,7 +57,7 @@ impl Shape {
         )?;
         let mut records = keyspace.surviving_records(0);
         ensure!(
-            records.all(|(_, it)| it.is_cold() == self.stays_in_file(it)),
+            records.all(|(_, it)| it.is_cold() == self.stays_in_file(&it)),
             "a value is in the wrong place"
         );
         self.check_shared_keys(&copied, &mapped)?;
