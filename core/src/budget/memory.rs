@@ -76,13 +76,14 @@ impl MemoryBudget {
         self.state.midpoint(self.limit).min(self.limit)
     }
 
-    /// From this [`MemoryBudget::peak_state_bytes`] on, a member that no quorum needs accepts no entries. Peers with the
-    /// same limit have raised NOSPACE before, and a restart still fits.
-    pub fn following_bytes_max(&self) -> u64 {
-        self.state + self.limit.saturating_sub(self.state) / 4
+    /// Whether a member that no quorum needs accepts no entries, with these [`MemoryBudget::peak_state_bytes`] and this
+    /// state at rest. Peers with the same limit have raised NOSPACE before, and a restart still fits.
+    pub fn is_outgrown(&self, peak_bytes: u64, index_bytes: u64) -> bool {
+        peak_bytes >= self.state + self.limit.saturating_sub(self.state) / 4
+            || index_bytes >= self.resting_bytes_max()
     }
 
-    /// The same for the state at rest. A long history has hardly any peak, and entries in flight need the rest of the limit.
+    /// The most that a state may take at rest. A long history has hardly any peak, and entries in flight need the rest.
     pub fn resting_bytes_max(&self) -> u64 {
         self.state + self.limit.saturating_sub(self.state) / 8
     }

@@ -175,7 +175,8 @@ impl Progress {
     /// Pauses until a heartbeat response says that the peer has room again, and keeps no WAL for it.
     pub fn on_outgrown(&mut self, wants_snapshot: bool) {
         if self.pending_snapshot_index().is_none() {
-            self.enter_probe();
+            // A new leader knows no match yet, so starting over from it would take a snapshot.
+            self.on_unreachable();
             self.mode = ProgressMode::Probe { waiting: true };
             (self.needs_snapshot, self.catching_up_at) = (wants_snapshot, None);
             // No probe is in flight, so no late ack may resume the appends.
@@ -324,3 +325,16 @@ crate::saved::saved!(struct Progress {
 } since 8 { catching_up_at });
 crate::saved::saved!(enum ProgressMode { 0 Probe { waiting: waiting } 1 Replicate {} 2 Snapshot { pending: pending } });
 crate::saved::saved!(struct Limits { message_bytes, inflight_messages, bugs });
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_leader_probes_a_peer_that_was_outgrown_at_the_end_of_its_log() {
+        let mut progress = Progress::new(100, true);
+        progress.on_outgrown(false);
+        progress.on_heartbeat_response(101, SeededBugs::NONE);
+        assert_eq!((progress.next, progress.mode), (101, ProgressMode::Probe { waiting: false }));
+    }
+}

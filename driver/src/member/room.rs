@@ -151,14 +151,15 @@ impl<R: Runtime> Room<R> {
     /// the two states may not fit either.
     fn would_snapshot_help(&self, own: &OwnRoom, demand: &ResourceDemand) -> bool {
         let memory = self.config.memory;
-        let is_over = memory.is_some_and(|budget| {
-            own.memory_needed >= budget.following_bytes_max()
-                || demand.heap.index_bytes >= budget.resting_bytes_max()
-        }) || own.is_disk_stuck && self.cluster.row_bytes < demand.disk.data / 10 * 9;
-        (is_over || self.refused_at.is_some())
+        let is_over = memory.is_some_and(|it| it.is_outgrown(own.memory_needed, demand.heap.index_bytes));
+        let is_stuck = own.is_disk_stuck && self.cluster.row_bytes < demand.disk.data / 10 * 9;
+        let raftpb::Room { peak_bytes, index_bytes, .. } = self.cluster;
+        (is_over || is_stuck || self.refused_at.is_some())
             && self.has_leader_report
             && !demand.is_leader
-            && memory.is_none_or(|budget| self.cluster.peak_bytes < budget.state)
+            && memory.is_none_or(|it| {
+                if is_over { peak_bytes < it.state } else { !it.is_outgrown(peak_bytes, index_bytes) }
+            })
             && self.cluster.row_bytes < own.disk_free
     }
 
@@ -169,12 +170,10 @@ impl<R: Runtime> Room<R> {
             self.refused_at = Some(demand.applied);
         }
         let may_wait = self.has_leader_report && !demand.is_leader && self.config.disk.is_some();
-        self.refused_at.take_if(|index| *index < demand.applied || !may_wait);
+        self.refused_at
+            .take_if(|index| *index < demand.applied || own.snapshots_without_room == 0 || !may_wait);
         let leader = if demand.is_leader { raftpb::Room::default() } else { self.cluster };
-        let limits =
-            self.config.memory.map(|it| (it.following_bytes_max(), it.resting_bytes_max(), it.limit));
-        let (following_max, resting_max, limit) = limits.unwrap_or((u64::MAX, u64::MAX, u64::MAX));
-        let own_index = demand.heap.index_bytes;
+        let (memory, own_index) = (self.config.memory, demand.heap.index_bytes);
         // With an alarm, the state cannot grow.
         let is_needed = demand.has_alarm || !demand.is_learner && self.cluster.shortage() >= Shortage::Full;
         let (lacks_memory, lacks_disk) = match is_needed {
@@ -186,15 +185,19 @@ impl<R: Runtime> Room<R> {
                 } else {
                     leader.row_bytes / 5 * 4
                 };
-                (
-                    leader.index_bytes >= resting_max.max(own_index + own_index / 16)
-                        || has_lagged && leader.peak_bytes >= limit.max(following_max),
-                    disk_bytes > own.disk_capacity,
-                )
+                let is_too_large = |budget: MemoryBudget| {
+                    leader.index_bytes >= budget.resting_bytes_max().max(own_index + own_index / 16)
+                        || has_lagged && leader.peak_bytes >= budget.limit.max(budget.state)
+                };
+                (memory.is_some_and(is_too_large), disk_bytes > own.disk_capacity)
             }
             _ => (
-                own.memory_needed.max(leader.peak_bytes) >= following_max
-                    || own_index.max(leader.index_bytes) >= resting_max,
+                memory.is_some_and(|budget| {
+                    budget.is_outgrown(
+                        own.memory_needed.max(leader.peak_bytes),
+                        own_index.max(leader.index_bytes),
+                    )
+                }),
                 own.is_disk_stuck || leader.row_bytes > own.disk_capacity,
             ),
         };

@@ -218,7 +218,7 @@ pub struct Meters {
     pub local_entries: Count,
     pub remote_entries: Count,
     pub streams_cancelled: Count,
-    /// Incoming snapshots that did not fit the disk.
+    /// Incoming snapshots that did not fit the disk, since the last that this member did not need.
     pub snapshots_without_room: Count,
     /// Gauges in bytes. `memory_needed` is the state's worst-case demand; `memory_accounted` is the tracked size of the
     /// state, the log and held messages.

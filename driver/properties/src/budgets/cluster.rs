@@ -60,11 +60,14 @@ impl Observer for WithinLimits {
             WorldEvent::Halted { member, why } => {
                 return world.report_violation(CHECKER, format!("member {member} halts: {why}"));
             }
-            WorldEvent::Noted { member, line }
-                if line.contains("lags until it has the disk")
-                    && self.refused_snapshot_at[member].is_some() =>
-            {
-                return self.enlarge_for_snapshot(member, world);
+            WorldEvent::Noted { member, line } if line.contains("lags until it has the disk") => {
+                // An overflow is noticed at the next write, which a member that lags may not make.
+                let overflowed = &mut world.disk_mut(member).space.overflowed;
+                let is_refused = overflowed.take_if(|name| name.contains("tmp.received.")).is_some();
+                if is_refused || self.refused_snapshot_at[member].is_some() {
+                    self.enlarge_for_snapshot(member, world);
+                }
+                return;
             }
             WorldEvent::Appending { member, .. } | WorldEvent::Synced { member, .. } => member,
             _ => return,

@@ -102,6 +102,7 @@ impl<R: Runtime> SnapshotInstaller<R> {
 
     /// Deletes a snapshot that the core does not need. The peer gets the same ack as for an installed snapshot.
     async fn discard(&self, transfer_id: u64) {
+        self.meters.snapshots_without_room.set(0);
         if let Some(received) = self.received_snapshots.take(transfer_id) {
             self.remove_temp_file(transfer_id).await;
             received.ack.send(Ok(())).await;

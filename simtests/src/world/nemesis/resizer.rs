@@ -37,15 +37,20 @@ pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
         cluster.handle().sleep(interval_ns).await;
         for slot in short.into_iter().filter(is_short) {
             let Some((node, _)) = cluster.booted(slot) else { continue };
+            let views =
+                Vec::from_iter((0..cluster.len()).filter_map(|slot| Some(cluster.booted(slot)?.0.latest())));
             let lacks_memory = node.config().memory.is_some_and(|budget| {
                 let fill = FillLevel::from_usage(node.meters().memory_needed.get(), budget.state);
+                // One entry of a simulated cluster can take equal peers far beyond their budget.
+                let is_overshot = views.iter().any(|it| it.view.heap_usage().index_bytes > budget.state);
                 cluster.has_larger_peer(slot) && (node.is_outgrown() || fill > FillLevel::HasRoom)
+                    || node.is_outgrown() && is_overshot
             });
             // A member that lags although its disk has the size that the manual advises gets no help.
-            let views = (0..cluster.len()).filter_map(|slot| Some(cluster.booted(slot)?.0.latest()));
-            let data = views.map(|it| it.view.keyspace.bytes_total()).max().unwrap_or(0);
+            let data = views.iter().map(|it| it.view.keyspace.bytes_total()).max().unwrap_or(0);
             let disk = node.config().disk.filter(|_| node.is_outgrown());
             let advised = disk.map_or(0, |budget| budget.recommended_capacity(data));
+            drop(views);
             cluster.handle().enter(|world| {
                 let space = &world.disk(slot).space;
                 if space.was_crowded || space.size.is_some_and(|size| size < advised) {

@@ -1,8 +1,9 @@
 //! From directory listings to decisions: separate and in-memory file systems, late statistics, and pinned files.
 use super::{Host, MB, Rig};
 use crate::budgets::{obeys, queues::Kind};
-use detcd_core::{ClientError, DiskBudget, MemoryBudget, Span, budget::DiskUsage};
+use detcd_core::{ClientError, DiskBudget, Input, MemberId, MemoryBudget, Span, budget::DiskUsage};
 use detcd_driver::{DirUsage, DiskSample};
+use detcd_proto::raftpb::{Message, MessageType};
 use detcd_runtime_sim::Rng;
 use detcd_testkit::property::same;
 use std::sync::atomic::Ordering::Relaxed;
@@ -195,4 +196,21 @@ pub fn check_room_ends_backoff(host: &Host, rng: &mut Rng) -> Result<(), String>
         same("whether a checkpoint ends its backoff", rig.pressure.checkpoint, retries)?;
     }
     Ok(())
+}
+
+/// A member lags after a snapshot has not fitted, but not once it turns out to need none.
+pub fn check_refused_snapshot(host: &Host) -> Result<(), String> {
+    let mut rig = Rig::new(host, None, true);
+    let heartbeat = Message {
+        r#type: MessageType::MsgHeartbeat.into(),
+        room: Some(Box::default()),
+        ..Message::default()
+    };
+    rig.turn(Span::ZERO, None, Some(Input::Receive { from: MemberId(2), message: Box::new(heartbeat) }));
+    let follows = [1, 0].map(|refusals| {
+        rig.meters.snapshots_without_room.set(refusals);
+        rig.turn(Span::ZERO, None, Some(Kind::Append.input(2, 10)));
+        rig.has_admitted
+    });
+    same("following after a refused and after a needless snapshot", follows, [false, true])
 }
