@@ -165,3 +165,54 @@ impl<'a> Iterator for Changes<'a> {
 }
 
 impl ExactSizeIterator for Changes<'_> {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::{BlockPacker, MappedFile, RecordList, header::RecordMeta};
+    use alloc::vec::Vec;
+    use proptest::prelude::*;
+
+    fn packed(revisions: impl Iterator<Item = i64>) -> impl Iterator<Item = Record> + Clone {
+        let mut packer = BlockPacker::new(true);
+        for main in revisions {
+            packer.add_parts(RecordMeta { main, ..RecordMeta::default() }, (b"key", None), 0, &[], 0);
+        }
+        packer.finish(MappedFile::default())
+    }
+
+    fn mains<'a>(records: impl Iterator<Item = RecordRef<'a>>) -> Vec<i64> {
+        records.map(|record| record.mod_revision()).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn spans_behave_like_a_sorted_list(
+            edits in prop::collection::vec((0..700i64, 0..200i64, 0..4usize), 0..40),
+            (probe, skip) in (0..900i64, 0..300usize),
+        ) {
+            let (mut log, mut model) = (ChangeLog::from_sorted(packed(0..600)), Vec::from_iter(0..600));
+            prop_assert_eq!(log.span_count(), 5);
+            for (start, len, step) in edits {
+                // A step of 0 only removes.
+                let new = (start..start + len).step_by(step.max(1)).filter(|_| step > 0);
+                log.replace((start, 0)..(start + len, 0), packed(new.clone()));
+                model.retain(|main| !(start..start + len).contains(main));
+                model.extend(new);
+            }
+            model.sort_unstable();
+            let position = model.partition_point(|main| *main < probe);
+            prop_assert_eq!(&mains(log.iter()), &model);
+            prop_assert_eq!(&mains(log.since((probe, 0))), &model[position..]);
+            prop_assert_eq!(log.get((probe, 0)).is_some(), model.contains(&probe));
+            let nth = log.since((probe, 0)).nth(skip).map(|record| record.mod_revision());
+            prop_assert_eq!(nth, model.get(position + skip).copied());
+
+            let mut list = RecordList::default();
+            log.iter().for_each(|record| list.push(record.into_owned()));
+            let taken = list.take_leading(|record| record.mod_revision() < probe);
+            prop_assert_eq!(&mains(taken.iter()), &model[..position]);
+            prop_assert_eq!(&mains(list.iter()), &model[position..]);
+        }
+    }
+}

@@ -4,7 +4,7 @@
 //! [`Store`] is the only writer (`write`); [`Keyspace`] is an immutable snapshot for readers, cheap to clone. `compact`
 //! removes old revisions, `hash` implements HashKV, `restore` rebuilds a keyspace from etcd's backend rows, and
 //! `relocate` moves values from the heap into mmapped files, which `cold` reads. Each change of a key is one
-//! [`Record`], shared by both indexes, watchers and responses.
+//! [`Record`], whose data both indexes, watchers and responses share.
 //!
 //! The store knows nothing of Raft, lease expiry or request validation: callers validate first.
 mod change_log;

@@ -46,10 +46,13 @@ pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
                 cluster.has_larger_peer(slot) && (node.is_outgrown() || fill > FillLevel::HasRoom)
                     || node.is_outgrown() && is_overshot
             });
-            // A member that lags although its disk has the size that the manual advises gets no help.
+            // A member that lags although its disk has the size that the manual advises gets no help, unless its WAL is
+            // stuck: it may have followed into its reserve for a quorum.
             let data = views.iter().map(|it| it.view.keyspace.bytes_total()).max().unwrap_or(0);
             let disk = node.config().disk.filter(|_| node.is_outgrown());
-            let advised = disk.map_or(0, |budget| budget.recommended_capacity(data));
+            let advised = disk.map_or(0, |budget| {
+                if node.is_disk_full() { u64::MAX } else { budget.recommended_capacity(data) }
+            });
             drop(views);
             cluster.handle().enter(|world| {
                 let space = &world.disk(slot).space;

@@ -231,7 +231,7 @@ func (w *workload) behavePolitely() {
 		return errorOf(client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithLimit(5)))
 	})
 	probe := w.connect(w.endpoints)
-	w.repeat("health", 1, 2, period, func(ctx context.Context, _ int) error {
+	w.repeat("health", 1, 5, period, func(ctx context.Context, _ int) error {
 		return errors.Join(errorOf(probe.Get(ctx, "health")), errorOf(probe.AlarmList(ctx)))
 	})
 }
