@@ -33,7 +33,7 @@ pub trait Counted {
         true
     }
 
-    /// What the entry adds to the count. Only ranks support a weight above 1; iterators and selection do not.
+    /// The entry's share of the count. Only ranks support a weight above 1; iterators and selection do not.
     fn weight(&self) -> usize {
         self.is_counted().into()
     }
