@@ -5,6 +5,7 @@ use crate::support::{
 };
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request, watch_request::RequestUnion};
 use detcd_runtime_tokio::api::grpc::clients::WatchClient;
+use std::time::Duration;
 use tonic::codegen::tokio_stream::{self as stream, StreamExt as _};
 
 const LIMIT: u64 = 128 << 20;
@@ -59,18 +60,31 @@ async fn watches_that_are_not_read_are_cancelled_without_an_alarm() {
     // The streams' own buffers must exceed the free memory.
     let member = started(&folder, &[&format!("--memory-limit-bytes={}", LIMIT / 2)]);
     let mut watches = Vec::new();
-    for number in 0..8 {
-        let create = pb::WatchCreateRequest { key: key(number).into(), ..Default::default() };
-        let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let requests = stream::iter([create]).chain(stream::pending());
-        let mut watch = WatchClient::new(member.channel()).watch(requests).await.unwrap().into_inner();
-        assert!(in_time(watch.message()).await.unwrap().unwrap().created);
-        watches.push(watch);
-    }
+    let mut watch_all_keys = async || {
+        for number in 0..8 {
+            let create =
+                pb::WatchCreateRequest { key: key(number).into(), start_revision: 1, ..Default::default() };
+            let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+            let requests = stream::iter([create]).chain(stream::pending());
+            let mut watch = WatchClient::new(member.channel()).watch(requests).await.unwrap().into_inner();
+            assert!(in_time(watch.message()).await.unwrap().unwrap().created);
+            watches.push(watch);
+        }
+    };
+    watch_all_keys().await;
     for number in 0..320 {
         member.kv().put(put(&key(number % 8), &"v".repeat(200_000))).await.unwrap();
     }
-    member.wait_for_line("cancelled streams whose clients do not read");
+    // The budget grows when the written values leave the heap, and may then hold these streams.
+    const LINE: &str = "cancelled streams whose clients do not read";
+    for _ in 0..8 {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        if member.log_text().contains(LINE) {
+            break;
+        }
+        watch_all_keys().await;
+    }
+    member.wait_for_line(LINE);
     assert_eq!(stdout_of(member.etcdctl(&["alarm", "list"])), "");
 
     // Each stream has all its events, or a gapless start of them and a code after which clients resume.
