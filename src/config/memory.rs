@@ -46,11 +46,10 @@ pub fn within(limit: Option<u64>, config: Config) -> Config {
 
 /// Puts the limits of the protections that are switched off out of reach.
 pub fn switched(gates: &Gates, mut config: Config) -> Config {
-    const UNLIMITED: u64 = 1 << 60;
     if let Some(MemoryBudget { state, writes, unread, .. }) = &mut config.memory {
         let shares =
             [("StateMemoryBudget", state), ("WriteMemoryBudget", writes), ("ResponseMemoryBudget", unread)];
-        shares.into_iter().filter(|(gate, _)| !gates.is_on(gate)).for_each(|(_, share)| *share = UNLIMITED);
+        shares.into_iter().filter(|(gate, _)| !gates.is_on(gate)).for_each(|(_, share)| *share = MemoryBudget::UNLIMITED);
     }
     config.disk.take_if(|_| !gates.is_on("DiskBudget"));
     if !gates.is_on("FairSharing") {

@@ -26,6 +26,9 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
+    /// The size of a share whose protection is switched off.
+    pub const UNLIMITED: u64 = 1 << 60;
+
     /// The database size and the [`MemoryBudget::peak_state_bytes`] of a 60-byte key with a 256-byte value.
     pub const TYPICAL_KEY_BYTES: (u64, u64) = (364, 293);
 
@@ -76,6 +79,12 @@ impl MemoryBudget {
         self.state.midpoint(self.limit).min(self.limit)
     }
 
+    /// Whether a new process can load a state of this size. Sorting takes less than a twelfth of a record's memory.
+    pub fn fits_after_restart(&self, heap: HeapUsage) -> bool {
+        let bytes = heap.index_bytes + heap.value_bytes;
+        bytes <= self.state && bytes + bytes / 12 <= self.loading_bytes_max()
+    }
+
     /// Whether a member that no quorum needs accepts no entries, with these [`MemoryBudget::peak_state_bytes`] and this
     /// state at rest. Peers with the same limit have raised NOSPACE before, and a restart still fits.
     pub fn is_outgrown(&self, peak_bytes: u64, index_bytes: u64) -> bool {
@@ -115,9 +124,8 @@ impl MemoryBudget {
         self.limit / 100 * 85
     }
 
-    /// Whether unread responses count at all: their switch gives them more than the limit.
     pub fn limits_responses(&self) -> bool {
-        self.unread <= self.limit
+        self.unread != MemoryBudget::UNLIMITED
     }
 }
 

@@ -12,7 +12,7 @@ mod messages;
 mod redact;
 mod settings;
 mod sizes;
-mod values;
+pub(crate) mod values;
 
 pub use effects::{effect_checksum, effect_name};
 pub use redact::Redactor;

@@ -150,10 +150,10 @@ impl<T: Saved + Copy + Default, const N: usize> Saved for [T; N] {
     }
 }
 
-pub(crate) fn save_list<'t, T: Saved + 't>(items: impl ExactSizeIterator<Item = &'t T>, to: &mut Writer<'_>) {
+pub(crate) fn save_list<T: Saved>(items: impl ExactSizeIterator<Item: core::borrow::Borrow<T>>, to: &mut Writer<'_>) {
     to.begin_list(items.len());
     for item in items {
-        item.save(to);
+        core::borrow::Borrow::borrow(&item).save(to);
         to.flush_if_full();
     }
 }
@@ -166,7 +166,7 @@ macro_rules! lists {
     ($($list:ident $(: $order:ident)?;)*) => {$(
         impl<T: Saved $(+ $order)?> Saved for $list<T> {
             fn save(&self, to: &mut Writer<'_>) {
-                save_list(self.iter(), to);
+                save_list::<T>(self.iter(), to);
             }
             fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
                 load_list::<T, _>(from)

@@ -1,28 +1,23 @@
-//! Every stored record in the order of revisions, with one tree entry for each [`Span`].
+//! Every stored record in the order of revisions, with one tree entry for each [`BlockSlice`].
 use super::{
-    Record, RecordRef,
+    Record, RecordRef, Revision, after,
     order::ByRevision,
-    span::{Revision, Span},
+    block_slice::BlockSlice,
     tree::{Counted, Iter, Tree},
 };
 use crate::meter;
 use core::ops::Range;
 
 #[derive(Clone, Default)]
-pub(super) struct ChangeLog(Tree<ByRevision, SpanLen>);
+pub(super) struct ChangeLog(Tree<ByRevision, SliceLen>);
 
 #[derive(Clone, Copy)]
-struct SpanLen(u8);
+struct SliceLen(u8);
 
-impl Counted for SpanLen {
+impl Counted for SliceLen {
     fn weight(&self) -> usize {
         self.0.into()
     }
-}
-
-/// The first possible revision after this one.
-pub(super) fn after((main, sub): Revision) -> Revision {
-    (main, sub + 1)
 }
 
 fn before(revision: Revision) -> impl Fn(&ByRevision) -> bool {
@@ -30,38 +25,39 @@ fn before(revision: Revision) -> impl Fn(&ByRevision) -> bool {
 }
 
 impl ChangeLog {
-    pub fn from_sorted(mut records: impl Iterator<Item = Record>) -> ChangeLog {
-        let mut open = None;
-        ChangeLog(Tree::from_sorted(core::iter::from_fn(|| {
-            let span = records.find_map(|record| Span::push(&mut open, record)).or_else(|| open.take())?;
-            Some((ByRevision(span.first), SpanLen(span.len)))
-        })))
+    pub fn from_sorted(records: impl Iterator<Item = Record>) -> ChangeLog {
+        let slices = BlockSlice::group(None, records);
+        ChangeLog(Tree::from_sorted(slices.map(|slice| (ByRevision(slice.first), SliceLen(slice.len)))))
     }
 
     pub fn len(&self) -> usize {
         self.0.counted_len()
     }
 
-    pub fn span_count(&self) -> usize {
+    pub fn slice_count(&self) -> usize {
         self.0.len()
     }
 
-    /// The first record of each span. These include all hot records.
-    pub fn span_starts(&self) -> impl Iterator<Item = &Record> {
+    /// The first record of each slice. These include all hot records.
+    pub fn slice_starts(&self) -> impl Iterator<Item = &Record> {
         self.0.iter().map(|(entry, _)| &entry.0)
     }
 
     pub fn get(&self, revision: Revision) -> Option<RecordRef<'_>> {
-        let (ByRevision(first), SpanLen(len)) = self.0.floor(before(after(revision)))?;
+        let (ByRevision(first), SliceLen(len)) = self.0.floor(before(after(revision)))?;
         let distance = first.count_before(*len, revision);
         (distance < *len).then(|| first.successor(distance)).filter(|record| record.revision() == revision)
     }
 
     /// The number of records before `revision`.
     pub fn position(&self, revision: Revision) -> usize {
-        let surplus = meter::unmetered(|| self.0.floor(before(revision)))
-            .map_or(0, |(ByRevision(first), SpanLen(len))| len - first.count_before(*len, revision));
-        self.0.rank_counted(before(revision)) - usize::from(surplus)
+        self.locate(revision).position
+    }
+
+    fn locate(&self, revision: Revision) -> Boundary<'_> {
+        let (rank, weight, last) = self.0.rank_and_floor(before(revision));
+        let last = last.map(|(ByRevision(first), SliceLen(len))| (first, first.count_before(*len, revision)..*len));
+        Boundary { rank, position: weight - last.as_ref().map_or(0, |(_, rest)| rest.len()), last }
     }
 
     pub fn iter(&self) -> Changes<'_> {
@@ -78,7 +74,7 @@ impl ChangeLog {
 
     pub fn at_positions(&self, positions: Range<usize>) -> Changes<'_> {
         let (rank, skipped) = self.0.locate_weight(positions.start);
-        Changes { spans: self.0.range_by_rank(rank..self.0.len()), span: None, skipped, len: positions.len() }
+        Changes { slices: self.0.range_by_rank(rank..self.0.len()), slice: None, skipped, len: positions.len() }
     }
 
     /// Appends records that are newer than all others.
@@ -86,47 +82,43 @@ impl ChangeLog {
         self.insert(None, records);
     }
 
-    /// Puts `records`, which must be sorted and within `revisions`, in the place of all records there.
-    pub fn replace(&mut self, revisions: Range<Revision>, records: impl IntoIterator<Item = Record>) {
-        let Range { start, end } = revisions;
-        // The caller has paid for finding these records.
-        let (head, tail, count) = meter::unmetered(|| {
-            let head = self.0.floor(before(start)).filter(|(entry, _)| entry.0.is_cold());
-            let tail = self.0.floor(before(end));
-            (
-                head.and_then(|(ByRevision(first), len)| {
-                    Span::part(first, 0..first.count_before(len.0, start))
-                }),
-                tail.and_then(|(ByRevision(first), len)| {
-                    Span::part(first, first.count_before(len.0, end)..len.0)
-                }),
-                self.0.rank(before(end)) - self.0.rank(before(start)),
-            )
-        });
-        self.0.remove_before(before(end), count);
-        meter::unmetered(|| {
-            self.insert(head, records);
-            self.insert(tail, []);
-        });
+    /// Puts `records`, which must be sorted and within `revisions`, in the place of all records there. Returns how many
+    /// those were.
+    pub fn replace(&mut self, revisions: Range<Revision>, records: impl IntoIterator<Item = Record>) -> usize {
+        let (start, end) = (self.locate(revisions.start), self.locate(revisions.end));
+        let head = start.last.filter(|(first, _)| first.is_cold());
+        let head = head.and_then(|(first, rest)| BlockSlice::part(first, 0..rest.start));
+        let tail = end.last.and_then(|(first, rest)| BlockSlice::part(first, rest));
+        let (slices, removed) = (end.rank - start.rank, end.position - start.position);
+        self.0.remove_before(before(revisions.end), slices);
+        self.insert(head, records);
+        self.insert(tail, []);
+        removed
     }
 
-    fn insert(&mut self, mut open: Option<Span>, records: impl IntoIterator<Item = Record>) {
-        let mut records = records.into_iter();
-        while let Some(span) =
-            records.find_map(|record| Span::push(&mut open, record)).or_else(|| open.take())
-        {
-            self.0.insert(ByRevision(span.first), SpanLen(span.len));
+    fn insert(&mut self, open: Option<BlockSlice>, records: impl IntoIterator<Item = Record>) {
+        for slice in BlockSlice::group(open, records) {
+            self.0.insert(ByRevision(slice.first), SliceLen(slice.len));
         }
     }
+}
+
+/// The place of a revision in the log.
+struct Boundary<'a> {
+    /// The number of slices that begin before the revision, and of records before it.
+    rank: usize,
+    position: usize,
+    /// The first record of the last of those slices, and the part of it that does not precede the revision.
+    last: Option<(&'a Record, Range<u8>)>,
 }
 
 /// Iterates over a part of the change log.
 #[derive(Clone)]
 pub(super) struct Changes<'a> {
-    spans: Iter<'a, ByRevision, SpanLen>,
-    /// The first record and the length of the current span.
-    span: Option<(&'a Record, usize)>,
-    /// The position of the next record, from the start of the current span.
+    slices: Iter<'a, ByRevision, SliceLen>,
+    /// The first record and the length of the current slice.
+    slice: Option<(&'a Record, usize)>,
+    /// The position of the next record, from the start of the current slice.
     skipped: usize,
     len: usize,
 }
@@ -137,19 +129,19 @@ impl<'a> Iterator for Changes<'a> {
     #[inline]
     fn next(&mut self) -> Option<RecordRef<'a>> {
         self.len = self.len.checked_sub(1)?;
-        if self.span.is_some_and(|(_, len)| self.skipped < len) {
+        if self.slice.is_some_and(|(_, len)| self.skipped < len) {
             meter::records(1);
         }
         loop {
-            match self.span {
+            match self.slice {
                 Some((first, len)) if self.skipped < len => {
                     self.skipped += 1;
                     return Some(first.successor(self.skipped as u8 - 1));
                 }
                 passed => self.skipped -= passed.map_or(0, |(_, len)| len),
             }
-            let (ByRevision(first), len) = self.spans.next()?;
-            self.span = Some((first, len.weight()));
+            let (ByRevision(first), len) = self.slices.next()?;
+            self.slice = Some((first, len.weight()));
         }
     }
 
@@ -192,12 +184,12 @@ mod tests {
             (probe, skip) in (0..900i64, 0..300usize),
         ) {
             let (mut log, mut model) = (ChangeLog::from_sorted(packed(0..600)), Vec::from_iter(0..600));
-            prop_assert_eq!(log.span_count(), 5);
+            prop_assert_eq!(log.slice_count(), 5);
             for (start, len, step) in edits {
                 // A step of 0 only removes.
                 let new = (start..start + len).step_by(step.max(1)).filter(|_| step > 0);
-                log.replace((start, 0)..(start + len, 0), packed(new.clone()));
-                model.retain(|main| !(start..start + len).contains(main));
+                let removed = model.extract_if(.., |main| (start..start + len).contains(main)).count();
+                prop_assert_eq!(log.replace((start, 0)..(start + len, 0), packed(new.clone())), removed);
                 model.extend(new);
             }
             model.sort_unstable();

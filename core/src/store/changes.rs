@@ -32,6 +32,7 @@ impl Keyspace {
         let straddling_entry = self.entry_at(start).filter(|entry| is_before_end(entry));
         let records = move |entry: &'a ByKey| {
             let wanted = entry.revisions().filter(move |(main, _)| *main >= from);
+            // `record_upto` would scan a run again for each of its revisions.
             wanted.filter_map(|revision| {
                 entry.record().map(Cow::Borrowed).or_else(|| self.change_log.get(revision))
             })

@@ -7,6 +7,7 @@
 use super::{
     Keyspace, Record,
     header::{PackedHeaders, PackedHeadersBuilder, RecordMeta, RowInfo, SharedKey},
+    key_table::{KeyTable, POOL_BLOCKS},
     record::LARGE_VALUE_BYTES,
     shared_keys::SharedKeys,
 };
@@ -17,6 +18,8 @@ use core::{fmt, ops::Range};
 
 /// Rows of at least this length span enough pages to benefit from kernel readahead.
 const LONG_ROW_BYTES: usize = 16 << 10;
+/// The heap bytes of a cold record with all its numbers, but without its key.
+const TYPICAL_HEADER_BYTES: u64 = 27;
 
 /// The file offsets of a block's rows. Most rows are close to each other, so that their distances take few bytes.
 #[derive(Clone)]
@@ -117,6 +120,8 @@ pub struct BlockPacker {
     /// Whether records with small values become cold too.
     packs_small_values: bool,
     blocks: Vec<(PackedHeaders, RowOffsets)>,
+    /// The shared keys of the last blocks, which have no table yet.
+    keys: Vec<Box<[SharedKey]>>,
     /// The block being built.
     headers: PackedHeadersBuilder,
     row_offsets: Vec<u64>,
@@ -184,7 +189,7 @@ impl BlockPacker {
     }
 
     fn begin_header(&mut self, key: &[u8], offset: u64) {
-        self.bytes += 3 * super::footprint::HEADER_BYTES + key.len() as u64;
+        self.bytes += TYPICAL_HEADER_BYTES + key.len() as u64;
         if self.headers.is_full() {
             self.finish_block();
         }
@@ -193,14 +198,26 @@ impl BlockPacker {
 
     pub(super) fn finish_block(&mut self) {
         if !self.row_offsets.is_empty() {
-            self.blocks.push((self.headers.finish(), RowOffsets::new(&self.row_offsets)));
+            let (headers, keys) = self.headers.finish();
+            self.blocks.push((headers, RowOffsets::new(&self.row_offsets)));
+            self.keys.push(keys);
             self.row_offsets.clear();
         }
+        if self.keys.len() == POOL_BLOCKS {
+            self.make_key_tables();
+        }
+    }
+
+    fn make_key_tables(&mut self) {
+        let first = self.blocks.len() - self.keys.len();
+        let tables = KeyTable::of_blocks(core::mem::take(&mut self.keys));
+        self.blocks[first..].iter_mut().zip(tables).for_each(|((headers, _), keys)| headers.set_keys(keys));
     }
 
     /// Attaches the mmapped `file` that holds the values, and returns the cold records.
     pub fn finish(mut self, file: MappedFile) -> ColdRecords {
         self.finish_block();
+        self.make_key_tables();
         let file = Arc::new(file);
         ColdRecords::of(self.blocks.into_iter().map(|(headers, row_offsets)| {
             Arc::new(ColdBlock { headers, file: file.clone(), row_offsets, skips_checksums: false })

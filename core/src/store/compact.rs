@@ -4,8 +4,7 @@
 //! compaction revision, so each member can remove records at its own pace. It skips unchanged records in
 //! runs (`stable_runs`).
 use super::{
-    Keyspace, Record, RecordList, RecordRef, Store,
-    change_log::after,
+    Keyspace, Record, RecordList, RecordRef, Store, after,
     compactions::{CompactionJob, Compactions},
     footprint::SUBTRACT,
     order::KeyRevision,
@@ -84,16 +83,14 @@ impl Store {
             let end = run.map_or((bound, i64::MAX), |(first, _)| first);
             let (batch, is_complete) = self.keyspace.batch(next_revision..end, &mut budget_left);
             self.compact_records(&batch, bound, &mut jobs[unhashed..]);
-            if let Some((main, sub)) = batch.last().map(Record::revision) {
-                next_revision = (main, sub + 1);
-            }
+            next_revision = batch.last().map_or(next_revision, |last| after(last.revision()));
             let Some((first, run)) = run.filter(|_| is_complete && budget_left > 0) else {
                 break is_complete && run.is_none();
             };
             // The run is older than every pending compaction and still live, so each of their hashes covers it.
             jobs[unhashed..].iter_mut().for_each(|job| run.add_to(&mut job.checksum));
             self.stable_runs.extend(first, run);
-            (next_revision, budget_left) = ((run.last.0, run.last.1 + 1), budget_left - 1);
+            (next_revision, budget_left) = (after(run.last), budget_left - 1);
         };
         let Compactions { pending, hashes, hashes_max } = Arc::make_mut(&mut self.keyspace.compactions);
         if is_last {
@@ -149,15 +146,15 @@ impl Store {
             } else {
                 keyspace.remove_from_history(record);
                 self.removed.iter_mut().for_each(|removed| removed.push(record.clone()));
-                gap_start.get_or_insert(record.revision());
+                gap_start.get_or_insert(nth);
                 continue;
             }
             if let Some(start) = gap_start.take() {
-                keyspace.change_log.replace(start..record.revision(), []);
+                keyspace.remove_from_change_log(&batch[start..nth]);
             }
         }
-        if let Some((start, last)) = gap_start.zip(batch.last()) {
-            keyspace.change_log.replace(start..after(last.revision()), []);
+        if let Some(start) = gap_start {
+            keyspace.remove_from_change_log(&batch[start..]);
         }
     }
 }
@@ -192,17 +189,20 @@ impl Keyspace {
         (batch, is_complete)
     }
 
+    fn remove_from_change_log(&mut self, neighbours: &[Record]) {
+        let revisions = neighbours[0].revision()..after(neighbours[neighbours.len() - 1].revision());
+        assert_eq!(self.change_log.replace(revisions, []), neighbours.len(), "the log has the records");
+    }
+
     /// The caller removes the record from the change log, together with its neighbours.
     fn remove_from_history(&mut self, record: &Record) {
-        let shape = record.shape();
-        self.bytes -= shape.stored_len();
-        self.footprint.count_record(SUBTRACT, &shape);
+        self.bytes -= self.footprint.count_record(SUBTRACT, &record.shape());
 
         let at = KeyRevision { key: record.key(), revision: record.revision() };
         if self.footprint.run_bytes > 0
             && let Some(run) = self.entry_at(at).and_then(|entry| entry.as_run())
         {
-            if run.revisions().any(|revision| revision > at.revision) {
+            if run.has_revision_after(at.revision) {
                 return;
             }
             self.footprint.run_bytes -= run.heap_bytes();

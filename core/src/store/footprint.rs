@@ -12,21 +12,20 @@ use detcd_proto::{
 };
 use prost::encoding::encoded_len_varint;
 
-/// Heap bytes per span of the change log, including its share of the tree's nodes.
-const SPAN_BYTES: u64 = 28;
+/// Heap bytes per slice of the change log, including its share of the tree's nodes.
+const SLICE_BYTES: u64 = 28;
 /// Heap bytes per history entry, including its share of the tree's nodes, which are at least half full.
 pub(super) const HISTORY_ENTRY_BYTES: u64 = 36;
 /// Heap bytes per cold record beside its key and its numbers: tag, main revision, the offsets of header and row, and its
 /// share of the block.
-pub(super) const HEADER_BYTES: u64 = 9;
+const HEADER_BYTES: u64 = 9;
 /// The same for one of many tombstones in a revision, with its numbers.
 const TOMBSTONE_HEADER_BYTES: u64 = HEADER_BYTES + 4;
 const CHECKSUM_BYTES: u64 = 4;
 /// The extra heap bytes of a hot record over a cold record, excluding the value.
 const HOT_OVERHEAD_BYTES: u64 = 46;
-/// The allocation overhead of a shared key. Each reference to the key adds `POINTER_BYTES`.
-const SHARED_KEY_BYTES: u64 = 24;
-const POINTER_BYTES: u64 = 8;
+/// The allocation overhead of a shared key, or of other shared bytes.
+const THIN_ARC_BYTES: u64 = 24;
 /// The overhead of a run of folded versions: its allocation header, and the gaps that folding leaves in tree nodes.
 const RUN_OVERHEAD_BYTES: u64 = 64;
 /// Heap bytes for attaching a key to a lease, excluding the key itself.
@@ -66,7 +65,8 @@ pub(super) struct RecordShape {
     pub meta: RecordMeta,
     pub value_len: usize,
     pub is_cold: bool,
-    pub has_shared_key: bool,
+    /// `None` if the key is inline.
+    pub key_reference_bytes: Option<u8>,
 }
 
 impl Record {
@@ -78,7 +78,7 @@ impl Record {
             meta,
             value_len,
             is_cold: self.is_cold(),
-            has_shared_key: self.has_shared_key(),
+            key_reference_bytes: self.key_reference_bytes(),
         }
     }
 }
@@ -93,10 +93,10 @@ impl RecordShape {
     pub fn header_bytes(&self) -> u64 {
         let (key, RecordMeta { sub, version, create_revision, lease, .. }) = (self.key_len as u64, self.meta);
         let len = |number: i64| encoded_len_varint(number as u64) as u64;
-        let key_bytes = match (version, self.has_shared_key) {
-            (_, false) => key,
-            (0, true) => POINTER_BYTES + SHARED_KEY_BYTES + key,
-            (_, true) => POINTER_BYTES,
+        let key_bytes = match (version, self.key_reference_bytes.map(u64::from)) {
+            (_, None) => key,
+            (0, Some(reference)) => reference + THIN_ARC_BYTES + key,
+            (_, Some(reference)) => reference,
         };
         let lease_bytes = if lease == 0 { 0 } else { len(lease) };
         let put_bytes = match version {
@@ -111,7 +111,8 @@ impl VersionRun {
     pub fn heap_bytes(&self) -> u64 {
         RUN_OVERHEAD_BYTES
             + size_of::<VersionRun>() as u64
-            + if self.owns_key { SHARED_KEY_BYTES + self.key.slice.len() as u64 } else { 0 }
+            + self.earlier.as_ref().map_or(0, |bytes| THIN_ARC_BYTES + bytes.slice.len() as u64)
+            + if self.owns_key { THIN_ARC_BYTES + self.key.slice.len() as u64 } else { 0 }
     }
 }
 
@@ -121,12 +122,12 @@ pub(super) const ADD: CounterOp = |counter, bytes| *counter += bytes;
 pub(super) const SUBTRACT: CounterOp = |counter, bytes| *counter -= bytes;
 
 impl Footprint {
-    /// Adds or subtracts the memory of one change log record.
+    /// Adds or subtracts the memory of one change log record. Returns its [`RecordShape::stored_len`].
     #[inline]
-    pub fn count_record(&mut self, update: CounterOp, shape: &RecordShape) {
-        let key = shape.key_len as u64;
+    pub fn count_record(&mut self, update: CounterOp, shape: &RecordShape) -> u64 {
+        let (key, stored_len) = (shape.key_len as u64, shape.stored_len());
         update(&mut self.header_bytes, shape.header_bytes());
-        update(&mut self.leaf_bytes, shape.stored_len().min(PAGE_BYTES as u64));
+        update(&mut self.leaf_bytes, stored_len.min(PAGE_BYTES as u64));
         if shape.meta.version == 0 {
             update(&mut self.tombstone_bytes, shape.header_bytes());
         }
@@ -134,6 +135,7 @@ impl Footprint {
             update(&mut self.value_bytes, shape.value_len as u64 + HOT_OVERHEAD_BYTES);
         }
         update(&mut self.legacy_index_bytes, 88 + key + if shape.meta.lease == 0 { 0 } else { 64 + key });
+        stored_len
     }
 
     /// Adds or subtracts the extra memory that is charged to a key's live version.
@@ -141,8 +143,8 @@ impl Footprint {
     pub fn count_live(&mut self, update: CounterOp, shape: &RecordShape) {
         let key = shape.key_len as u64;
         update(&mut self.live_key_bytes, key);
-        if shape.has_shared_key {
-            update(&mut self.shared_key_bytes, SHARED_KEY_BYTES + key);
+        if shape.key_reference_bytes.is_some() {
+            update(&mut self.shared_key_bytes, THIN_ARC_BYTES + key);
         }
         if shape.meta.lease != 0 {
             update(&mut self.lease_attachment_bytes, LEASE_ATTACHMENT_BYTES + key);
@@ -151,12 +153,12 @@ impl Footprint {
 
     /// Charges a shared key during loading, when the key's last version is not known yet.
     pub fn add_shared_key(&mut self, len: usize) {
-        self.shared_key_bytes += SHARED_KEY_BYTES + len as u64;
+        self.shared_key_bytes += THIN_ARC_BYTES + len as u64;
     }
 
-    /// Estimates the heap usage of a keyspace with the given numbers of spans, history entries and live keys.
-    pub fn heap_usage(&self, spans: usize, entries: usize, keys: usize) -> HeapUsage {
-        let (log, history) = (spans as u64 * SPAN_BYTES, entries as u64 * HISTORY_ENTRY_BYTES);
+    /// Estimates the heap usage of a keyspace with the given numbers of slices, history entries and live keys.
+    pub fn heap_usage(&self, slices: usize, entries: usize, keys: usize) -> HeapUsage {
+        let (log, history) = (slices as u64 * SLICE_BYTES, entries as u64 * HISTORY_ENTRY_BYTES);
         HeapUsage {
             index_bytes: log
                 + history
@@ -211,7 +213,7 @@ impl HeapUsage {
                         meta,
                         value_len: 0,
                         is_cold: true,
-                        has_shared_key: false,
+                        key_reference_bytes: None,
                     };
                     footprint.count_record(ADD, &shape);
                     footprint.count_live(ADD, &shape);
@@ -241,7 +243,7 @@ impl HeapUsage {
 
 impl Keyspace {
     pub fn heap_usage(&self) -> HeapUsage {
-        self.footprint.heap_usage(self.change_log.span_count(), self.history.len(), self.len())
+        self.footprint.heap_usage(self.change_log.slice_count(), self.history.len(), self.len())
     }
 
     /// The bytes that deleting every key adds to [`Keyspace::bytes_total`].
@@ -257,7 +259,7 @@ impl Keyspace {
     #[cfg(any(test, feature = "meter"))]
     pub fn has_exact_footprint(&self) -> bool {
         let mut recount = Footprint::default();
-        self.change_log.iter().for_each(|record| recount.count_record(ADD, &record.shape()));
+        for record in self.change_log.iter() { recount.count_record(ADD, &record.shape()); }
         for (entry, version) in self.history.iter() {
             recount.run_bytes += entry.as_run().map_or(0, VersionRun::heap_bytes);
             if let Some(record) = entry.record().filter(|_| *version == super::keyspace::VersionState::Live) {

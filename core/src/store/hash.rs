@@ -1,5 +1,5 @@
 //! HashKV: a hash of the keyspace up to a revision, identical to the hash that etcd computes.
-use super::{Keyspace, KeyspaceHash, Record, compactions::BucketChecksum};
+use super::{Keyspace, KeyspaceHash, Record, after, compactions::BucketChecksum};
 use crate::{ClientError, KeyRange, seeded};
 use alloc::vec::Vec;
 
@@ -87,8 +87,7 @@ impl KeyspaceHasher {
             {
                 checksum.add_record(record, scratch);
             }
-            let (main, sub) = record.revision();
-            *next_revision = (main, sub + 1);
+            *next_revision = after(record.revision());
         }
         result.hash = checksum.0;
         is_last.then_some(*result)

@@ -14,6 +14,7 @@
 //! Varints follow: the main revision relative to the first header's, sub-revision, version. A tombstone ends there. A
 //! put continues with twice its value length, plus 1 if it has a lease; its create revision; the lease, if any; and its
 //! row's checksum (4 bytes).
+use super::key_table::KeyTable;
 use crate::varint;
 use alloc::{boxed::Box, vec::Vec};
 use triomphe::ThinArc;
@@ -144,7 +145,7 @@ pub(super) struct PackedHeaders {
     /// The main revision of the first header.
     pub base_revision: i64,
     /// The shared keys, followed by each header's offset in `bytes`.
-    index: ThinArc<Box<[SharedKey]>, u16>,
+    index: ThinArc<KeyTable, u16>,
     /// One bit per header, set if its key is shared.
     shared_key_bitmap: [u64; HEADERS_PER_BLOCK / 64],
 }
@@ -161,9 +162,17 @@ impl PackedHeaders {
                     ..RecordHeader::parse_hot(rest)
                 };
             }
-            tag => (&self.index.header.header[usize::from(tag - SHARED_KEY_TAG)].slice, rest),
+            tag => (&self.keys().get(tag - SHARED_KEY_TAG).slice, rest),
         };
         RecordHeader { key, encoded_meta, base_revision: Some(self.base_revision) }
+    }
+
+    pub fn keys(&self) -> &KeyTable {
+        &self.index.header.header
+    }
+
+    pub fn set_keys(&mut self, keys: KeyTable) {
+        self.index = ThinArc::from_header_and_slice(keys, self.header_offsets());
     }
 
     pub fn header_offsets(&self) -> &[u16] {
@@ -176,7 +185,7 @@ impl PackedHeaders {
     }
 
     pub fn shared_key(&self, start: u16) -> Option<&SharedKey> {
-        self.index.header.header.get(usize::from(self.bytes[usize::from(start)].checked_sub(SHARED_KEY_TAG)?))
+        Some(self.keys().get(self.bytes[usize::from(start)].checked_sub(SHARED_KEY_TAG)?))
     }
 }
 
@@ -227,16 +236,16 @@ impl PackedHeadersBuilder {
         }
     }
 
-    /// Returns the packed headers and resets the builder.
-    pub fn finish(&mut self) -> PackedHeaders {
+    /// Resets the builder. Returns the packed headers, and the keys for [`PackedHeaders::set_keys`].
+    pub fn finish(&mut self) -> (PackedHeaders, Box<[SharedKey]>) {
         let headers = PackedHeaders {
             bytes: self.bytes[..].into(),
             base_revision: self.base_revision,
-            index: ThinArc::from_header_and_slice(self.keys.drain(..).collect(), &self.header_offsets),
+            index: ThinArc::from_header_and_slice(KeyTable::Own(Box::default()), &self.header_offsets),
             shared_key_bitmap: core::mem::take(&mut self.shared_key_bitmap),
         };
         self.bytes.clear();
         self.header_offsets.clear();
-        headers
+        (headers, self.keys.drain(..).collect())
     }
 }

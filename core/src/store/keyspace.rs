@@ -286,13 +286,12 @@ impl Keyspace {
                 self.footprint.count_live(SUBTRACT, &superseded);
             }
         });
-        let len = shape.stored_len();
+        let len = self.footprint.count_record(ADD, &shape);
         if version == VersionState::Live {
             self.live_bytes += len;
             self.footprint.count_live(ADD, &shape);
         }
         self.bytes += len;
-        self.footprint.count_record(ADD, &shape);
     }
 
     /// Whether a read at revision `at` sees the current state.

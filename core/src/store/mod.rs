@@ -7,6 +7,7 @@
 //! [`Record`], whose data both indexes, watchers and responses share.
 //!
 //! The store knows nothing of Raft, lease expiry or request validation: callers validate first.
+mod block_slice;
 mod change_log;
 mod changes;
 mod cold;
@@ -16,6 +17,7 @@ mod encode;
 mod footprint;
 mod hash;
 mod header;
+mod key_table;
 mod keyspace;
 mod order;
 mod rebuild;
@@ -25,7 +27,6 @@ mod restore;
 mod row_map;
 mod saved;
 mod shared_keys;
-mod span;
 mod stable_runs;
 mod stored_pair;
 pub mod tree;
@@ -41,8 +42,16 @@ pub use keyspace::{Keyspace, RangeCounter, RangeIter};
 pub use record::{CORRUPT_VALUE_MESSAGE, LARGE_VALUE_BYTES, Record, RecordRef};
 pub use restore::{KeyspaceLoader, REVISION_MAX, parse_revision, revision_key};
 pub use row_map::{RowMap, RowMove};
-pub use span::RecordList;
+pub use block_slice::RecordList;
 pub use write::{Store, WriteStats, WriteTxn};
+
+/// A main revision and a sub-revision.
+type Revision = (i64, i64);
+
+/// The first possible revision after this one.
+fn after((main, sub): Revision) -> Revision {
+    (main, sub + 1)
+}
 
 /// One change of one key, as reported in a watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]

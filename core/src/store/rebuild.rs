@@ -63,7 +63,7 @@ fn sorted_versions(log: &ChangeLog, prefix_len: usize) -> impl Iterator<Item = V
 
 impl Keyspace {
     pub(super) fn rebuild_history(&mut self) {
-        let first = self.change_log.span_starts().next().map_or(&[][..], Record::key);
+        let first = self.change_log.slice_starts().next().map_or(&[][..], Record::key);
         let (mut prefix_len, mut bytes, mut footprint) = (first.len(), 0, Footprint::default());
         for record in self.change_log.iter() {
             if !record.key().starts_with(&first[..prefix_len]) {
@@ -71,8 +71,7 @@ impl Keyspace {
             }
             // Count every record as live here, where memory access is sequential. Old versions are subtracted below.
             let shape = record.shape();
-            bytes += shape.stored_len();
-            footprint.count_record(ADD, &shape);
+            bytes += footprint.count_record(ADD, &shape);
             footprint.count_live(ADD, &shape);
         }
         let mut sorted = sorted_versions(&self.change_log, prefix_len).peekable();

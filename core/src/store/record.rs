@@ -154,6 +154,12 @@ impl Record {
         self.block_position().is_some_and(|(block, _, index)| block.headers.has_shared_key(index.into()))
     }
 
+    /// The memory of the reference to a shared key. `None` if the key is inline.
+    pub(super) fn key_reference_bytes(&self) -> Option<u8> {
+        let (block, ..) = self.block_position().filter(|_| self.has_shared_key())?;
+        Some(block.headers.keys().reference_bytes())
+    }
+
     pub(super) fn shared_key(&self) -> Option<&SharedKey> {
         self.block_position().and_then(|(block, header_offset, _)| block.headers.shared_key(header_offset))
     }

@@ -3,8 +3,7 @@
 //! No read can tell the difference, so this happens between turns and is not recorded.
 
 use super::{
-    ColdRecords, Keyspace, Record, Store,
-    change_log::after,
+    ColdRecords, Keyspace, Record, Store, after,
     footprint::{ADD, RecordShape, SUBTRACT},
     header::HEADERS_PER_BLOCK,
     keyspace::VersionState,
@@ -36,20 +35,21 @@ impl Store {
                 let revision = old.revision();
                 while records.next_if(|new| new.revision() < revision).is_some() {}
                 let Some(new) = records.next_if(|new| new.revision() == revision) else { break };
-                let has_shared_key = new.has_shared_key();
-                if !old.is_cold() || old.has_shared_key() != has_shared_key {
+                let key_reference_bytes = new.key_reference_bytes();
+                if !old.is_cold() || old.key_reference_bytes() != key_reference_bytes {
                     let shape = old.shape();
                     keyspace.footprint.count_record(SUBTRACT, &shape);
                     keyspace
                         .footprint
-                        .count_record(ADD, &RecordShape { is_cold: true, has_shared_key, ..shape });
+                        .count_record(ADD, &RecordShape { is_cold: true, key_reference_bytes, ..shape });
                 }
                 let is_new = !old.is_cold() || new.is_tombstone();
                 replaced.push((new, is_new));
             }
             if let Some((last, _)) = replaced.last() {
                 let new = replaced.iter().map(|(record, _)| record.clone());
-                keyspace.change_log.replace(first..after(last.revision()), new);
+                let old_count = keyspace.change_log.replace(first..after(last.revision()), new);
+                assert_eq!(old_count, replaced.len(), "a relocation neither adds nor removes a record");
             }
             // The change log has charged for these records.
             meter::unmetered(|| {
@@ -102,6 +102,6 @@ impl Keyspace {
 
     /// The records whose values are on the heap, in the order of their revisions.
     pub fn hot_records(&self) -> impl Iterator<Item = &Record> {
-        self.change_log.span_starts().filter(|record| !record.is_cold())
+        self.change_log.slice_starts().filter(|record| !record.is_cold())
     }
 }

@@ -6,6 +6,7 @@ use super::{
     encode::field_len,
     footprint::{ADD, Footprint, RecordShape},
     header::{HEADERS_PER_BLOCK, RecordMeta},
+    key_table::{POINTER_BYTES, PoolSavings},
     rebuild::SORT_BYTES,
     shared_keys::{SHARED_KEY_LEN_MIN, SeenKeys},
     stored_pair::StoredKeyValue,
@@ -45,6 +46,7 @@ pub struct KeyspaceLoader {
 #[derive(Debug, Default)]
 struct LoadTotals {
     footprint: Footprint,
+    pool_savings: PoolSavings,
     records: usize,
     hot_records: usize,
     keys: usize,
@@ -95,14 +97,13 @@ impl KeyspaceLoader {
     }
 
     fn heap_usage(&self) -> HeapUsage {
-        let LoadTotals { footprint, records, hot_records, keys, leases } = self.totals;
-        // A hot record also ends a span of cold records.
-        let spans = records.min(2 * hot_records + records.div_ceil(HEADERS_PER_BLOCK));
-        // Estimate the history entries: a few per key, plus folded runs at a sixth of the size of the entries that they
+        let LoadTotals { footprint, records, hot_records, keys, leases, .. } = self.totals;
+        // A hot record also ends a slice of cold records.
+        let slices = records.min(2 * hot_records + records.div_ceil(HEADERS_PER_BLOCK));
+        // Estimate the history entries: a few per key, plus folded runs at an eighth of the size of the entries that they
         // replace.
-        footprint
-            .heap_usage(spans, records.min(FOLD_ENTRIES_MIN * keys + records / 6), keys)
-            .with_leases(leases)
+        let heap = footprint.heap_usage(slices, records.min(FOLD_ENTRIES_MIN * keys + records / 8), keys);
+        HeapUsage { index_bytes: heap.index_bytes - self.totals.pool_savings.bytes, ..heap }.with_leases(leases)
     }
 
     fn enforce_memory_limit(&mut self) -> bool {
@@ -189,7 +190,11 @@ impl KeyspaceLoader {
             if may_share || self.memory_max.is_some() { self.seen_keys.insert(pair.key) } else { 0 };
         let has_shared_key = may_share && times_seen > 0;
         if self.memory_max.is_some() {
-            let shape = RecordShape { key_len, meta, value_len, is_cold: offset.is_some(), has_shared_key };
+            let key_reference_bytes = has_shared_key.then_some(POINTER_BYTES);
+            let shape = RecordShape { key_len, meta, value_len, is_cold: offset.is_some(), key_reference_bytes };
+            if shape.is_cold {
+                self.totals.pool_savings.add_cold_record(has_shared_key.then_some(pair.key));
+            }
             self.totals.records += 1;
             self.totals.hot_records += usize::from(offset.is_none());
             self.totals.footprint.count_record(ADD, &shape);

@@ -23,7 +23,7 @@ pub struct RowMap {
 impl RowMap {
     /// The map of the file from which `keyspace` was just loaded.
     pub fn of_loaded(keyspace: &Keyspace) -> RowMap {
-        let positions = keyspace.change_log.span_starts().filter_map(Record::block_position);
+        let positions = keyspace.change_log.slice_starts().filter_map(Record::block_position);
         let blocks = positions
             .filter(|(_, _, index)| *index == 0)
             .map(|(block, ..)| (block.revision(0), block.clone()));

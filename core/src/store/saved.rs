@@ -6,7 +6,7 @@ use super::{
     header::RecordMeta,
     tree::Tree,
 };
-use crate::saved::{Reader, Saved, SavedStateError, Writer, saved};
+use crate::saved::{Reader, Saved, SavedStateError, Writer, saved, values::save_list};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -78,12 +78,7 @@ impl Saved for Keyspace {
 /// Saved like a tree of single records without values.
 impl Saved for ChangeLog {
     fn save(&self, to: &mut Writer<'_>) {
-        to.begin_list(self.len());
-        for record in self.iter() {
-            Record::save(&record, to);
-            ().save(to);
-            to.flush_if_full();
-        }
+        save_list::<(Record, ())>(self.iter().map(|record| (record.into_owned(), ())), to);
     }
     fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         let records: Vec<(Record, ())> = Saved::load(from)?;

@@ -2,11 +2,9 @@
 //!
 //! A compaction's hash covers the records that it keeps, too. So each scan remembers the checksums of runs of
 //! consecutive live records. A write to one of their keys drops its run, and the next scan visits these records again.
-use super::{Record, compactions::BucketChecksum};
+use super::{Record, Revision, compactions::BucketChecksum};
 use crate::crc32c;
 use alloc::{collections::BTreeMap, vec::Vec};
-
-type Revision = (i64, i64);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct StableRuns {

@@ -1,4 +1,4 @@
-//! Folds superseded versions of a key into one history entry, a run: about 6 bytes per version instead of 36.
+//! Folds superseded versions of a key into one history entry, a run: 3 to 6 bytes per version instead of 36.
 //!
 //! A run stores only revisions; the records are in the change log. Compaction removes a key's versions oldest first,
 //! and leaves a run unchanged until its last version is removed. So a revision that is missing from the change log is
@@ -14,10 +14,13 @@ use crate::varint;
 use alloc::{borrow::Cow, sync::Arc, vec::Vec};
 use core::ops::Range;
 use prost::encoding::{encode_varint, encoded_len_varint};
+use triomphe::ThinArc;
 
 /// The minimum number of history entries to fold into a run. Folding fewer would save no memory.
 pub(super) const FOLD_ENTRIES_MIN: usize = 6;
-const ENCODED_REVISIONS_BYTES: usize = 62;
+const ENCODED_REVISIONS_BYTES: usize = 54;
+/// A read of an old version scans its run, so a run has at most this many bytes of earlier revisions.
+const EARLIER_BYTES_MAX: usize = 8 * ENCODED_REVISIONS_BYTES;
 
 /// The revisions of consecutive superseded versions of one key.
 ///
@@ -31,6 +34,8 @@ pub(super) struct VersionRun {
     /// Two varints per version: the delta from the previous main revision, and the sub-revision.
     encoded_revisions: [u8; ENCODED_REVISIONS_BYTES],
     len: u8,
+    /// The revisions that have overflowed from `encoded_revisions`.
+    pub earlier: Option<ThinArc<(), u8>>,
     last_main_revision: i64,
 }
 
@@ -46,32 +51,46 @@ impl VersionRun {
             owns_key: !record.has_shared_key(),
             encoded_revisions: [0; ENCODED_REVISIONS_BYTES],
             len: 0,
+            earlier: None,
             last_main_revision: 0,
         }
     }
 
     /// Appends a revision. Returns false if the run is full.
     pub fn push(&mut self, (main, sub): (i64, i64)) -> bool {
-        let (numbers, mut spare) = (
-            [(main - self.last_main_revision) as u64, sub as u64],
-            &mut self.encoded_revisions[self.len.into()..],
-        );
+        let numbers = [(main - self.last_main_revision) as u64, sub as u64];
         let len: usize = numbers.into_iter().map(encoded_len_varint).sum();
-        if len > spare.len() {
-            return false;
+        if usize::from(self.len) + len > ENCODED_REVISIONS_BYTES {
+            let [earlier, latest] = self.encoded();
+            if earlier.len() + latest.len() > EARLIER_BYTES_MAX {
+                return false;
+            }
+            (self.earlier, self.len) = (Some(ThinArc::from_header_and_slice((), &[earlier, latest].concat())), 0);
         }
+        let mut spare = &mut self.encoded_revisions[self.len.into()..];
         numbers.into_iter().for_each(|number| encode_varint(number, &mut spare));
         (self.len, self.last_main_revision) = (self.len + len as u8, main);
         true
+    }
+
+    fn encoded(&self) -> [&[u8]; 2] {
+        [self.earlier.as_ref().map_or(&[], |bytes| &bytes.slice), &self.encoded_revisions[..self.len.into()]]
     }
 
     pub fn first_revision(&self) -> (i64, i64) {
         self.revisions().next().expect("a run has versions")
     }
 
+    pub fn has_revision_after(&self, revision: (i64, i64)) -> bool {
+        self.last_main_revision > revision.0 || self.revisions().any(|other| other > revision)
+    }
+
     pub fn revisions(&self) -> impl Iterator<Item = (i64, i64)> {
-        let (mut rest, mut main) = (&self.encoded_revisions[..self.len.into()], 0);
+        let ([mut rest, mut latest], mut main) = (self.encoded(), 0);
         core::iter::from_fn(move || {
+            if rest.is_empty() {
+                rest = core::mem::take(&mut latest);
+            }
             main += varint::take(&mut rest)? as i64;
             Some((main, varint::take(&mut rest)? as i64))
         })
@@ -119,8 +138,7 @@ impl Keyspace {
                     let folded_count =
                         same_key.iter().map(|(entry, _)| *entry).map(fits).take_while(|fits| *fits).count();
                     if folded_count > 1 {
-                        self.footprint.run_bytes +=
-                            if first.as_run().is_none() { run.heap_bytes() } else { 0 };
+                        self.footprint.run_bytes += run.heap_bytes() - first.as_run().map_or(0, VersionRun::heap_bytes);
                         folds.push((
                             rank,
                             folded_count - 1,

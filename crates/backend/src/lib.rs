@@ -15,7 +15,7 @@ mod sweep;
 mod transaction;
 
 pub use leaves::Edit;
-pub use meta::{Origin, read_index, read_origin};
+pub use meta::{LastCommit, Origin, read_last_commit};
 pub use sweep::{ROW_HEAP_BYTES, RowId, Sweep, SweepStep};
 pub use transaction::{PlacedRow, Transaction};
 

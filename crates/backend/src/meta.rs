@@ -1,9 +1,9 @@
 //! The two meta pages. Behind bbolt's fields, in the same sector, follows a stamp: the link to the root page, and a CRC
 //! of fields and link. bbolt writes zeros there, so a flipped bit cannot pass for another program's commit.
-use crate::{Backend, PageFile, damage, is_damage, node::Link};
+use crate::{Backend, PageFile, damage, node::Link};
 use detcd_core::{
     checkpoint::{
-        PositionReader,
+        BackendPosition, Damage, PositionReader,
         page::{META_BODY_BYTES, Meta, PAGE_HEADER_BYTES},
     },
     crc32c,
@@ -45,23 +45,25 @@ impl MetaPage {
     }
 }
 
-pub async fn read_origin(file: &mut dyn PageFile) -> io::Result<Origin> {
-    read_newest(file).await.map(MetaPage::origin)
+/// The commit that [`Backend::open`] would load.
+pub struct LastCommit {
+    pub meta: Meta,
+    pub origin: Origin,
+    /// An error if damage hides it.
+    pub position: Result<BackendPosition, Damage>,
 }
 
-/// The applied index of the commit that [`Backend::open`] would load; `None` if damage hides it.
-pub async fn read_index(file: &mut dyn PageFile) -> io::Result<Option<u64>> {
-    let newest = match read_newest(file).await {
-        Err(error) if is_damage(&error) => return Ok(None),
-        newest => newest?,
-    };
-    let Ok(mut reader) = PositionReader::new(file.size().await?).at_meta_page(newest.fields) else {
-        return Ok(None);
-    };
-    while let Some((offset, len)) = reader.next_read()
-        && reader.feed(&file.read_at(offset, len).await?).is_ok()
-    {}
-    Ok(reader.finish().ok().map(|position| position.index))
+/// Fails with damage if no meta page is valid.
+pub async fn read_last_commit(file: &mut dyn PageFile) -> io::Result<LastCommit> {
+    let newest = read_newest(file).await?;
+    let mut reader = PositionReader::new(file.size().await?).at_meta_page(newest.fields);
+    while let Ok(walk) = &mut reader
+        && let Some((offset, len)) = walk.next_read()
+    {
+        let fed = walk.feed(&file.read_at(offset, len).await?);
+        reader = fed.and(reader);
+    }
+    Ok(LastCommit { meta: newest.fields, origin: newest.origin(), position: reader.and_then(PositionReader::finish) })
 }
 
 fn crc(page: &[u8]) -> [u8; 4] {
@@ -102,7 +104,7 @@ pub async fn read_newest(file: &mut dyn PageFile) -> io::Result<MetaPage> {
 impl Backend {
     /// The applied index in the file, if it can be read.
     pub async fn committed_index(&mut self) -> Option<u64> {
-        read_index(&mut *self.file).await.ok()?
+        Some(read_last_commit(&mut *self.file).await.ok()?.position.ok()?.index)
     }
 
     /// Whether another program has written to the file, as `cp` does without replacing it.

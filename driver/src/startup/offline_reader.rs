@@ -1,11 +1,11 @@
 //! Reads the checkpoints and the WAL of a stopped member.
 use super::{Files, OpenFile, OpenMode, text::format_path_error};
 use bytes::Bytes;
-use detcd_backend::{Backend, Origin, PageFile, is_damage, read_origin};
+use detcd_backend::{Backend, LastCommit, Origin, PageFile, is_damage, read_last_commit};
 use detcd_core::{
     SeededBugs,
     checkpoint::{
-        BackendPosition, Checksums, Inspection, Inspector, LoadedState, Loader, PageWalker, PositionReader,
+        BackendPosition, Checksums, Inspection, Inspector, LoadedState, Loader, PageWalker, 
         PositionSink, RowSink, StateBuilder, snap,
     },
     config::COLD_THRESHOLD_BYTES,
@@ -50,13 +50,15 @@ impl Files<'_> {
 
     /// The last program that has changed a backend file; `None` if it has no valid meta page.
     pub(super) fn origin(self, path: &Path) -> Result<Option<Origin>, String> {
-        match read_origin(&mut ReadOnlyPages(self.open_with_len(path)?.0))
-            .now_or_never()
-            .expect("no read waits")
-        {
+        match self.last_commit(path)? {
             Err(error) if is_damage(&error) => Ok(None),
-            origin => origin.map(Some).map_err(|error| format_path_error("read", path, &error)),
+            last => Ok(Some(last.map_err(|error| format_path_error("read", path, &error))?.origin)),
         }
+    }
+
+    fn last_commit(self, path: &Path) -> Result<io::Result<LastCommit>, String> {
+        let mut file = ReadOnlyPages(self.open_with_len(path)?.0);
+        Ok(read_last_commit(&mut file).now_or_never().expect("no read waits"))
     }
 
     /// Whether a member has made the last commit to a backend file.
@@ -94,6 +96,10 @@ impl Files<'_> {
         {
             walk = walk.with_image(image.into(), true);
         }
+        // The walk alone would also trust a meta page with a wrong stamp.
+        if let Ok(last) = self.last_commit(path)? {
+            walk = walk.at_meta_page(last.meta).map_err(|damage| damage.to_string())?;
+        }
         run_walk(walk, &*file)
     }
 
@@ -105,8 +111,8 @@ impl Files<'_> {
 
     /// The log position of a backend file, without reading its keys.
     pub fn read_log_position(self, path: &Path) -> Result<BackendPosition, String> {
-        let (file, len) = self.open_with_len(path)?;
-        run_walk(PositionReader::new(len), &*file)?.finish().map_err(|damage| damage.to_string())
+        let last = self.last_commit(path)?.map_err(|error| error.to_string())?;
+        last.position.map_err(|damage| damage.to_string())
     }
 
     /// Whether there is a non-empty backend file. Earlier releases left an empty one after a crash.

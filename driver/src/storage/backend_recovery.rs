@@ -14,7 +14,7 @@ use super::{
     wal_writer::is_disk_full,
 };
 use crate::{Disk, Fault, File, Level, Runtime};
-use detcd_backend::{Origin, damaged, is_damage, read_index, read_origin};
+use detcd_backend::{Origin, damaged, is_damage, read_last_commit};
 use detcd_core::{
     Config, Line,
     checkpoint::{Checksums, LoadedState, complete_etcd_state, members_in_wal, snap, voters_in_wal},
@@ -412,12 +412,13 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
 /// Reads a file's origin, and the index of `db`. If that is unreadable, `db` comes first, so that loading reports it.
 async fn probe(disk: &impl Disk, candidate: &mut Candidate, config: &Config) -> io::Result<()> {
     let mut file = PacedFile::new(disk.open_read_only(&candidate.path()).await?, &config.limits);
-    if !candidate.is_image {
-        candidate.index = read_index(&mut file).await?.unwrap_or(u64::MAX);
-    }
-    candidate.origin = match read_origin(&mut file).await {
+    let last = match read_last_commit(&mut file).await {
         Err(error) if is_damage(&error) => None,
-        origin => Some(origin?),
+        last => Some(last?),
     };
+    candidate.origin = last.as_ref().map(|last| last.origin);
+    if !candidate.is_image {
+        candidate.index = last.and_then(|last| last.position.ok()).map_or(u64::MAX, |position| position.index);
+    }
     Ok(())
 }

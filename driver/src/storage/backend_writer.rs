@@ -17,7 +17,7 @@ use crate::{
 };
 use detcd_backend::{damaged, is_damage};
 use detcd_core::{
-    Config, Input, Line, MemoryBudget, Pace, Span, View,
+    Config, Input, Line, Pace, Span, View,
     checkpoint::{Checksums, LoadedState, LogPosition},
     quota,
     replica::RestoredState,
@@ -382,7 +382,7 @@ impl<R: Runtime> BackendWriter<R> {
             return Err(damaged(format!("it holds what led to index {} and more", position.index)));
         }
         match excess.zip(self.config.memory) {
-            Some((heap, budget)) if !fits_after_restart(heap, budget) || log_position != *position => {
+            Some((heap, budget)) if !budget.fits_after_restart(heap) || log_position != *position => {
                 return Err(io::Error::other(budget.over_limit_message(heap)));
             }
             // This adds the checksums, and changes no row.
@@ -464,9 +464,4 @@ fn replaced() -> io::Error {
     io::Error::other(
         "member/snap/db was replaced while the member ran, and is left alone; the next start reads it",
     )
-}
-
-/// Whether a new process can load a state of this size. Sorting its records takes at most a twelfth more.
-fn fits_after_restart(heap: HeapUsage, budget: MemoryBudget) -> bool {
-    heap.index_bytes + heap.value_bytes <= budget.state.min(budget.loading_bytes_max() / 13 * 12)
 }

@@ -90,7 +90,7 @@ impl<'a, K: Key, V> Iter<'a, K, V> {
         V: Counted,
     {
         meter::records(1);
-        let rank = (self.entry_count)(self.root.rank(&before));
+        let rank = (self.entry_count)(self.root.rank(&before).0);
         if rank > self.next {
             self.next = rank.min(self.end);
             (self.front, self.siblings) = (None, &[]);

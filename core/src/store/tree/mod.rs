@@ -131,7 +131,7 @@ impl<K: Key, V: Counted> Tree<K, V> {
     /// The number of entries that precede the probe's position.
     pub fn rank(&self, before: impl Probe<K>) -> usize {
         meter::records(1);
-        self.root.rank(&before).total
+        self.root.rank(&before).0.total
     }
 
     /// The entry at zero-based position `rank` in key order.
@@ -146,7 +146,14 @@ impl<K: Key, V: Counted> Tree<K, V> {
     /// The number of [`Counted`] entries that precede the probe's position.
     pub fn rank_counted(&self, before: impl Probe<K>) -> usize {
         meter::records(1);
-        self.root.rank(&before).counted
+        self.root.rank(&before).0.counted
+    }
+
+    /// [`Tree::rank`], [`Tree::rank_counted`] and [`Tree::floor`] in one descent.
+    pub fn rank_and_floor(&self, before: impl Probe<K>) -> (usize, usize, Option<(&K, &V)>) {
+        meter::records(1);
+        let (counts, (leaf, position)) = self.root.rank(&before);
+        (counts.total, counts.counted, position.checked_sub(1).map(|at| leaf.entry(at)))
     }
 
     /// The rank of the entry in which the sum of the weights passes `weight`, and how much of `weight` is left for it.

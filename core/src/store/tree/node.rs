@@ -280,7 +280,7 @@ impl<K: Key, V> Node<K, V> {
         }
     }
 
-    pub fn rank(&self, before: &impl Probe<K>) -> EntryCounts
+    pub fn rank(&self, before: &impl Probe<K>) -> (EntryCounts, LeafPosition<'_, K, V>)
     where
         V: Counted,
     {
@@ -296,7 +296,7 @@ impl<K: Key, V> Node<K, V> {
                 Node::Leaf(leaf) => {
                     let total = leaf.partition_point(before);
                     let counted = leaf.values[..total].iter().map(V::weight).sum();
-                    return sum.plus(EntryCounts { total, counted });
+                    return (sum.plus(EntryCounts { total, counted }), (leaf, total));
                 }
             }
         }

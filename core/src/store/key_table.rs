@@ -1,0 +1,95 @@
+//! The shared keys to which the headers of a block refer.
+//!
+//! A pointer for each record would be a quarter of a long history's memory. So neighbouring blocks that repeat each
+//! other's keys have one pool of pointers. Only a block with a superseded record joins a pool: a compaction replaces
+//! such a block, so none keeps the keys of the others alive for good.
+use super::header::{HEADERS_PER_BLOCK, SharedKey};
+use crate::crc32c;
+use alloc::{boxed::Box, sync::Arc, vec, vec::Vec};
+
+/// The number of blocks that may have one pool. A `u16` numbers all their keys.
+pub(super) const POOL_BLOCKS: usize = (1 << u16::BITS) / HEADERS_PER_BLOCK;
+pub(super) const POINTER_BYTES: u8 = size_of::<SharedKey>() as u8;
+const POSITION_BYTES: u8 = size_of::<u16>() as u8;
+
+#[derive(Clone)]
+pub(super) enum KeyTable {
+    Own(Box<[SharedKey]>),
+    /// `reference_bytes` is a position and its share of the pool.
+    Pooled { pool: Arc<Box<[SharedKey]>>, positions: Box<[u16]>, reference_bytes: u8 },
+}
+
+impl KeyTable {
+    #[inline]
+    pub fn get(&self, nth: u8) -> &SharedKey {
+        match self {
+            KeyTable::Own(keys) => &keys[usize::from(nth)],
+            KeyTable::Pooled { pool, positions, .. } => &pool[usize::from(positions[usize::from(nth)])],
+        }
+    }
+
+    /// The memory that each entry takes, without its key.
+    pub fn reference_bytes(&self) -> u8 {
+        match self {
+            KeyTable::Own(_) => POINTER_BYTES,
+            KeyTable::Pooled { reference_bytes, .. } => *reference_bytes,
+        }
+    }
+
+    /// Makes the tables for the keys of up to [`POOL_BLOCKS`] consecutive blocks.
+    pub fn of_blocks(blocks: Vec<Box<[SharedKey]>>) -> impl Iterator<Item = KeyTable> {
+        // Addresses only tell equal keys. The order of the pool has no effect.
+        let mut uses = Vec::with_capacity(blocks.iter().map(|keys| keys.len()).sum());
+        for (block, keys) in blocks.iter().enumerate() {
+            uses.extend(keys.iter().zip(0u8..).map(|(key, nth)| (key.heap_ptr(), block as u16, nth)));
+        }
+        uses.sort_unstable();
+        let mut positions = vec![Box::<[u16]>::default(); blocks.len()];
+        for &[(key, block, _), (next, ..)] in uses.array_windows() {
+            let block = usize::from(block);
+            if key == next && positions[block].is_empty() {
+                positions[block] = vec![0; blocks[block].len()].into();
+            }
+        }
+        uses.retain(|(_, block, _)| !positions[usize::from(*block)].is_empty());
+        let mut pool = Vec::new();
+        for same_key in uses.chunk_by(|a, b| a.0 == b.0) {
+            for &(_, block, nth) in same_key {
+                positions[usize::from(block)][usize::from(nth)] = pool.len() as u16;
+            }
+            pool.push(blocks[usize::from(same_key[0].1)][usize::from(same_key[0].2)].clone());
+        }
+        let share = (pool.len() * usize::from(POINTER_BYTES) + uses.len() / 2) / uses.len().max(1);
+        let (pool, reference_bytes) = (Arc::new(pool.into_boxed_slice()), POSITION_BYTES + share as u8);
+        blocks.into_iter().zip(positions).map(move |(keys, positions)| {
+            if positions.is_empty() || reference_bytes >= POINTER_BYTES {
+                return KeyTable::Own(keys);
+            }
+            KeyTable::Pooled { pool: pool.clone(), positions, reference_bytes }
+        })
+    }
+}
+
+/// A low estimate of the bytes that pools save, for rows that are only counted.
+#[derive(Debug, Default)]
+pub(super) struct PoolSavings {
+    pub bytes: u64,
+    /// The checksums of the shared keys since the last full pool.
+    checksums: Vec<u32>,
+    records: usize,
+}
+
+impl PoolSavings {
+    pub fn add_cold_record(&mut self, shared_key: Option<&[u8]>) {
+        self.checksums.extend(shared_key.map(crc32c::checksum));
+        self.records += 1;
+        if self.records.is_multiple_of(POOL_BLOCKS * HEADERS_PER_BLOCK) {
+            self.checksums.sort_unstable();
+            let keys = self.checksums.chunk_by(|a, b| a == b).count() as u64;
+            // The last use of each key may be outside of the pool.
+            let saved = (self.checksums.len() as u64 - keys) * u64::from(POINTER_BYTES - POSITION_BYTES);
+            self.bytes += saved.saturating_sub(keys * u64::from(POINTER_BYTES));
+            self.checksums.clear();
+        }
+    }
+}
