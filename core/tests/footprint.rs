@@ -207,7 +207,7 @@ fn the_estimate_covers_what_the_allocator_counts() {
                 let idle_bytes =
                     check_estimates(Shape { key_len, versions, leases, is_scattered }, &mut failures);
                 assert!(
-                    versions < 200 || leases > 0 || idle_bytes < 42 * i64::from(PUT_COUNT),
+                    versions < 200 || leases > 0 || idle_bytes < 33 * i64::from(PUT_COUNT),
                     "a revision takes {idle_bytes}/{PUT_COUNT}"
                 );
             }

@@ -49,7 +49,10 @@ pub fn switched(gates: &Gates, mut config: Config) -> Config {
     if let Some(MemoryBudget { state, writes, unread, .. }) = &mut config.memory {
         let shares =
             [("StateMemoryBudget", state), ("WriteMemoryBudget", writes), ("ResponseMemoryBudget", unread)];
-        shares.into_iter().filter(|(gate, _)| !gates.is_on(gate)).for_each(|(_, share)| *share = MemoryBudget::UNLIMITED);
+        shares
+            .into_iter()
+            .filter(|(gate, _)| !gates.is_on(gate))
+            .for_each(|(_, share)| *share = MemoryBudget::UNLIMITED);
     }
     config.disk.take_if(|_| !gates.is_on("DiskBudget"));
     if !gates.is_on("FairSharing") {

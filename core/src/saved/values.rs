@@ -150,7 +150,10 @@ impl<T: Saved + Copy + Default, const N: usize> Saved for [T; N] {
     }
 }
 
-pub(crate) fn save_list<T: Saved>(items: impl ExactSizeIterator<Item: core::borrow::Borrow<T>>, to: &mut Writer<'_>) {
+pub(crate) fn save_list<T: Saved>(
+    items: impl ExactSizeIterator<Item: core::borrow::Borrow<T>>,
+    to: &mut Writer<'_>,
+) {
     to.begin_list(items.len());
     for item in items {
         core::borrow::Borrow::borrow(&item).save(to);

@@ -1,8 +1,8 @@
 //! Every stored record in the order of revisions, with one tree entry for each [`BlockSlice`].
 use super::{
     Record, RecordRef, Revision, after,
-    order::ByRevision,
     block_slice::BlockSlice,
+    order::ByRevision,
     tree::{Counted, Iter, Tree},
 };
 use crate::meter;
@@ -56,7 +56,8 @@ impl ChangeLog {
 
     fn locate(&self, revision: Revision) -> Boundary<'_> {
         let (rank, weight, last) = self.0.rank_and_floor(before(revision));
-        let last = last.map(|(ByRevision(first), SliceLen(len))| (first, first.count_before(*len, revision)..*len));
+        let last =
+            last.map(|(ByRevision(first), SliceLen(len))| (first, first.count_before(*len, revision)..*len));
         Boundary { rank, position: weight - last.as_ref().map_or(0, |(_, rest)| rest.len()), last }
     }
 
@@ -74,7 +75,12 @@ impl ChangeLog {
 
     pub fn at_positions(&self, positions: Range<usize>) -> Changes<'_> {
         let (rank, skipped) = self.0.locate_weight(positions.start);
-        Changes { slices: self.0.range_by_rank(rank..self.0.len()), slice: None, skipped, len: positions.len() }
+        Changes {
+            slices: self.0.range_by_rank(rank..self.0.len()),
+            slice: None,
+            skipped,
+            len: positions.len(),
+        }
     }
 
     /// Appends records that are newer than all others.
@@ -84,7 +90,11 @@ impl ChangeLog {
 
     /// Puts `records`, which must be sorted and within `revisions`, in the place of all records there. Returns how many
     /// those were.
-    pub fn replace(&mut self, revisions: Range<Revision>, records: impl IntoIterator<Item = Record>) -> usize {
+    pub fn replace(
+        &mut self,
+        revisions: Range<Revision>,
+        records: impl IntoIterator<Item = Record>,
+    ) -> usize {
         let (start, end) = (self.locate(revisions.start), self.locate(revisions.end));
         let head = start.last.filter(|(first, _)| first.is_cold());
         let head = head.and_then(|(first, rest)| BlockSlice::part(first, 0..rest.start));

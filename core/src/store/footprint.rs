@@ -259,7 +259,9 @@ impl Keyspace {
     #[cfg(any(test, feature = "meter"))]
     pub fn has_exact_footprint(&self) -> bool {
         let mut recount = Footprint::default();
-        for record in self.change_log.iter() { recount.count_record(ADD, &record.shape()); }
+        for record in self.change_log.iter() {
+            recount.count_record(ADD, &record.shape());
+        }
         for (entry, version) in self.history.iter() {
             recount.run_bytes += entry.as_run().map_or(0, VersionRun::heap_bytes);
             if let Some(record) = entry.record().filter(|_| *version == super::keyspace::VersionState::Live) {

@@ -16,7 +16,11 @@ const POSITION_BYTES: u8 = size_of::<u16>() as u8;
 pub(super) enum KeyTable {
     Own(Box<[SharedKey]>),
     /// `reference_bytes` is a position and its share of the pool.
-    Pooled { pool: Arc<Box<[SharedKey]>>, positions: Box<[u16]>, reference_bytes: u8 },
+    Pooled {
+        pool: Arc<Box<[SharedKey]>>,
+        positions: Box<[u16]>,
+        reference_bytes: u8,
+    },
 }
 
 impl KeyTable {
@@ -91,5 +95,45 @@ impl PoolSavings {
             self.bytes += saved.saturating_sub(keys * u64::from(POINTER_BYTES));
             self.checksums.clear();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn tables_have_their_keys_and_pool_only_superseded_ones(
+            blocks in (1..300usize).prop_flat_map(|keys| prop::collection::vec(prop::collection::vec(0..keys, 0..=HEADERS_PER_BLOCK), 0..12)),
+        ) {
+            let keys = Vec::from_iter((0..300usize).map(|it| SharedKey::from_header_and_slice((), &it.to_le_bytes())));
+            let lists = blocks.iter().map(|block| block.iter().map(|key| keys[*key].clone()).collect());
+            for (at, table) in KeyTable::of_blocks(lists.collect()).enumerate() {
+                for (key, nth) in blocks[at].iter().zip(0..) {
+                    prop_assert_eq!(&table.get(nth).slice, &key.to_le_bytes());
+                }
+                let uses = blocks[at..].concat();
+                let is_superseded = (0..blocks[at].len()).any(|nth| uses[nth + 1..].contains(&uses[nth]));
+                prop_assert!(is_superseded || matches!(table, KeyTable::Own(_)));
+            }
+        }
+    }
+
+    #[test]
+    fn a_full_pool_of_few_keys_takes_two_bytes_each_and_saves_no_less_than_estimated() {
+        let keys =
+            Vec::from_iter((0..1000u64).map(|it| SharedKey::from_header_and_slice((), &it.to_le_bytes())));
+        let (mut uses, mut estimate) = (keys.iter().cycle(), PoolSavings::default());
+        let blocks = Vec::from_iter(
+            (0..POOL_BLOCKS).map(|_| Box::from_iter(uses.by_ref().take(HEADERS_PER_BLOCK).cloned())),
+        );
+        blocks.iter().flatten().for_each(|key| estimate.add_cold_record(Some(&key.slice)));
+        let bytes = Vec::from_iter(KeyTable::of_blocks(blocks).map(|table| table.reference_bytes()));
+        assert_eq!((bytes[0], bytes[POOL_BLOCKS - 1]), (2, POINTER_BYTES));
+        let saved =
+            bytes.iter().map(|bytes| u64::from(POINTER_BYTES - bytes) * HEADERS_PER_BLOCK as u64).sum();
+        assert!((saved / 10 * 9..=saved).contains(&estimate.bytes), "{} of {saved}", estimate.bytes);
     }
 }

@@ -33,6 +33,7 @@ pub mod tree;
 mod version_run;
 mod write;
 
+pub use block_slice::RecordList;
 pub use cold::{BlockPacker, ColdRecords, MappedFile};
 pub use compactions::KeyspaceHash;
 pub use encode::{EncodedKv, field_len};
@@ -42,7 +43,6 @@ pub use keyspace::{Keyspace, RangeCounter, RangeIter};
 pub use record::{CORRUPT_VALUE_MESSAGE, LARGE_VALUE_BYTES, Record, RecordRef};
 pub use restore::{KeyspaceLoader, REVISION_MAX, parse_revision, revision_key};
 pub use row_map::{RowMap, RowMove};
-pub use block_slice::RecordList;
 pub use write::{Store, WriteStats, WriteTxn};
 
 /// A main revision and a sub-revision.

@@ -103,7 +103,8 @@ impl KeyspaceLoader {
         // Estimate the history entries: a few per key, plus folded runs at an eighth of the size of the entries that they
         // replace.
         let heap = footprint.heap_usage(slices, records.min(FOLD_ENTRIES_MIN * keys + records / 8), keys);
-        HeapUsage { index_bytes: heap.index_bytes - self.totals.pool_savings.bytes, ..heap }.with_leases(leases)
+        HeapUsage { index_bytes: heap.index_bytes - self.totals.pool_savings.bytes, ..heap }
+            .with_leases(leases)
     }
 
     fn enforce_memory_limit(&mut self) -> bool {
@@ -191,7 +192,8 @@ impl KeyspaceLoader {
         let has_shared_key = may_share && times_seen > 0;
         if self.memory_max.is_some() {
             let key_reference_bytes = has_shared_key.then_some(POINTER_BYTES);
-            let shape = RecordShape { key_len, meta, value_len, is_cold: offset.is_some(), key_reference_bytes };
+            let shape =
+                RecordShape { key_len, meta, value_len, is_cold: offset.is_some(), key_reference_bytes };
             if shape.is_cold {
                 self.totals.pool_savings.add_cold_record(has_shared_key.then_some(pair.key));
             }

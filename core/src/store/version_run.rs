@@ -65,7 +65,8 @@ impl VersionRun {
             if earlier.len() + latest.len() > EARLIER_BYTES_MAX {
                 return false;
             }
-            (self.earlier, self.len) = (Some(ThinArc::from_header_and_slice((), &[earlier, latest].concat())), 0);
+            (self.earlier, self.len) =
+                (Some(ThinArc::from_header_and_slice((), &[earlier, latest].concat())), 0);
         }
         let mut spare = &mut self.encoded_revisions[self.len.into()..];
         numbers.into_iter().for_each(|number| encode_varint(number, &mut spare));
@@ -138,7 +139,8 @@ impl Keyspace {
                     let folded_count =
                         same_key.iter().map(|(entry, _)| *entry).map(fits).take_while(|fits| *fits).count();
                     if folded_count > 1 {
-                        self.footprint.run_bytes += run.heap_bytes() - first.as_run().map_or(0, VersionRun::heap_bytes);
+                        self.footprint.run_bytes +=
+                            run.heap_bytes() - first.as_run().map_or(0, VersionRun::heap_bytes);
                         folds.push((
                             rank,
                             folded_count - 1,

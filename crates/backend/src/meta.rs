@@ -63,7 +63,11 @@ pub async fn read_last_commit(file: &mut dyn PageFile) -> io::Result<LastCommit>
         let fed = walk.feed(&file.read_at(offset, len).await?);
         reader = fed.and(reader);
     }
-    Ok(LastCommit { meta: newest.fields, origin: newest.origin(), position: reader.and_then(PositionReader::finish) })
+    Ok(LastCommit {
+        meta: newest.fields,
+        origin: newest.origin(),
+        position: reader.and_then(PositionReader::finish),
+    })
 }
 
 fn crc(page: &[u8]) -> [u8; 4] {

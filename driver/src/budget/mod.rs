@@ -11,11 +11,11 @@ pub use unread::{StreamAccount, UnreadBudget};
 
 use crate::{
     DirUsage,
-    sync::{activity::Activity, latch::Latch},
+    sync::{activity::Activity, latch::Latch, lock},
 };
 use detcd_core::Config;
 use std::sync::{
-    Arc, Mutex, MutexGuard,
+    Arc, Mutex,
     atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
@@ -43,6 +43,8 @@ pub struct Budgets {
     pub is_disk_starved: AtomicBool,
     pub needs_pinned_space: AtomicBool,
     pub is_disk_tight: AtomicBool,
+    /// A snapshot from the leader did not fit the disk, and this member still needs one.
+    pub is_snapshot_refused: AtomicBool,
     /// Work wakes the monitors.
     pub memory_activity: Activity,
     pub disk_activity: Activity,
@@ -79,8 +81,4 @@ impl Budgets {
         }
         self.is_outgrown.swap(is_outgrown, Relaxed)
     }
-}
-
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("nothing panics while it holds this lock")
 }

@@ -113,7 +113,7 @@ async fn receive_stream(inbound: InboundSnapshot) -> Option<ReceivedStream> {
     };
     let result =
         if message.term == RECEIVER_REJECTS { Err("it is full: \u{e4}".to_string()) } else { Ok(()) };
-    ack.send(result).await;
+    ack.send(result);
     Some(ReceivedStream { message, skipped, bytes: bytes.freeze(), outcome })
 }
 
@@ -136,7 +136,7 @@ async fn send<R: Runtime>(
     scenario: u64,
     chunks: &[Bytes],
 ) -> Result<(), StreamFailed> {
-    let (writer, body) = pipe(2);
+    let (mut writer, body) = pipe(2);
     let chunks = chunks.to_vec();
     let breaks = scenario == SENDER_ABORTS;
     from.rt.spawn("conformance", async move {

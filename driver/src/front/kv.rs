@@ -3,9 +3,9 @@
 //! Writes are validated, checked against the quota, and proposed. Serializable reads use this member's latest state.
 //! Linearizable reads first wait for a ReadIndex round, unless this member has no peers.
 use super::{expect_reply, reads::ReadPlacement};
-use crate::{Node, RequestStep, Runtime, budget::Charge};
+use crate::{Node, RequestStep, Runtime, node::admission::AdmittedRead};
 use detcd_core::{
-    ClientError, Moment, View,
+    ClientError, Moment,
     command::check,
     query::{self, EncodedRange, RangePieces, RangeSink, cost},
     quota,
@@ -94,11 +94,8 @@ impl<R: Runtime> Node<R> {
         request: &RangeRequest,
         read_sliced: impl FnOnce(&'a Node<R>, Keyspace, RangeRequest) -> F,
     ) -> Result<(A, Moment), ClientError> {
-        // Wait for admission before taking a view, so that a queued read does not pin an old view.
-        let _admitted = self.admit_range(request).await?;
-        let (principal, update) = self.state_for_read(request.serializable).await?;
-        update.view.auth.permit_range(&principal, request)?;
-        update.view.auth.require_current_revision(&principal)?;
+        let (update, permit) = self.admit_range(request).await?;
+        let _permit = permit?;
         let (started_at, header, keyspace) =
             (self.inner.rt.now(), self.header(&update), &update.view.keyspace);
         let is_get = request.range_end.is_empty() && self.trusts_page_cache(keyspace);
@@ -125,14 +122,15 @@ impl<R: Runtime> Node<R> {
         Ok((response, read))
     }
 
-    /// Admits the bytes that a range buffers until its client reads. A get is not worth a lookup while nothing is unread.
-    async fn admit_range(&self, request: &RangeRequest) -> Result<Option<Charge>, ClientError> {
-        let unread = self.unread_budget();
-        if unread.bytes_min.is_none() || request.range_end.is_empty() && unread.used_bytes() == 0 {
-            return Ok(None);
-        }
-        let permit = |view: &View, caller: &_| view.auth.permit_range(caller, request);
-        self.admit_response(permit, |keyspace| cost::range_memory(keyspace, request, 1)).await
+    fn admit_range(&self, request: &RangeRequest) -> impl Future<Output = Result<AdmittedRead, ClientError>> {
+        // A get is not worth a lookup while nothing is unread.
+        let bytes = |keyspace: &Keyspace| match request.range_end.is_empty()
+            && self.unread_budget().used_bytes() == 0
+        {
+            true => 0,
+            false => cost::range_memory(keyspace, request, 1),
+        };
+        self.admit_read(request.serializable, |view, caller| view.auth.permit_range(caller, request), bytes)
     }
 
     /// Streams a range from one revision, in responses of about the maximum request size.
@@ -141,10 +139,8 @@ impl<R: Runtime> Node<R> {
         check::range(&request)?;
         self.note_key(&request.key);
         query::check_streamable(&request)?;
-        let _admitted = self.admit_range(&request).await?;
-        let (principal, update) = self.state_for_read(request.serializable).await?;
-        update.view.auth.permit_range(&principal, &request)?;
-        update.view.auth.require_current_revision(&principal)?;
+        let (update, permit) = self.admit_range(&request).await?;
+        let _permit = permit?;
         let (keyspace, is_fully_buffered) =
             (&update.view.keyspace, query::check_divisible(&request).is_err());
         let _reserved = self.reserve_memory(|keyspace, samples| {
@@ -213,20 +209,18 @@ impl<R: Runtime> Node<R> {
     }
 
     async fn read_txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
-        let _admitted = self
-            .admit_response(
+        let (update, permit) = self
+            .admit_read(
+                check::is_serializable(&request),
                 |view, caller| view.auth.permit_txn(caller, &view.leases, &request),
                 |keyspace| cost::txn_memory(keyspace, &request, 1),
             )
             .await?;
-        let (principal, update) = self.state_for_read(check::is_serializable(&request)).await?;
-        let (started_at, header, view) = (self.inner.rt.now(), self.header(&update), &update.view);
-        let (compares, keyspace) = (request.compare.len(), view.keyspace.clone());
-        let permitted = view.auth.permit_txn(&principal, &view.leases, &request);
-        let permitted = permitted.and_then(|()| view.auth.require_current_revision(&principal));
+        let (started_at, header) = (self.inner.rt.now(), self.header(&update));
+        let (compares, keyspace) = (request.compare.len(), update.view.keyspace.clone());
         drop(update);
         let outcome = async {
-            permitted?;
+            let _permit = permit?;
             let _reserved =
                 self.reserve_memory(|keyspace, samples| cost::txn_memory(keyspace, &request, samples))?;
             let is_light =

@@ -6,7 +6,7 @@ use super::{
     prefix::Prefix,
     session::{Session, SessionState},
 };
-use crate::budget::lock;
+use crate::sync::lock;
 use detcd_core::{ClientError, Moment, seeded};
 use detcd_proto::detcdpb::Usage;
 use futures_util::task::AtomicWaker;

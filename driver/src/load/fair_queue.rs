@@ -1,5 +1,5 @@
 //! A semaphore whose waiters are served fairly by client and cost. With a single key it is FIFO.
-use crate::budget::lock;
+use crate::sync::lock;
 use detcd_core::fair_order::{FairOrder, ShareKey};
 use std::{
     collections::BTreeMap,

@@ -10,7 +10,7 @@ use super::{
     session::Session,
     write_window::WriteWindow,
 };
-use crate::budget::lock;
+use crate::sync::lock;
 use detcd_core::{Config, Line, Moment, Span};
 use std::{
     collections::BTreeMap,

@@ -7,7 +7,7 @@ use super::{
     prefix::Prefix,
     registry::{Client, Load},
 };
-use crate::{budget::lock, sync::latch::Latch};
+use crate::sync::{latch::Latch, lock};
 use core::net::SocketAddr;
 use detcd_proto::detcdpb::{Usage, source::Kind};
 use std::{

@@ -5,7 +5,7 @@ use super::{
     flow::{FlowTable, Source, add_usage, weight},
     session::Session,
 };
-use crate::{Runtime, budget::lock};
+use crate::{Runtime, sync::lock};
 use detcd_core::{Moment, Span};
 use detcd_proto::detcdpb::{Flow, RunningCall, TerminateRequest, TopResponse, Usage};
 use std::{

@@ -7,7 +7,7 @@ use super::{
     prefix::Prefix,
     write_window::WriteWindow,
 };
-use crate::budget::lock;
+use crate::sync::lock;
 use detcd_core::{ClientError, ClusterId, Config, Member, MemberId, Moment, Span};
 use std::{
     net::{Ipv4Addr, SocketAddr},

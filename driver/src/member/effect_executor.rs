@@ -1,50 +1,32 @@
 //! Starts the effects of a turn without waiting for them. Results come back as inputs.
 use crate::{
     Fault, Net, Runtime,
-    node::{archiver::FeedWriter, credentials::Credentials},
-    observe::{logging, meters::Meters},
-    peer::{
-        incarnations::Incarnations,
-        snapshot_transfer::{SenderCommand, SnapshotDecision},
-    },
+    node::{NodeInner, archiver::FeedWriter},
+    observe::logging,
+    peer::snapshot_transfer::{SenderCommand, SnapshotDecision},
     storage::{backend_writer::BackendCommand, wal_reader, wal_writer::WalWrite},
     sync::{
-        latch::Latch,
-        latest_state::LatestState,
         mailbox::Mailbox,
-        pending_requests::{PendingRequests, ReplyDelivery, TurnTimes},
+        pending_requests::{ReplyDelivery, TurnTimes},
         retired_updates::RetiredUpdates,
     },
-    watch::hubs::WatchHubs,
 };
 use detcd_core::{
-    ClientError, Effect, Input, MemberId, Note,
+    ClientError, Effect, Note,
     raft::{ACK_BEYOND_LOG_REASON, WalRead},
 };
 use std::{sync::Arc, task::Waker};
 
 pub struct EffectExecutor<R: Runtime> {
-    pub rt: R,
-    pub me: MemberId,
+    pub node: Arc<NodeInner<R>>,
     pub wal_writes: Mailbox<WalWrite>,
     /// `None` until the first read: most members never need the reader's thread.
     pub wal_reads: Option<Mailbox<WalRead>>,
-    pub inbox: Mailbox<Input>,
     pub backend: Mailbox<BackendCommand>,
     /// Snapshots to send to peers.
     pub outgoing_snapshots: Mailbox<SenderCommand>,
     pub snapshot_decisions: Mailbox<SnapshotDecision>,
-
-    pub incarnations: Arc<Incarnations<R>>,
-    pub latest_state: LatestState,
-    pub watch_hubs: WatchHubs,
-    pub pending_requests: PendingRequests,
-    pub meters: Arc<Meters>,
     pub retired_states: RetiredUpdates,
-    pub credentials: Arc<Credentials>,
-    /// Opened when this member has been removed from the cluster.
-    pub removed_from_cluster: Latch,
-    pub removal_acknowledged: Latch,
     /// Wakes the version check when this member becomes leader.
     pub version_check_wakeup: Mailbox<()>,
     /// The last term in which this member led.
@@ -59,6 +41,7 @@ pub struct EffectExecutor<R: Runtime> {
 
 impl<R: Runtime> EffectExecutor<R> {
     pub fn execute(&mut self, effect: Effect) {
+        let (node, rt, me) = (&*self.node, &self.node.rt, self.node.config.me.id);
         match effect {
             Effect::Persist { segment, upto, bytes } => {
                 self.wal_writes
@@ -67,7 +50,7 @@ impl<R: Runtime> EffectExecutor<R> {
             }
             Effect::ReadWal(read) => self
                 .wal_reads
-                .get_or_insert_with(|| wal_reader::spawn(&self.rt, self.inbox.clone()))
+                .get_or_insert_with(|| wal_reader::spawn(rt, node.inbox.clone()))
                 .push_completion(read),
             Effect::WriteCheckpoint { .. } | Effect::Spill { .. } => {
                 unreachable!("checkpoints go to the committer, and only replays spill")
@@ -87,53 +70,53 @@ impl<R: Runtime> EffectExecutor<R> {
             Effect::DropCheckpoint { draft } => {
                 self.snapshot_decisions.push_completion(SnapshotDecision::Discard { transfer_id: draft })
             }
-            Effect::Send { to: _, message } => self.incarnations.send(message),
-            Effect::Tokens(change) => self.credentials.apply(change, self.rt.now()),
+            Effect::Send { to: _, message } => node.incarnations.send(message),
+            Effect::Tokens(change) => node.credentials.apply(change, rt.now()),
             Effect::Publish(update) => {
                 let raft_status = update.raft_status;
                 if let Some(archive_feeder) = &mut self.archive_feeder {
-                    archive_feeder.publish(&self.rt, &update, self.turn.started_at);
+                    archive_feeder.publish(rt, &update, self.turn.started_at);
                 }
-                let before = self
+                let before = node
                     .latest_state
-                    .publish(update.clone(), |update| self.watch_hubs.publish(update, &mut self.wakers));
-                self.retired_states.add(&self.rt, before, &update);
+                    .publish(update.clone(), |update| node.watch_hubs.publish(update, &mut self.wakers));
+                self.retired_states.add(rt, before, &update);
                 // Wake the version task only after publishing: it runs on another thread, and must see that this member
                 // is the leader.
-                if raft_status.leader == Some(self.me) && raft_status.term > self.last_term_as_leader {
+                if raft_status.leader == Some(me) && raft_status.term > self.last_term_as_leader {
                     self.last_term_as_leader = raft_status.term;
                     // If the mailbox is full, a wake-up is already pending.
                     self.version_check_wakeup.push(()).ok();
                 }
             }
             Effect::Reply { ticket, outcome } => {
-                match self.pending_requests.resolve(ticket, outcome, self.turn) {
+                match node.pending_requests.resolve(ticket, outcome, self.turn) {
                     ReplyDelivery::Delivered(waker) => self.wakers.extend(waker),
                     // Drop deferred reads on a worker: they may hold the last reference to the keyspace from before a large
                     // delete.
                     ReplyDelivery::Abandoned(Some(deferred)) => {
-                        self.rt.spawn_worker("free-state", async move { drop(deferred) })
+                        rt.spawn_worker("free-state", async move { drop(deferred) })
                     }
                     ReplyDelivery::Abandoned(None) => {}
                 }
             }
-            Effect::Peers { peers, removed } => self.rt.net().set_peers(&peers, &removed),
-            Effect::Expelled => self.removed_from_cluster.open(),
-            Effect::Released => self.removal_acknowledged.open(),
+            Effect::Peers { peers, removed } => rt.net().set_peers(&peers, &removed),
+            Effect::Expelled => node.removed_from_cluster.open(),
+            Effect::Released => node.removal_acknowledged.open(),
             Effect::Halt { why: reason } => {
-                let rt = self.rt.clone();
-                self.rt.spawn("halt", async move { rt.halt(Fault(reason)).await });
+                let halting = rt.clone();
+                rt.spawn("halt", async move { halting.halt(Fault(reason)).await });
             }
             Effect::Note(Note::MessageRefused { from, reason: ACK_BEYOND_LOG_REASON }) => {
-                self.incarnations.record_peer_ahead(from);
+                node.incarnations.record_peer_ahead(from);
             }
             Effect::Note(note) => {
-                logging::log_note(&self.rt, &self.meters, &note);
+                logging::log_note(rt, &node.meters, &note);
                 if let Note::LeaderChanged { leader: Some(leader), term } = &note {
-                    logging::announce_leader(&self.rt, self.me, *leader, *term);
+                    logging::announce_leader(rt, me, *leader, *term);
                 }
                 if let Note::ClusterVersion { version } = &note {
-                    logging::announce_version(&self.rt, version, &self.latest_state.latest().view);
+                    logging::announce_version(rt, version, &node.latest_state.latest().view);
                 }
             }
         }
@@ -141,11 +124,10 @@ impl<R: Runtime> EffectExecutor<R> {
 
     /// Fails the pending requests and closes the writers' queues. The writers finish their queued work.
     pub fn stop(self) {
-        self.pending_requests.stop(&ClientError::Timeout);
-        self.watch_hubs.stop();
+        self.node.pending_requests.stop(&ClientError::Timeout);
+        self.node.watch_hubs.stop();
         self.wal_writes.close();
         self.wal_reads.iter().for_each(Mailbox::close);
-
         self.outgoing_snapshots.close();
         self.snapshot_decisions.close();
         self.version_check_wakeup.close();

@@ -48,7 +48,7 @@ impl<R: Runtime> EventLoop<R> {
             governor: Box::new(governor),
             effects,
             batch: Vec::new(),
-            inbox: executor.inbox.clone(),
+            inbox: executor.node.inbox.clone(),
             committer: Box::new(committer),
             executor,
             observers,
@@ -92,7 +92,7 @@ impl<R: Runtime> EventLoop<R> {
 
     fn execute_effects(&mut self, now: Moment) {
         if let Some(feeder) = &mut self.executor.archive_feeder {
-            feeder.after_turn(&self.executor.rt, &self.replica);
+            feeder.after_turn(&self.executor.node.rt, &self.replica);
         }
         for mut effect in self.effects.drain() {
             if let Effect::Send { message, .. } = &mut effect {
@@ -107,7 +107,7 @@ impl<R: Runtime> EventLoop<R> {
         if mem::replace(&mut self.deferred_proposals_max, deferred_proposals_max) != deferred_proposals_max {
             self.inbox.set_wake_threshold(deferred_proposals_max);
         }
-        self.executor.rt.wake_batch(&mut self.executor.wakers);
+        self.executor.node.rt.wake_batch(&mut self.executor.wakers);
         self.executor.retired_states.free_unused();
     }
 
@@ -133,7 +133,7 @@ impl<R: Runtime> EventLoop<R> {
             Poll::Ready(true) => {}
             Poll::Pending => match self.next_deadline {
                 // Read the clock again: time passes while timer-driven turns run back to back.
-                Some(wake) if wake <= now => now = self.executor.rt.now(),
+                Some(wake) if wake <= now => now = self.executor.node.rt.now(),
                 wake => return Poll::Ready(Some(wake.unwrap_or(Moment(u64::MAX)))),
             },
         }
@@ -142,28 +142,28 @@ impl<R: Runtime> EventLoop<R> {
     }
 
     pub fn stop(mut self) {
-        self.committer.stop(self.executor.rt.now(), &mut self.replica);
+        self.committer.stop(self.executor.node.rt.now(), &mut self.replica);
         self.executor.stop();
     }
 }
 
 pub async fn run<R: Runtime>(mut event_loop: EventLoop<R>) {
-    event_loop.run_turn(event_loop.executor.rt.now());
+    event_loop.run_turn(event_loop.executor.node.rt.now());
     let inbox = event_loop.inbox.clone();
     while inbox
         .recv_until(
-            &event_loop.executor.rt,
+            &event_loop.executor.node.rt,
             event_loop.next_deadline,
             &mut event_loop.batch,
             event_loop.inputs_max,
         )
         .await
     {
-        let now = event_loop.executor.rt.now();
+        let now = event_loop.executor.node.rt.now();
         event_loop.run_turn(now);
         // Yield between back-to-back turns: the peer links share this thread, and must get to send and receive.
         if event_loop.next_deadline.is_some_and(|wake| wake <= now) || inbox.len() > 0 {
-            event_loop.executor.rt.yield_now().await;
+            event_loop.executor.node.rt.yield_now().await;
         }
     }
     event_loop.stop();

@@ -9,8 +9,9 @@ use super::{
 };
 use crate::{
     Level, Runtime,
-    budget::{Budgets, DiskSample, lock},
+    budget::{Budgets, DiskSample},
     observe::meters::Meters,
+    sync::lock,
 };
 use detcd_core::{
     ClientError, Config, DiskBudget, Effects, Input, Line, MemberId, MemoryBudget, Moment, Pressure, Span,
@@ -331,7 +332,6 @@ impl<R: Runtime> Governor<R> {
             memory_needed,
             disk_capacity: self.disk.map_or(u64::MAX, |disk| disk.capacity),
             disk_free: self.disk.map_or(u64::MAX, |disk| disk.free),
-            snapshots_without_room: self.meters.snapshots_without_room.get(),
             is_disk_stuck: self.disk.is_some_and(|disk| disk.plan.is_stuck),
         }
     }

@@ -1,12 +1,13 @@
 //! Samples a member's memory and disk usage, and cancels stalled streams when either runs short.
 use crate::{
     DirUsage, Disk, Level, Node, Runtime,
-    budget::{DiskSample, lock},
+    budget::DiskSample,
     node::NodeInner,
     storage::{
         checkpoint_files::{self as files, FileKind},
         wal_writer,
     },
+    sync::lock,
 };
 use detcd_core::{
     DiskBudget, Line, Span,
@@ -111,12 +112,13 @@ pub async fn monitor_memory<R: Runtime>(node: Node<R>) {
         budgets.unread.set_limits(limits);
         if budget.is_tight(used, is_tight) != is_tight {
             is_tight = !is_tight;
-            let (level, text) = match is_tight {
-                true => (
+            let (level, text) = match (is_tight, budget.limits_responses()) {
+                (true, true) => (
                     Level::Warn,
                     "memory is close to its limit; large requests are refused, and stalled streams cancelled",
                 ),
-                false => (Level::Info, "memory has room again"),
+                (true, false) => (Level::Warn, "memory is close to its limit"),
+                (false, _) => (Level::Info, "memory has room again"),
             };
             rt.log(
                 level,

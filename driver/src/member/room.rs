@@ -28,7 +28,6 @@ pub struct OwnRoom {
     pub disk_capacity: u64,
     pub disk_free: u64,
     pub is_disk_stuck: bool,
-    pub snapshots_without_room: u64,
 }
 
 pub struct Room<R> {
@@ -44,7 +43,6 @@ pub struct Room<R> {
     own: Shortage,
     outgrown: Option<Outgrown>,
     wants_snapshot: bool,
-    snapshots_without_room: u64,
     /// The applied index at which a snapshot found no room, while this member stays there.
     refused_at: Option<u64>,
 }
@@ -74,7 +72,6 @@ impl<R: Runtime> Room<R> {
             own: Shortage::HasRoom,
             outgrown: None,
             wants_snapshot: false,
-            snapshots_without_room: 0,
             refused_at: None,
         }
     }
@@ -105,6 +102,7 @@ impl<R: Runtime> Room<R> {
                 deletion_bytes: demand.disk.deletion_bytes,
             };
         }
+        self.note_refused_snapshot(demand);
         self.decide_whether_to_follow(now, own, demand);
         self.cluster.shortage()
     }
@@ -163,46 +161,50 @@ impl<R: Runtime> Room<R> {
             && self.cluster.row_bytes < own.disk_free
     }
 
-    fn find_lack(&mut self, own: &OwnRoom, demand: &ResourceDemand) -> Option<Lack> {
-        if mem::replace(&mut self.snapshots_without_room, own.snapshots_without_room)
-            < own.snapshots_without_room
-        {
-            self.refused_at = Some(demand.applied);
-        }
+    /// A refused snapshot counts until this member has moved on without it, or has no leader's report to wait with.
+    fn note_refused_snapshot(&mut self, demand: &ResourceDemand) {
+        let is_refused = self.budgets.is_snapshot_refused.load(Relaxed);
         let may_wait = self.has_leader_report && !demand.is_leader && self.config.disk.is_some();
-        self.refused_at
-            .take_if(|index| *index < demand.applied || own.snapshots_without_room == 0 || !may_wait);
+        let index = self.refused_at.unwrap_or(demand.applied);
+        self.refused_at = (is_refused && may_wait && index == demand.applied).then_some(index);
+        if is_refused && self.refused_at.is_none() {
+            self.budgets.is_snapshot_refused.store(false, Relaxed);
+        }
+    }
+
+    fn find_lack(&self, own: &OwnRoom, demand: &ResourceDemand) -> Option<Lack> {
         let leader = if demand.is_leader { raftpb::Room::default() } else { self.cluster };
-        let (memory, own_index) = (self.config.memory, demand.heap.index_bytes);
         // With an alarm, the state cannot grow.
         let is_needed = demand.has_alarm || !demand.is_learner && self.cluster.shortage() >= Shortage::Full;
-        let (lacks_memory, lacks_disk) = match is_needed {
-            true if self.outgrown.is_none() || !self.would_snapshot_help(own, demand) => {
-                // A member that has lagged for long returns only to a state that it can also delete.
-                let has_lagged = self.budgets.is_outgrown.load(Relaxed);
-                let disk_bytes = if has_lagged {
-                    leader.row_bytes + leader.deletion_bytes
-                } else {
-                    leader.row_bytes / 5 * 4
-                };
-                let is_too_large = |budget: MemoryBudget| {
-                    leader.index_bytes >= budget.resting_bytes_max().max(own_index + own_index / 16)
-                        || has_lagged && leader.peak_bytes >= budget.limit.max(budget.state)
-                };
-                (memory.is_some_and(is_too_large), disk_bytes > own.disk_capacity)
-            }
-            _ => (
-                memory.is_some_and(|budget| {
-                    budget.is_outgrown(
-                        own.memory_needed.max(leader.peak_bytes),
-                        own_index.max(leader.index_bytes),
-                    )
-                }),
+        let awaits_snapshot = self.outgrown.is_some() && self.would_snapshot_help(own, demand);
+        let (lacks_memory, lacks_disk) = if is_needed && !awaits_snapshot {
+            self.cannot_hold(leader, own, demand.heap.index_bytes)
+        } else {
+            let peak_bytes = own.memory_needed.max(leader.peak_bytes);
+            let index_bytes = demand.heap.index_bytes.max(leader.index_bytes);
+            (
+                self.config.memory.is_some_and(|budget| budget.is_outgrown(peak_bytes, index_bytes)),
                 own.is_disk_stuck || leader.row_bytes > own.disk_capacity,
-            ),
+            )
         };
-        let lacks_disk = lacks_disk || self.refused_at.is_some();
-        lacks_memory.then_some(Lack::Memory).or(lacks_disk.then_some(Lack::Disk))
+        lacks_memory
+            .then_some(Lack::Memory)
+            .or((lacks_disk || self.refused_at.is_some()).then_some(Lack::Disk))
+    }
+
+    /// Whether the leader's state exceeds even the margins of memory and disk, which a member uses when a quorum needs it.
+    fn cannot_hold(&self, leader: raftpb::Room, own: &OwnRoom, own_index_bytes: u64) -> (bool, bool) {
+        // A member that has lagged for long returns only to a state that it can also delete.
+        let has_lagged = self.budgets.is_outgrown.load(Relaxed);
+        let disk_bytes =
+            if has_lagged { leader.row_bytes + leader.deletion_bytes } else { leader.row_bytes / 5 * 4 };
+        // The same records take a few percent more or less on each member, and lagging would not free them.
+        let held_bytes = own_index_bytes + own_index_bytes / 16;
+        let is_too_large = |budget: MemoryBudget| {
+            leader.index_bytes >= budget.resting_bytes_max().max(held_bytes)
+                || has_lagged && leader.peak_bytes >= budget.limit.max(budget.state)
+        };
+        (self.config.memory.is_some_and(is_too_large), disk_bytes > own.disk_capacity)
     }
 
     fn decide_whether_to_follow(&mut self, now: Moment, own: &OwnRoom, demand: &ResourceDemand) {

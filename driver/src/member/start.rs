@@ -188,24 +188,13 @@ async fn assemble<R: Runtime>(
     });
     let node = Node { inner, caller: Caller::default() };
     let executor = EffectExecutor {
-        rt: rt.clone(),
-        me: node.inner.config.me.id,
+        node: node.inner.clone(),
         wal_writes: Mailbox::bounded(1),
         wal_reads: None,
-        inbox: inbox.clone(),
         backend: committer.commands.clone(),
         outgoing_snapshots: Mailbox::bounded(1),
         snapshot_decisions: Mailbox::bounded(1),
-
-        incarnations: node.inner.incarnations.clone(),
-        latest_state: node.inner.latest_state.clone(),
-        watch_hubs: node.inner.watch_hubs.clone(),
-        pending_requests: node.inner.pending_requests.clone(),
-        meters: meters.clone(),
         retired_states: RetiredUpdates::new(&limits),
-        credentials: node.inner.credentials.clone(),
-        removed_from_cluster: node.inner.removed_from_cluster.clone(),
-        removal_acknowledged: node.inner.removal_acknowledged.clone(),
         version_check_wakeup: Mailbox::bounded(1),
         last_term_as_leader: 0,
         archive_feeder,
@@ -252,7 +241,7 @@ async fn assemble<R: Runtime>(
 }
 
 fn start_snapshot_transfer<R: Runtime>(node: &Node<R>, executor: &EffectExecutor<R>) {
-    let NodeInner { rt, inbox, stopping, meters, .. } = &*node.inner;
+    let NodeInner { rt, inbox, stopping, meters, budgets, .. } = &*node.inner;
     let (rt, received_snapshots, config) =
         (rt.clone(), transfer::ReceivedSnapshots::default(), node.config());
     let sender = transfer::Sender {
@@ -262,13 +251,14 @@ fn start_snapshot_transfer<R: Runtime>(node: &Node<R>, executor: &EffectExecutor
         stopping: stopping.clone(),
         meters: meters.clone(),
         limits: config.limits,
-        budgets: node.inner.budgets.clone(),
+        budgets: budgets.clone(),
     };
     let receiver = transfer::Receiver {
         rt: rt.clone(),
         inbox: inbox.clone(),
         stopping: stopping.clone(),
         meters: meters.clone(),
+        budgets: budgets.clone(),
         received_snapshots: received_snapshots.clone(),
         me: config.me.id,
         bytes_max: transfer::bytes_max(config.quota_backend_bytes),
@@ -283,6 +273,7 @@ fn start_snapshot_transfer<R: Runtime>(node: &Node<R>, executor: &EffectExecutor
         latest_state: node.inner.latest_state.clone(),
         backend: executor.backend.clone(),
         meters: meters.clone(),
+        budgets: budgets.clone(),
         memory: config.memory,
         stopping: stopping.clone(),
     };

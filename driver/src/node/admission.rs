@@ -2,15 +2,18 @@
 use super::write_cost::WriteCost;
 use crate::{
     Node, Runtime,
-    budget::{Charge, UnreadBudget, lock},
+    budget::{Charge, UnreadBudget},
     load::{
         Call, cost,
         demand::Resource,
         fair_queue::{Bid, Claim},
     },
     runtime::with_timeout,
+    sync::lock,
 };
-use detcd_core::{ClientError, Moment, Outcome, Span, View, auth::Principal, seeded, store::Keyspace};
+use detcd_core::{
+    ClientError, Moment, Outcome, Span, StateUpdate, View, auth::Principal, seeded, store::Keyspace,
+};
 use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest};
 use std::{
     future::poll_fn,
@@ -54,6 +57,9 @@ impl Drop for Permit<'_> {
         }
     }
 }
+
+/// The state to read, and the charge for the response or the reason for its denial.
+pub(crate) type AdmittedRead = (Arc<StateUpdate>, Result<Option<Charge>, ClientError>);
 
 fn authorize(view: &View, principal: &Principal, write: &InternalRaftRequest) -> Result<(), ClientError> {
     let View { auth, leases, .. } = view;
@@ -205,40 +211,45 @@ impl<R: Runtime> Node<R> {
         Ok(reserved)
     }
 
-    /// Waits until the unread budget has room for the first slice of a response. A caller whom `permit` denies passes without
-    /// an estimate, and gets its error from the read.
-    pub(crate) async fn admit_response(
+    /// Returns the state for a read, and its permit: the read is authorized, and then waits until the unread budget has
+    /// room for the first slice of its response. The outer error means that there is no state to read.
+    pub(crate) async fn admit_read(
         &self,
-        permit: impl FnOnce(&View, &Principal) -> Result<(), ClientError>,
-        bytes: impl FnOnce(&Keyspace) -> u64,
-    ) -> Result<Option<Charge>, ClientError> {
-        let (unread, call) = (self.unread_budget(), self.caller.call());
-        if unread.bytes_min.is_none()
-            || !self
-                .principal()
-                .await
-                .is_ok_and(|(principal, update)| permit(&update.view, &principal).is_ok())
-        {
-            return Ok(None);
-        }
-        let bytes = bytes(&self.latest().view.keyspace).min(self.config().limits.reads.slice_bytes as u64);
+        is_serializable: bool,
+        permit: impl Fn(&View, &Principal) -> Result<(), ClientError>,
+        response_bytes: impl FnOnce(&Keyspace) -> u64,
+    ) -> Result<AdmittedRead, ClientError> {
+        let authorize = |(principal, update): &(Principal, Arc<StateUpdate>)| {
+            permit(&update.view, principal)
+                .and_then(|()| update.view.auth.require_current_revision(principal))
+        };
+        let (state, unread) = (self.state_for_read(is_serializable).await?, self.unread_budget());
+        let (verdict, update) = (authorize(&state), state.1);
+        let is_charged = verdict.is_ok() && unread.bytes_min.is_some();
+        let bytes = if is_charged { response_bytes(&update.view.keyspace) } else { 0 };
+        let bytes = bytes.min(self.config().limits.reads.slice_bytes as u64);
         if unread.is_small(bytes) {
-            return Ok(None);
+            return Ok((update, verdict.map(|()| None)));
         }
-        let connection = call.map_or(0, Call::connection_id);
+        let connection = self.caller.call().map_or(0, Call::connection_id);
         if let Some(charge) = unread.semaphore.try_acquire(connection, bytes) {
-            return Ok(Some(charge));
+            return Ok((update, Ok(Some(charge))));
         }
-        // Boxed to keep the futures of requests small.
-        Box::pin(async move {
-            call.into_iter().for_each(Call::mark_heavy_read);
-            let _waiting = self.admit_incoming_request(CALL_OVERHEAD_BYTES)?;
-            let charge = unread.semaphore.acquire(connection, bytes);
-            let charge = with_timeout(&self.inner.rt, self.config().request_timeout(), charge);
-            let charge = self.inner.stopping.run_until_open(charge).await.ok_or(ClientError::Stopped)?;
-            charge.map(Some).ok_or_else(|| self.count_memory_refusal(ClientError::MemoryBusy))
-        })
-        .await
+        // A waiting read must not pin an old view. The box keeps the futures of requests small.
+        drop(update);
+        let charge = Box::pin(self.wait_for_unread_budget(connection, bytes)).await?;
+        let state = self.principal().await?;
+        let verdict = authorize(&state);
+        Ok((state.1, verdict.map(|()| Some(charge))))
+    }
+
+    async fn wait_for_unread_budget(&self, connection: u64, bytes: u64) -> Result<Charge, ClientError> {
+        self.caller.call().into_iter().for_each(Call::mark_heavy_read);
+        let _waiting = self.admit_incoming_request(CALL_OVERHEAD_BYTES)?;
+        let charge = self.unread_budget().semaphore.acquire(connection, bytes);
+        let charge = with_timeout(&self.inner.rt, self.config().request_timeout(), charge);
+        let charge = self.inner.stopping.run_until_open(charge).await.ok_or(ClientError::Stopped)?;
+        charge.ok_or_else(|| self.count_memory_refusal(ClientError::MemoryBusy))
     }
 
     /// Whether this member lags, because the cluster's data exceeds its memory limit or its disk.

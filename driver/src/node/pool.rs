@@ -9,7 +9,7 @@ use crate::{
         demand::Resource,
         fair_queue::{Bid, Claim, FairQueue},
     },
-    sync::latch::Latch,
+    sync::{latch::Latch, lock},
 };
 use detcd_core::{ClientError, Limits, Span, seeded};
 use futures_util::{FutureExt as _, future::BoxFuture};
@@ -98,11 +98,9 @@ impl<R: Runtime> Node<R> {
     ) -> Result<T, ClientError> {
         let output = Arc::new(Mutex::new(None));
         let job_output = output.clone();
-        let job = job.map(move |done| {
-            *job_output.lock().expect("nothing panics while it holds this lock") = Some(done)
-        });
+        let job = job.map(move |done| *lock(&job_output) = Some(done));
         self.run_job(options, Box::pin(job)).await?;
-        let done = output.lock().expect("nothing panics while it holds this lock").take();
+        let done = lock(&output).take();
         // The output is missing only if the runtime dropped the job while shutting down.
         done.ok_or(ClientError::Timeout)
     }

@@ -1,5 +1,6 @@
 //! The table of pending lease renewals of all keep-alive streams. `front::renewal_dispatch` drains the streams
 //! round-robin, so a stream with one lease does not queue behind a stream with 100,000.
+use crate::sync::lock;
 use detcd_core::ClientError;
 use detcd_proto::etcdserverpb::LeaseKeepAliveResponse;
 use std::{
@@ -66,7 +67,7 @@ fn wake(waker: Option<Waker>) {
 
 impl Renewals {
     pub fn lock(&self) -> MutexGuard<'_, RenewalTable> {
-        self.0.lock().expect("nothing panics while it holds this lock")
+        lock(&self.0)
     }
 
     pub fn open(&self) -> u64 {

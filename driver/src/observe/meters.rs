@@ -1,5 +1,6 @@
 //! A member's counters, gauges and histograms, for `/metrics`. The budgets and health checks also read a few of them,
 //! such as `wal_full`.
+use crate::sync::lock;
 use detcd_core::{
     ClientError, MemberId, Span,
     state::{ApplyCounters, counters::OPERATIONS},
@@ -7,6 +8,7 @@ use detcd_core::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     iter,
+    ops::Deref,
     sync::{
         Arc, Mutex, OnceLock,
         atomic::{AtomicU64, Ordering},
@@ -40,7 +42,7 @@ impl Count {
 }
 
 /// The counters of the link to one peer.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct LinkMeters {
     pub sent_bytes: Count,
     pub received_bytes: Count,
@@ -53,22 +55,7 @@ pub struct LinkMeters {
     pub received_failures: Count,
     /// How often the last open stream to the peer was lost.
     pub disconnects: Count,
-    pub round_trip: Histogram,
-}
-
-impl Default for LinkMeters {
-    fn default() -> LinkMeters {
-        LinkMeters {
-            sent_bytes: Count::default(),
-            received_bytes: Count::default(),
-            sent_appends: Count::default(),
-            received_appends: Count::default(),
-            sent_failures: Count::default(),
-            received_failures: Count::default(),
-            disconnects: Count::default(),
-            round_trip: Histogram::new(Span(100_000), 16),
-        }
-    }
+    pub round_trip: Durations<100, 16>,
 }
 
 /// All label values seen since startup. A time series stays once it has appeared, so that no scrape misses it.
@@ -83,13 +70,13 @@ impl<T> Default for SeenValues<T> {
 
 impl<T: Ord + Clone> SeenValues<T> {
     pub fn record(&self, value: T) {
-        self.0.lock().expect("nothing panics while it holds this lock").insert(value);
+        lock(&self.0).insert(value);
     }
 
     /// All values ever seen, sorted, each with whether it is in `current`.
     pub fn merge_current(&self, current: impl IntoIterator<Item = T>) -> Vec<(T, bool)> {
         let current: BTreeSet<T> = current.into_iter().collect();
-        let mut all_values = self.0.lock().expect("nothing panics while it holds this lock");
+        let mut all_values = lock(&self.0);
         all_values.extend(current.iter().cloned());
         all_values.iter().map(|one| (one.clone(), current.contains(one))).collect()
     }
@@ -149,21 +136,32 @@ fn seconds(nanos: u64) -> f64 {
     nanos as f64 / 1e9
 }
 
+/// A [`Histogram`] with `BOUNDS` bounds from `FIRST_MICROS` on. The defaults are those of etcd's disk and request metrics.
 #[derive(Debug)]
-pub struct OutcomeHistograms {
-    pub failed: Histogram,
-    pub succeeded: Histogram,
+pub struct Durations<const FIRST_MICROS: u64 = 1000, const BOUNDS: usize = 14>(Histogram);
+
+impl<const FIRST_MICROS: u64, const BOUNDS: usize> Default for Durations<FIRST_MICROS, BOUNDS> {
+    fn default() -> Self {
+        Durations(Histogram::new(Span::micros(FIRST_MICROS), BOUNDS))
+    }
 }
 
-impl OutcomeHistograms {
-    fn new(first_bound: Span, bound_count: usize) -> OutcomeHistograms {
-        OutcomeHistograms {
-            failed: Histogram::new(first_bound, bound_count),
-            succeeded: Histogram::new(first_bound, bound_count),
-        }
-    }
+impl<const FIRST_MICROS: u64, const BOUNDS: usize> Deref for Durations<FIRST_MICROS, BOUNDS> {
+    type Target = Histogram;
 
-    pub fn for_outcome(&self, is_ok: bool) -> &Histogram {
+    fn deref(&self) -> &Histogram {
+        &self.0
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct OutcomeHistograms<B = Durations> {
+    pub failed: B,
+    pub succeeded: B,
+}
+
+impl<B> OutcomeHistograms<B> {
+    pub fn for_outcome(&self, is_ok: bool) -> &B {
         if is_ok { &self.succeeded } else { &self.failed }
     }
 }
@@ -176,33 +174,33 @@ pub enum Direction {
 }
 
 /// Snapshots between this member and one peer, in one direction.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct SnapshotMeters {
     pub succeeded: Count,
     pub failed: Count,
     /// Transfers under way. A gauge.
     pub inflight: Count,
     /// The durations of successful transfers.
-    pub durations: Histogram,
+    pub durations: Durations<100_000, 10>,
 }
 
 /// The driver's metrics. The core's counters are in [`Tally`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Meters {
-    pub wal_fsync: Histogram,
-    pub wal_write: Histogram,
+    pub wal_fsync: Durations,
+    pub wal_write: Durations,
     pub wal_bytes: Count,
     /// The monotonic start time of the WAL write in flight, or 0 if there is none.
     pub wal_write_started_ns: Count,
     /// 1 while a WAL write waits for disk space. A gauge.
     pub wal_full: Count,
     /// The time to save a checkpoint's bbolt file, from its first byte to its rename.
-    pub snap_db_save: Histogram,
-    pub snap_db_fsync: Histogram,
+    pub snap_db_save: Durations<100_000, 10>,
+    pub snap_db_fsync: Durations,
     /// The time to save the `.snap` file, from its first byte to its durable rename.
-    pub snap_save: Histogram,
-    pub snap_marshalling: Histogram,
-    pub snap_fsync: Histogram,
+    pub snap_save: Durations,
+    pub snap_marshalling: Durations,
+    pub snap_fsync: Durations,
     /// Snapshots that are being installed. A gauge.
     pub snapshots_applying: Count,
     snapshots: Mutex<BTreeMap<(Direction, MemberId), Arc<SnapshotMeters>>>,
@@ -218,8 +216,6 @@ pub struct Meters {
     pub local_entries: Count,
     pub remote_entries: Count,
     pub streams_cancelled: Count,
-    /// Incoming snapshots that did not fit the disk, since the last that this member did not need.
-    pub snapshots_without_room: Count,
     /// Gauges in bytes. `memory_needed` is the state's worst-case demand; `memory_accounted` is the tracked size of the
     /// state, the log and held messages.
     pub memory_needed: Count,
@@ -248,25 +244,25 @@ pub struct Meters {
     /// Read-only transactions with more than one range.
     pub txns: Count,
     /// The time to evaluate a range, excluding the wait for ReadIndex.
-    pub range_duration: OutcomeHistograms,
+    pub range_duration: OutcomeHistograms<Durations<100, 20>>,
     /// The total latency of a Range request.
     pub range_requests: OutcomeHistograms,
     pub read_only_txns: OutcomeHistograms,
     /// Apply time per entry, indexed like [`OPERATIONS`]: a turn's duration divided by the entries that it applied.
-    pub apply_durations: Vec<OutcomeHistograms>,
+    pub apply_durations: [OutcomeHistograms<Durations<100, 20>>; OPERATIONS.len()],
     pub applies_slow: Count,
     /// Latency from proposal to response, indexed like [`OPERATIONS`].
-    pub request_durations: Vec<OutcomeHistograms>,
+    pub request_durations: [OutcomeHistograms; OPERATIONS.len()],
     pub leases_renewed: Count,
     /// The end of the last compaction, in nanoseconds since 1970; 0 if there was none since the start.
     pub compacted_at_ns: Count,
     /// Learners that this member has promoted.
     pub promotions: Count,
     promotions_refused: Mutex<BTreeMap<String, u64>>,
-    pub hash_kv_duration: Histogram,
-    pub hash_duration: Histogram,
+    pub hash_kv_duration: Durations<10_000, 15>,
+    pub hash_duration: Durations<10_000, 15>,
     /// The time to stream a snapshot to a client.
-    pub client_snapshot_duration: Histogram,
+    pub client_snapshot_duration: Durations<10_000, 17>,
     pub health_successes: Count,
     pub health_failures: Count,
     /// Open watch streams. A gauge, like `watchers` and `watchers_slow`.
@@ -276,73 +272,6 @@ pub struct Meters {
     /// Watch events queued for clients. A gauge.
     pub events_pending: Count,
     pub events_sent: Count,
-}
-
-impl Default for Meters {
-    fn default() -> Meters {
-        let disk_histogram = || Histogram::new(Span::millis(1), 14);
-        let work_histograms = || OutcomeHistograms::new(Span(100_000), 20);
-        let request_histograms = || OutcomeHistograms::new(Span::millis(1), 14);
-        Meters {
-            wal_fsync: disk_histogram(),
-            wal_write: disk_histogram(),
-            wal_bytes: Count::default(),
-            wal_write_started_ns: Count::default(),
-            wal_full: Count::default(),
-            snap_db_save: Histogram::new(Span::millis(100), 10),
-            snap_db_fsync: disk_histogram(),
-            snap_save: disk_histogram(),
-            snap_marshalling: disk_histogram(),
-            snap_fsync: disk_histogram(),
-            snapshots_applying: Count::default(),
-            snapshots: Mutex::default(),
-            recording: Count::default(),
-            recordings_failed: Count::default(),
-            spilled_bytes: Count::default(),
-            streams_cancelled: Count::default(),
-            snapshots_without_room: Count::default(),
-            memory_needed: Count::default(),
-            memory_accounted: Count::default(),
-            disk_used: Count::default(),
-            disk_capacity: Count::default(),
-            disk_needed: Count::default(),
-            wal_durable_bytes: Count::default(),
-            memory_refusals: Count::default(),
-            local_entries: Count::default(),
-            remote_entries: Count::default(),
-            leader_changes: Count::default(),
-            leader_since_ns: Count::default(),
-            late_heartbeats: Count::default(),
-            alarms: SeenValues::default(),
-            cluster_versions: SeenValues::default(),
-            proposals_pending: Count::default(),
-            proposals_failed: Count::default(),
-            reads_failed: Count::default(),
-            reads_slow: Count::default(),
-            ranges: Count::default(),
-            txns: Count::default(),
-            range_duration: work_histograms(),
-            range_requests: request_histograms(),
-            read_only_txns: request_histograms(),
-            apply_durations: OPERATIONS.iter().map(|_| work_histograms()).collect(),
-            applies_slow: Count::default(),
-            request_durations: OPERATIONS.iter().map(|_| request_histograms()).collect(),
-            leases_renewed: Count::default(),
-            compacted_at_ns: Count::default(),
-            promotions: Count::default(),
-            promotions_refused: Mutex::default(),
-            hash_kv_duration: Histogram::new(Span::millis(10), 15),
-            hash_duration: Histogram::new(Span::millis(10), 15),
-            client_snapshot_duration: Histogram::new(Span::millis(10), 17),
-            health_successes: Count::default(),
-            health_failures: Count::default(),
-            watch_streams: Count::default(),
-            watchers: Count::default(),
-            watchers_slow: Count::default(),
-            events_pending: Count::default(),
-            events_sent: Count::default(),
-        }
-    }
 }
 
 impl Meters {
@@ -379,22 +308,16 @@ impl Meters {
 
     /// The meters of the snapshots to or from a peer, created on first use.
     pub fn snapshots(&self, direction: Direction, peer: MemberId) -> Arc<SnapshotMeters> {
-        let mut all = self.snapshots.lock().expect("nothing panics while it holds this lock");
-        let fresh = || SnapshotMeters {
-            succeeded: Count::default(),
-            failed: Count::default(),
-            inflight: Count::default(),
-            durations: Histogram::new(Span::millis(100), 10),
-        };
+        let mut all = lock(&self.snapshots);
         // Bound the map: any host can announce snapshots under made-up member IDs. The overflow is counted as member 0.
         let is_counted = all.len() < SNAPSHOT_PEERS_MAX || all.contains_key(&(direction, peer));
         let peer = if is_counted { peer } else { MemberId(0) };
-        all.entry((direction, peer)).or_insert_with(|| Arc::new(fresh())).clone()
+        all.entry((direction, peer)).or_default().clone()
     }
 
     /// The meters of snapshots in this direction, sorted by member.
     pub fn all_snapshots(&self, direction: Direction) -> Vec<(MemberId, Arc<SnapshotMeters>)> {
-        let all = self.snapshots.lock().expect("nothing panics while it holds this lock");
+        let all = lock(&self.snapshots);
         let wanted = all.iter().filter(|((of, _), _)| *of == direction);
         wanted.map(|((_, peer), meters)| (*peer, meters.clone())).collect()
     }
@@ -405,8 +328,7 @@ impl Meters {
             Ok(()) => self.promotions.add(1),
             Err(ClientError::NotLeader) => {}
             Err(reason) => {
-                let mut refused =
-                    self.promotions_refused.lock().expect("nothing panics while it holds this lock");
+                let mut refused = lock(&self.promotions_refused);
                 *refused.entry(promotion_failure_label(reason)).or_default() += 1;
             }
         }
@@ -414,7 +336,7 @@ impl Meters {
 
     /// Failed promotions by reason.
     pub fn promotions_refused(&self) -> BTreeMap<String, u64> {
-        self.promotions_refused.lock().expect("nothing panics while it holds this lock").clone()
+        lock(&self.promotions_refused).clone()
     }
 
     /// Counts a proposal as pending until the returned guard is dropped, because its caller may go away.

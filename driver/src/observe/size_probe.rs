@@ -1,15 +1,13 @@
 //! Lets a leak check read the sizes of collections that are owned by the event loop or a watch hub.
+use crate::sync::lock;
 use detcd_core::saved::CollectionSizes;
 use std::sync::{
-    Arc, Mutex, MutexGuard,
+    Mutex,
     atomic::{AtomicBool, Ordering},
 };
 
-#[derive(Clone, Default)]
-pub struct SizeProbe(Arc<ProbeState>);
-
 #[derive(Default)]
-struct ProbeState {
+pub struct SizeProbe {
     is_requested: AtomicBool,
     sizes: Mutex<Option<CollectionSizes>>,
 }
@@ -17,24 +15,20 @@ struct ProbeState {
 impl SizeProbe {
     /// Requests a measurement after the owning loop's next turn, and discards the previous result.
     pub fn request(&self) {
-        *self.lock() = None;
-        self.0.is_requested.store(true, Ordering::Relaxed);
+        *lock(&self.sizes) = None;
+        self.is_requested.store(true, Ordering::Relaxed);
     }
 
     /// Called by the owning loop after every turn. Costs one atomic load unless a measurement was requested.
     pub fn measure_if_requested(&self, measure: impl FnOnce() -> CollectionSizes) {
-        if self.0.is_requested.load(Ordering::Relaxed) {
-            self.0.is_requested.store(false, Ordering::Relaxed);
+        if self.is_requested.load(Ordering::Relaxed) {
+            self.is_requested.store(false, Ordering::Relaxed);
             let sizes = measure();
-            *self.lock() = Some(sizes);
+            *lock(&self.sizes) = Some(sizes);
         }
     }
 
     pub fn sizes(&self) -> Option<CollectionSizes> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<CollectionSizes>> {
-        self.0.sizes.lock().expect("nothing panics while it holds this lock")
+        lock(&self.sizes).clone()
     }
 }

@@ -2,92 +2,40 @@
 //! pipe, and responds with an [`Ack`].
 use bytes::Bytes;
 use detcd_core::ClientError;
+use futures_channel::{mpsc, oneshot};
+use futures_util::StreamExt as _;
 use std::{
-    collections::VecDeque,
     future::poll_fn,
-    sync::{Arc, Mutex, MutexGuard},
-    task::{Context, Poll, Waker},
+    task::{Context, Poll, ready},
 };
 
 /// The other half of the pipe was dropped before the end of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokenPipe;
 
-/// The write half of a pipe. Dropping it breaks the stream; [`PipeWriter::finish`] closes it cleanly.
-pub struct PipeWriter(Arc<Pipe>);
+/// The write half of a pipe. Dropping it breaks the stream; [`PipeWriter::finish`] closes it cleanly, by sending `None`.
+pub struct PipeWriter(mpsc::Sender<Option<Bytes>>);
 
 /// The read half of a pipe. Dropping it makes further writes fail.
-pub struct PipeReader(Arc<Pipe>);
-
-struct Pipe {
-    chunks_max: usize,
-    inner: Mutex<Inner>,
-}
-
-#[derive(Default)]
-struct Inner {
-    chunks: VecDeque<Bytes>,
-    is_ended: bool,
-    is_broken: bool,
-    reader: Option<Waker>,
-    writer: Option<Waker>,
-}
+pub struct PipeReader(Option<mpsc::Receiver<Option<Bytes>>>);
 
 /// Creates a pipe that buffers at most `chunks_max` chunks.
 pub fn pipe(chunks_max: usize) -> (PipeWriter, PipeReader) {
-    let pipe = Arc::new(Pipe { chunks_max: chunks_max.max(1), inner: Mutex::default() });
-    (PipeWriter(pipe.clone()), PipeReader(pipe))
-}
-
-impl Pipe {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("nothing panics while it holds this lock")
-    }
-
-    /// Runs `update` under the lock, then wakes the waker that it returns outside the lock.
-    fn update<T>(&self, update: impl FnOnce(&mut Inner) -> (T, Option<Waker>)) -> T {
-        let (value, waker) = update(&mut self.lock());
-        if let Some(waker) = waker {
-            waker.wake();
-        }
-        value
-    }
+    // Each sender has one more slot of its own.
+    let (sender, receiver) = mpsc::channel(chunks_max.saturating_sub(1));
+    (PipeWriter(sender), PipeReader(Some(receiver)))
 }
 
 impl PipeWriter {
     /// Writes a chunk, waiting while the pipe is full.
-    pub async fn push(&self, chunk: Bytes) -> Result<(), BrokenPipe> {
-        let mut chunk = Some(chunk);
-        poll_fn(|cx| {
-            self.0.update(|inner| {
-                if inner.is_broken {
-                    (Poll::Ready(Err(BrokenPipe)), None)
-                } else if inner.chunks.len() >= self.0.chunks_max {
-                    inner.writer = Some(cx.waker().clone());
-                    (Poll::Pending, None)
-                } else {
-                    inner.chunks.extend(chunk.take());
-                    (Poll::Ready(Ok(())), inner.reader.take())
-                }
-            })
-        })
-        .await
+    pub async fn push(&mut self, chunk: Bytes) -> Result<(), BrokenPipe> {
+        let room = poll_fn(|cx| self.0.poll_ready(cx)).await;
+        room.and_then(|()| self.0.start_send(Some(chunk))).map_err(|_| BrokenPipe)
     }
 
     pub fn finish(self) {
-        self.0.update(|inner| {
-            inner.is_ended = true;
-            ((), inner.reader.take())
-        });
-    }
-}
-
-impl Drop for PipeWriter {
-    fn drop(&mut self) {
-        self.0.update(|inner| {
-            inner.is_broken |= !inner.is_ended;
-            ((), inner.reader.take())
-        });
+        // A new sender always has room, so this fails only without a reader.
+        self.0.clone().try_send(None).ok();
     }
 }
 
@@ -98,58 +46,26 @@ impl PipeReader {
     }
 
     pub fn poll_pull(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BrokenPipe>> {
-        self.0.update(|inner| {
-            if let Some(chunk) = inner.chunks.pop_front() {
-                (Poll::Ready(Ok(Some(chunk))), inner.writer.take())
-            } else if inner.is_broken {
-                (Poll::Ready(Err(BrokenPipe)), None)
-            } else if inner.is_ended {
-                (Poll::Ready(Ok(None)), None)
-            } else {
-                inner.reader = Some(cx.waker().clone());
-                (Poll::Pending, None)
-            }
-        })
-    }
-}
-
-impl Drop for PipeReader {
-    fn drop(&mut self) {
-        self.0.update(|inner| {
-            inner.is_broken = true;
-            ((), inner.writer.take())
-        });
+        let Some(receiver) = &mut self.0 else { return Poll::Ready(Ok(None)) };
+        let chunk = ready!(receiver.poll_next_unpin(cx)).ok_or(BrokenPipe)?;
+        self.0.take_if(|_| chunk.is_none());
+        Poll::Ready(Ok(chunk))
     }
 }
 
 /// The reader's one-shot acknowledgement of a stream. Dropping it rejects the stream.
-pub struct Ack(PipeWriter);
+pub struct Ack(oneshot::Sender<Result<(), String>>);
 
-pub struct AckReceiver(PipeReader);
-
-pub fn ack() -> (Ack, AckReceiver) {
-    let (writer, reader) = pipe(1);
-    (Ack(writer), AckReceiver(reader))
+pub fn ack() -> (Ack, impl Future<Output = Result<(), String>> + Send) {
+    let (sender, receiver) = oneshot::channel();
+    (Ack(sender), async { receiver.await.unwrap_or_else(|_| Err(ClientError::Stopped.to_string())) })
 }
 
 impl Ack {
     /// Accepts the stream, or rejects it with a one-line reason.
-    pub async fn send(self, result: Result<(), String>) {
-        if let Err(reason) = result {
-            // The stream's sender may have stopped waiting for the ack.
-            self.0.push(Bytes::from(reason)).await.ok();
-        }
-        self.0.finish();
-    }
-}
-
-impl AckReceiver {
-    pub async fn recv(mut self) -> Result<(), String> {
-        match self.0.pull().await {
-            Ok(None) => Ok(()),
-            Ok(Some(reason)) => Err(String::from_utf8_lossy(&reason).into_owned()),
-            Err(BrokenPipe) => Err(ClientError::Stopped.to_string()),
-        }
+    pub fn send(self, result: Result<(), String>) {
+        // The stream's sender may have stopped waiting for the ack.
+        self.0.send(result).ok();
     }
 }
 
@@ -167,7 +83,7 @@ mod tests {
 
     #[test]
     fn chunks_arrive_in_order_and_finish_closes_cleanly() {
-        let (writer, mut reader) = pipe(1);
+        let (mut writer, mut reader) = pipe(1);
         assert_eq!(poll_once(reader.pull()), Poll::Pending);
         assert_eq!(poll_once(writer.push(FIRST_CHUNK)), Poll::Ready(Ok(())));
         assert_eq!(poll_once(writer.push(SECOND_CHUNK)), Poll::Pending, "it is full");
@@ -180,7 +96,7 @@ mod tests {
 
     #[test]
     fn dropping_one_side_breaks_the_stream_for_the_other() {
-        let (writer, mut reader) = pipe(9);
+        let (mut writer, mut reader) = pipe(9);
         assert_eq!(poll_once(writer.push(FIRST_CHUNK)), Poll::Ready(Ok(())));
         drop(writer);
         assert_eq!(
@@ -189,7 +105,7 @@ mod tests {
             "what came before is not lost"
         );
         assert_eq!(poll_once(reader.pull()), Poll::Ready(Err(BrokenPipe)));
-        let (writer, reader) = pipe(9);
+        let (mut writer, reader) = pipe(9);
         drop(reader);
         assert_eq!(poll_once(writer.push(FIRST_CHUNK)), Poll::Ready(Err(BrokenPipe)));
     }
@@ -198,11 +114,11 @@ mod tests {
     fn an_ack_arrives_and_a_dropped_one_is_an_error() {
         for (sent, received) in [(Ok(()), Ok(())), (Err("no".to_string()), Err("no".to_string()))] {
             let (ack, receiver) = ack();
-            assert_eq!(poll_once(ack.send(sent)), Poll::Ready(()));
-            assert_eq!(poll_once(receiver.recv()), Poll::Ready(received));
+            ack.send(sent);
+            assert_eq!(poll_once(receiver), Poll::Ready(received));
         }
         let (ack, receiver) = ack();
         drop(ack);
-        assert_eq!(poll_once(receiver.recv()), Poll::Ready(Err("etcdserver: server stopped".to_string())));
+        assert_eq!(poll_once(receiver), Poll::Ready(Err("etcdserver: server stopped".to_string())));
     }
 }

@@ -5,8 +5,8 @@ use detcd_backend::{Backend, LastCommit, Origin, PageFile, is_damage, read_last_
 use detcd_core::{
     SeededBugs,
     checkpoint::{
-        BackendPosition, Checksums, Inspection, Inspector, LoadedState, Loader, PageWalker, 
-        PositionSink, RowSink, StateBuilder, snap,
+        BackendPosition, Checksums, Inspection, Inspector, LoadedState, Loader, PageWalker, PositionSink,
+        RowSink, StateBuilder, snap,
     },
     config::COLD_THRESHOLD_BYTES,
     store::HeapUsage,

@@ -418,7 +418,8 @@ async fn probe(disk: &impl Disk, candidate: &mut Candidate, config: &Config) -> 
     };
     candidate.origin = last.as_ref().map(|last| last.origin);
     if !candidate.is_image {
-        candidate.index = last.and_then(|last| last.position.ok()).map_or(u64::MAX, |position| position.index);
+        candidate.index =
+            last.and_then(|last| last.position.ok()).map_or(u64::MAX, |position| position.index);
     }
     Ok(())
 }

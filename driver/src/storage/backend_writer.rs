@@ -11,9 +11,8 @@ use super::{
 };
 use crate::{
     Disk, Fault, File, Level, Runtime,
-    budget::lock,
     observe::meters::Meters,
-    sync::{latch::Latch, latest_state::LatestState, mailbox::Mailbox},
+    sync::{latch::Latch, latest_state::LatestState, lock, mailbox::Mailbox},
 };
 use detcd_backend::{damaged, is_damage};
 use detcd_core::{
@@ -22,7 +21,7 @@ use detcd_core::{
     quota,
     replica::RestoredState,
     seeded,
-    store::{HeapUsage, Keyspace, RecordList},
+    store::{Keyspace, RecordList},
     wal::{SegmentName, obsolete_segments},
 };
 use std::{

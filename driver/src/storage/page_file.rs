@@ -1,6 +1,6 @@
 //! A runtime's file as the file of a backend.
 
-use crate::{File, budget::lock};
+use crate::{File, sync::lock};
 use bytes::Bytes;
 use detcd_backend::PageFile;
 use detcd_core::{Limits, checkpoint::page::PAGE_BYTES};

@@ -1,4 +1,5 @@
 //! A one-shot flag that wakes every waiting task when it is set. Used to stop the driver's tasks.
+use crate::sync::lock;
 use std::{
     collections::BTreeMap,
     future::{Future, poll_fn},
@@ -26,7 +27,7 @@ struct Waiter<'a> {
 
 impl Latch {
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().expect("nothing panics while it holds this lock")
+        lock(&self.0)
     }
 
     pub fn open(&self) {

@@ -1,5 +1,8 @@
 //! The latest state that the core has published. Readers take it without entering the main loop.
-use crate::sync::leadership::{CurrentLeadership, Leadership};
+use crate::sync::{
+    leadership::{CurrentLeadership, Leadership},
+    lock,
+};
 use detcd_core::StateUpdate;
 use std::{
     future::{Future, poll_fn},
@@ -48,8 +51,7 @@ impl LatestState {
             self.0.leadership.update(&latest, &update);
             std::mem::replace(&mut *latest, update)
         };
-        let wakers =
-            std::mem::take(&mut *self.0.wakers.lock().expect("nothing panics while it holds this lock"));
+        let wakers = std::mem::take(&mut *lock(&self.0.wakers));
         for waker in wakers {
             waker.wake();
         }
@@ -93,7 +95,7 @@ impl LatestState {
             if condition(&self.latest()) {
                 return Poll::Ready(());
             }
-            self.0.wakers.lock().expect("nothing panics while it holds this lock").push(cx.waker().clone());
+            lock(&self.0.wakers).push(cx.waker().clone());
             // An update may have been published since the check above.
             if condition(&self.latest()) { Poll::Ready(()) } else { Poll::Pending }
         })

@@ -2,9 +2,9 @@
 //!
 //! `LatestState::wait_for` wakes its waiters at every state update. Calls forwarded to the leader wait here instead, so
 //! that they add no wake-ups to the write path.
-use crate::sync::latch::Latch;
+use crate::sync::{latch::Latch, lock};
 use detcd_core::{MemberId, StateUpdate};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 
 #[derive(Clone)]
 pub struct Leadership {
@@ -23,19 +23,15 @@ impl CurrentLeadership {
         }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Leadership> {
-        self.0.lock().expect("nothing panics while it holds this lock")
-    }
-
     pub fn get(&self) -> Leadership {
-        self.lock().clone()
+        lock(&self.0).clone()
     }
 
     pub fn update(&self, before: &StateUpdate, after: &StateUpdate) {
         let (before, after) = (&before.raft_status, &after.raft_status);
         if (before.leader, before.term) != (after.leader, after.term) {
             let next = Leadership { leader: after.leader, changed: Latch::default() };
-            let previous = std::mem::replace(&mut *self.lock(), next);
+            let previous = std::mem::replace(&mut *lock(&self.0), next);
             previous.changed.open();
         }
     }

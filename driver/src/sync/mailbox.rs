@@ -1,6 +1,6 @@
 //! A bounded multi-producer queue with a single reader that receives in batches. It depends on no async runtime, so it
 //! behaves the same under each.
-use crate::Runtime;
+use crate::{Runtime, sync::lock};
 use detcd_core::Moment;
 use std::{
     collections::VecDeque,
@@ -60,7 +60,7 @@ impl<T> Inner<T> {
 
 impl<T> Shared<T> {
     fn lock(&self) -> MutexGuard<'_, Inner<T>> {
-        self.inner.lock().expect("nothing panics while it holds this lock")
+        lock(&self.inner)
     }
 
     /// Takes the reader's waker, if the reader is waiting.

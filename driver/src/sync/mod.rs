@@ -8,3 +8,7 @@ pub mod leadership;
 pub mod mailbox;
 pub mod pending_requests;
 pub mod retired_updates;
+
+pub(crate) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().expect("nothing panics while it holds this lock")
+}

@@ -6,6 +6,7 @@
 //! been proposed, so they get their response, or an error that leaves their outcome indeterminate.
 use crate::sync::{
     latch::Latch,
+    lock,
     mailbox::{Mailbox, PushError},
 };
 use detcd_core::{ClientError, Input, Moment, Outcome, Reply, Ticket, deferred::DeferredReply};
@@ -74,7 +75,7 @@ impl PendingRequests {
     }
 
     fn lock(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().expect("nothing panics while it holds this lock")
+        lock(&self.slots)
     }
 
     /// Sends an input to the core and waits for the reply. Fails immediately if the inbox is full.

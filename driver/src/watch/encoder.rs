@@ -2,7 +2,7 @@
 //!
 //! A job starts whether or not its clients read, because unencoded events pin records and mmapped files. The outboxes
 //! bound the number of jobs: a job stops when no reply refers to it.
-use crate::Runtime;
+use crate::{Runtime, sync::lock};
 use bytes::Bytes;
 use detcd_core::{
     Limits,
@@ -27,7 +27,7 @@ enum State {
 
 impl SharedEncoding {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("nothing panics while it holds this lock")
+        lock(&self.0)
     }
 }
 

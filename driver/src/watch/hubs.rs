@@ -54,16 +54,20 @@ pub(crate) enum HubMessage {
     ReportSizes,
 }
 
+/// The parts of a hub that other tasks use.
+struct HubHandle {
+    inbox: Mailbox<HubMessage>,
+    /// Admits requests for one turn at a time, fairly by client. A flood of requests therefore waits in its own streams,
+    /// and neither fills the inbox nor delays state updates.
+    request_slots: FairQueue,
+    backlog: UpdateBacklog,
+    size_probe: SizeProbe,
+}
+
 /// All hubs of a member. Each stream belongs to one of them.
-#[derive(Clone)]
 pub struct WatchHubs {
-    hubs: Arc<[Mailbox<HubMessage>]>,
-    /// For each hub: admits requests for one turn at a time, fairly by client. A flood of requests therefore waits in its
-    /// own streams, and neither fills the inbox nor delays state updates.
-    request_slots: Arc<[FairQueue]>,
-    backlogs: Arc<[Arc<UpdateBacklog>]>,
-    size_probes: Arc<[SizeProbe]>,
-    next_stream_id: Arc<AtomicU64>,
+    hubs: Vec<Arc<HubHandle>>,
+    next_stream_id: AtomicU64,
     /// Maximum number of event replies that wait for one client.
     replies_max: usize,
     limits: Limits,
@@ -73,7 +77,7 @@ pub struct WatchHubs {
 
 impl WatchHubs {
     pub fn slots_in_use(&self) -> u64 {
-        self.request_slots.iter().map(FairQueue::in_use).sum()
+        self.hubs.iter().map(|hub| hub.request_slots.in_use()).sum()
     }
 
     /// Creates the hubs at the initial state `first`. Also returns their event loops, for the caller to run.
@@ -92,56 +96,40 @@ impl WatchHubs {
             HubLoop::new(rt.clone(), hub, limits, meters.clone(), unread.clone(), number == 0)
         };
         let turns: Vec<HubLoop<R>> = (0..limits.watch.hubs).map(make).collect();
-        let backlogs = turns.iter().map(|hub| hub.backlog.clone()).collect();
-        let hubs = turns.iter().map(|hub| hub.inbox.clone()).collect();
-        let slots = limits.watch.inputs_per_turn.min(limits.watch.inbox / 2) as u64;
-        let request_slots = turns.iter().map(|_| FairQueue::new(slots)).collect();
-        let size_probes = turns.iter().map(|hub| hub.size_probe.clone()).collect();
-        (
-            WatchHubs {
-                hubs,
-                request_slots,
-                backlogs,
-                size_probes,
-                next_stream_id: Arc::default(),
-                replies_max,
-                limits,
-                meters: meters.clone(),
-                unread: unread.clone(),
-            },
-            turns,
-        )
+        let hubs = turns.iter().map(|hub| hub.handle.clone()).collect();
+        let (meters, unread, next_stream_id) = (meters.clone(), unread.clone(), AtomicU64::new(0));
+        (WatchHubs { hubs, next_stream_id, replies_max, limits, meters, unread }, turns)
     }
 
     /// Queues a state update for every hub, and appends the hubs' wakers to `wakers`.
     pub fn publish(&self, update: &Arc<StateUpdate>, wakers: &mut Vec<std::task::Waker>) {
-        for (hub, backlog) in self.hubs.iter().zip(self.backlogs.iter()) {
-            let message = match backlog.admit(update) {
+        for hub in &self.hubs {
+            let message = match hub.backlog.admit(update) {
                 Admission::Queued => HubMessage::Hub(HubInput::StateUpdate(update.clone())),
                 Admission::FirstSkipped => HubMessage::SkipToNewest,
                 Admission::Skipped => continue,
             };
-            wakers.extend(hub.push_without_wake(message));
+            wakers.extend(hub.inbox.push_without_wake(message));
         }
     }
 
     /// The number of messages in the fullest hub inbox.
     pub fn longest_inbox(&self) -> usize {
-        self.hubs.iter().map(Mailbox::len).max().unwrap_or_default()
+        self.hubs.iter().map(|hub| hub.inbox.len()).max().unwrap_or_default()
     }
 
     pub fn request_sizes(&self) {
-        for (hub, probe) in self.hubs.iter().zip(self.size_probes.iter()) {
-            probe.request();
-            hub.push_completion(HubMessage::ReportSizes);
+        for hub in &self.hubs {
+            hub.size_probe.request();
+            hub.inbox.push_completion(HubMessage::ReportSizes);
         }
     }
 
     /// The collection sizes of all hubs, added up. `None` until every hub has reported.
     pub fn sizes(&self) -> Option<CollectionSizes> {
         let mut sum = CollectionSizes::new();
-        for probe in self.size_probes.iter() {
-            for (name, len) in probe.sizes()? {
+        for hub in &self.hubs {
+            for (name, len) in hub.size_probe.sizes()? {
                 *sum.entry(name).or_default() += len;
             }
         }
@@ -150,9 +138,7 @@ impl WatchHubs {
 
     /// Stops the hubs: each drains its inbox, then closes all its streams.
     pub fn stop(&self) {
-        for hub in self.hubs.iter() {
-            hub.close();
-        }
+        self.hubs.iter().for_each(|hub| hub.inbox.close());
     }
 
     pub fn open(
@@ -161,38 +147,23 @@ impl WatchHubs {
         owner: Option<StreamOwner>,
     ) -> Result<Arc<HubStream>, ClientError> {
         let stream = StreamId(self.next_stream_id.fetch_add(1, Ordering::Relaxed));
-        let number = stream.0 as usize % self.hubs.len();
-        let (hub, request_slots) = (self.hubs[number].clone(), self.request_slots[number].clone());
+        let hub = self.hubs[stream.0 as usize % self.hubs.len()].clone();
         let call = owner.as_ref().map(|owner| owner.call.clone());
         let share_key = call.as_ref().map(|call| call.share_key()).unwrap_or_default();
         let account = self.unread.bytes_min.map(|_| self.unread.open_account(share_key.connection));
         let outbox = Outbox::new(self.replies_max, &self.limits, self.meters.clone(), account.clone(), call);
-        let hub_stream = Arc::new(HubStream {
-            hub,
-            request_slots,
-            stream,
-            owner,
-            outbox,
-            account,
-            awaits_memory: false.into(),
-        });
-        hub_stream
-            .hub
-            .push(HubMessage::Open {
-                stream,
-                require_leader,
-                owner: share_key,
-                hub_stream: Arc::downgrade(&hub_stream),
-            })
-            .map_err(to_client_error)?;
+        let hub_stream =
+            Arc::new(HubStream { hub, stream, owner, outbox, account, awaits_memory: false.into() });
+        let weak = Arc::downgrade(&hub_stream);
+        let open = HubMessage::Open { stream, require_leader, owner: share_key, hub_stream: weak };
+        hub_stream.hub.inbox.push(open).map_err(to_client_error)?;
         Ok(hub_stream)
     }
 }
 
 /// A stream's connection to its hub.
 pub struct HubStream {
-    hub: Mailbox<HubMessage>,
-    request_slots: FairQueue,
+    hub: Arc<HubHandle>,
     stream: StreamId,
     owner: Option<StreamOwner>,
     pub outbox: Outbox,
@@ -223,18 +194,16 @@ impl HubStream {
     async fn submit(&self, input: HubInput) -> Result<(), ClientError> {
         // An internal stream sends few requests, and flow control can suspend its task, which would then keep a slot.
         let Some(StreamOwner { call, kind: StreamKind::Client, .. }) = &self.owner else {
-            return self.hub.push(HubMessage::Hub(input)).map_err(to_client_error);
+            return self.hub.inbox.push(HubMessage::Hub(input)).map_err(to_client_error);
         };
         call.charge(cost::CALL);
         // Each stream waits with a single request, so the number of streams bounds the queue.
-        let mut slot = self
-            .request_slots
-            .claim(Bid::one_slot(call.share_key()), usize::MAX)
-            .ok_or_else(|| call.shed())?;
+        let slot = self.hub.request_slots.claim(Bid::one_slot(call.share_key()), usize::MAX);
+        let mut slot = slot.ok_or_else(|| call.shed())?;
         poll_fn(|cx| slot.poll(cx)).await;
         // The inbox drops a refused message under its lock, where releasing the slot must not wake other streams.
         let slot = Arc::new(slot);
-        self.hub.push(HubMessage::Admitted(input, slot.clone())).map_err(to_client_error)
+        self.hub.inbox.push(HubMessage::Admitted(input, slot.clone())).map_err(to_client_error)
     }
 
     /// Charges events to the budget for unread responses. Returns `None` if the budget is exhausted: the stream's
@@ -272,12 +241,12 @@ impl HubStream {
     }
 
     pub fn notify_room(&self) {
-        self.hub.push_completion(HubMessage::Hub(HubInput::Writable { stream: self.stream }));
+        self.hub.inbox.push_completion(HubMessage::Hub(HubInput::Writable { stream: self.stream }));
     }
 
     pub fn close(&self) {
         self.owner.iter().for_each(StreamOwner::close);
-        self.hub.push_completion(HubMessage::Hub(HubInput::Close { stream: self.stream }));
+        self.hub.inbox.push_completion(HubMessage::Hub(HubInput::Close { stream: self.stream }));
     }
 }
 
@@ -386,10 +355,9 @@ impl<R: Runtime> ResponseSink for Outboxes<R> {
 pub struct HubLoop<R: Runtime> {
     rt: R,
     hub: Hub,
-    inbox: Mailbox<HubMessage>,
+    handle: Arc<HubHandle>,
     /// Maximum number of messages in one turn.
     inputs_max: usize,
-    backlog: Arc<UpdateBacklog>,
     /// Whether this hub hands large updates to a worker thread to be freed. Exactly one hub does.
     frees_large_updates: bool,
     /// The newest update, if it is large and this hub must have it freed on a worker thread.
@@ -404,7 +372,6 @@ pub struct HubLoop<R: Runtime> {
     watcher_counts: WatcherCounts,
     wake: Option<Moment>,
     checks_empty_turns: bool,
-    size_probe: SizeProbe,
 }
 
 impl<R: Runtime> HubLoop<R> {
@@ -429,9 +396,13 @@ impl<R: Runtime> HubLoop<R> {
             },
             rt,
             hub,
-            inbox: Mailbox::bounded(limits.watch.inbox),
+            handle: Arc::new(HubHandle {
+                inbox: Mailbox::bounded(limits.watch.inbox),
+                request_slots: FairQueue::new(limits.watch.inputs_per_turn.min(limits.watch.inbox / 2) as u64),
+                backlog: UpdateBacklog::new(limits.watch.updates_waiting),
+                size_probe: SizeProbe::default(),
+            }),
             inputs_max: limits.watch.inputs_per_turn,
-            backlog: Arc::new(UpdateBacklog::new(limits.watch.updates_waiting)),
             frees_large_updates,
             large_update: None,
             batch: Vec::new(),
@@ -441,7 +412,6 @@ impl<R: Runtime> HubLoop<R> {
             watcher_counts: WatcherCounts::default(),
             wake: None,
             checks_empty_turns,
-            size_probe: SizeProbe::default(),
         }
     }
 
@@ -453,9 +423,9 @@ impl<R: Runtime> HubLoop<R> {
         }
         for message in &mut self.batch {
             if let HubMessage::Hub(HubInput::StateUpdate(_)) = message {
-                self.backlog.note_dequeued();
+                self.handle.backlog.note_dequeued();
             } else if let HubMessage::SkipToNewest = message
-                && let Some(newest) = self.backlog.take_newest()
+                && let Some(newest) = self.handle.backlog.take_newest()
             {
                 *message = HubMessage::Hub(HubInput::UpdatesSkipped(newest));
             }
@@ -505,7 +475,7 @@ impl<R: Runtime> HubLoop<R> {
         for stream in self.closed.drain(..) {
             self.outboxes.open.remove(&stream);
         }
-        self.size_probe.measure_if_requested(|| {
+        self.handle.size_probe.measure_if_requested(|| {
             let sizes = self.hub.collection_sizes().chain([("outboxes", self.outboxes.open.len())]);
             sizes.map(|(name, len)| (format!("watch.{name}"), len)).collect()
         });
@@ -557,7 +527,7 @@ impl<R: Runtime> HubLoop<R> {
             self.take_turn(self.rt.now());
             return Poll::Pending;
         }
-        match self.inbox.poll_batch(cx, &mut self.batch, self.inputs_max) {
+        match self.handle.inbox.poll_batch(cx, &mut self.batch, self.inputs_max) {
             Poll::Ready(false) => return Poll::Ready(None),
             Poll::Ready(true) => {}
             Poll::Pending => match self.wake {
@@ -577,7 +547,7 @@ impl<R: Runtime> HubLoop<R> {
 }
 
 pub async fn run<R: Runtime>(mut hub: HubLoop<R>) {
-    let inbox = hub.inbox.clone();
+    let inbox = hub.handle.inbox.clone();
     while hub.is_busy() || inbox.recv_until(&hub.rt, hub.wake, &mut hub.batch, hub.inputs_max).await {
         let now = hub.rt.now();
         hub.take_turn(now);

@@ -6,6 +6,7 @@ use crate::{
     budget::{Charge, StreamAccount},
     load::Call,
     observe::meters::Meters,
+    sync::lock,
 };
 use detcd_core::{
     ClientError, Limits,
@@ -123,7 +124,7 @@ impl Outbox {
 
     /// Drops the unread replies and ends the stream. Its client resumes after the last revision that it has read.
     fn cancel(&self) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.0);
         let dropped = std::mem::take(&mut inner.queue);
         inner.meters.events_pending.sub(dropped.iter().map(Reply::event_count).sum());
         // Close the stream under the same lock, so that no later reply can follow the dropped replies.
@@ -137,20 +138,16 @@ impl Outbox {
     /// Returns true if the stream has unread replies or is closed. The hub is then notified once the client has made
     /// room.
     pub fn refuse_unless_idle(&self) -> bool {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.0);
         let is_busy = !inner.queue.is_empty() || inner.end.is_some();
         inner.is_hub_waiting |= is_busy;
         is_busy
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().expect("nothing panics while it holds this lock")
-    }
-
     /// The number of unread replies.
     #[allow(clippy::len_without_is_empty, reason = "the length is a gauge")]
     pub fn len(&self) -> usize {
-        self.lock().queue.len()
+        lock(&self.0).queue.len()
     }
 
     /// Queues events, and returns the reader for the caller to wake. Returns the events if the outbox is full.
@@ -159,7 +156,7 @@ impl Outbox {
         reply: SharedReply,
         charge: Option<Arc<Charge>>,
     ) -> Result<Option<Waker>, SharedReply> {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.0);
         if inner.is_full() || inner.end.is_some() {
             return Err(reply);
         }
@@ -169,7 +166,7 @@ impl Outbox {
 
     /// Queues the reply to a request.
     pub fn push_control(&self, response: WatchResponse) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.0);
         if inner.end.is_some() {
             return;
         }
@@ -180,7 +177,7 @@ impl Outbox {
 
     /// Closes the stream. The reader gets the queued replies first, then the error in `end`.
     pub fn end(&self, end: StreamCloseReason) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.0);
         inner.end = Some(end);
         let writers = std::mem::take(&mut inner.writers);
         wake(inner);
@@ -190,7 +187,7 @@ impl Outbox {
     /// Waits until the client may send another request.
     pub async fn wait_for_room(&self) {
         poll_fn(|cx| {
-            let mut inner = self.lock();
+            let mut inner = lock(&self.0);
             if inner.control_replies < inner.control_replies_max || inner.end.is_some() {
                 return Poll::Ready(());
             }
@@ -203,7 +200,7 @@ impl Outbox {
     }
 
     pub fn poll_next(&self, cx: &mut Context<'_>) -> Poll<OutboxItem> {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.0);
         inner.taken_bytes = 0;
         inner.report_unread();
         if let Some(account) = &inner.account {

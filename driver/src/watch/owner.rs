@@ -1,5 +1,5 @@
 //! The call that pays for a watch stream, and the stream's part in its client's number of watchers.
-use crate::{budget::lock, load::Call};
+use crate::{load::Call, sync::lock};
 use detcd_core::ClientError;
 use std::sync::Mutex;
 

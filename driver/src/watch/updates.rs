@@ -1,7 +1,7 @@
 //! Bounds the state updates queued for a watch hub, and frees large updates on a worker thread.
-use crate::Runtime;
+use crate::{Runtime, sync::lock};
 use detcd_core::{Span, StateUpdate};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 /// Bounds the updates in a hub's inbox. The core never waits for a hub, and each update holds a view.
 pub struct UpdateBacklog<T = Arc<StateUpdate>> {
@@ -30,12 +30,8 @@ impl<T: Clone> UpdateBacklog<T> {
         UpdateBacklog { queued_max, inner: Mutex::new(Inner { queued: 0, newest: None }) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner<T>> {
-        self.inner.lock().expect("nothing panics while it holds this lock")
-    }
-
     pub fn admit(&self, update: &T) -> Admission {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         if inner.newest.is_none() && inner.queued < self.queued_max {
             inner.queued += 1;
             return Admission::Queued;
@@ -45,12 +41,12 @@ impl<T: Clone> UpdateBacklog<T> {
 
     /// Records that the hub has dequeued an update.
     pub fn note_dequeued(&self) {
-        self.lock().queued -= 1;
+        lock(&self.inner).queued -= 1;
     }
 
     /// Takes the newest skipped update. Called when the hub reaches the skip marker.
     pub fn take_newest(&self) -> Option<T> {
-        self.lock().newest.take()
+        lock(&self.inner).newest.take()
     }
 }
 

@@ -62,7 +62,7 @@ impl SimNet {
             return Err(StreamFailed::Broken);
         };
         let message = raftpb::Message::decode(head).expect("it was encoded just now");
-        let (writer, inbound_body) = pipe(PIECES_MAX);
+        let (mut writer, inbound_body) = pipe(PIECES_MAX);
         let (ack, receiver) = ack();
         let delay = self.handle.enter(|world| {
             world.observe(&WorldEvent::Delivering { from, to, message: &message });
@@ -114,7 +114,7 @@ impl SimNet {
         }
         writer.finish();
         self.handle.enter(|world| world.count("net: stream arrived"));
-        let answer = receiver.recv().await;
+        let answer = receiver.await;
         self.carry(to, from, index, at, &[]).await.map_err(broken)?;
         answer.map_err(StreamFailed::Refused)
     }

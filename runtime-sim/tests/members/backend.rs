@@ -141,7 +141,11 @@ fn a_wrong_stamp_in_the_newest_meta_page_needs_no_more_than_the_wal() {
             }
             cluster.kill(id);
             let mut files = Files(cluster.files(id));
+            let mut without_newest = files.clone();
+            without_newest.flip_in_newest_meta_page(50);
             files.flip_in_newest_meta_page(101);
+            let loaded = |files: &Files| files.sound_backend().unwrap().log_position;
+            assert_eq!(loaded(&files), loaded(&without_newest), "the tools choose the same page");
             cluster.replace_files(id, files.0);
             assert_eq!(cluster.ready(&config).await.latest().view.keyspace.revision(), revision);
             assert!(!cluster.lines().join("\n").contains("failed to read a snap file"));

@@ -56,10 +56,10 @@ pub async fn receive(net: &Net, skipped: ImagePrefix, request: Request<DrainOnDr
         return text_line(StatusCode::INTERNAL_SERVER_ERROR, "too many snapshots are being received");
     }
     let result = match forward(&mut body, sender, meters.as_deref()).await {
-        Ok(()) => outcome.recv().await,
+        Ok(()) => outcome.await,
         Err(TransferAborted::ByPeer(reason)) => Err(format!("failed to save KV snapshot ({reason})")),
         // The driver stopped reading; its outcome has the reason.
-        Err(TransferAborted::ByDriver) => outcome.recv().await,
+        Err(TransferAborted::ByDriver) => outcome.await,
     };
     match result {
         Ok(()) => response::empty(StatusCode::NO_CONTENT),
@@ -84,7 +84,7 @@ async fn read_message(body: &mut BodyReader) -> Result<raftpb::Message, String> 
 
 async fn forward(
     body: &mut BodyReader,
-    sender: PipeWriter,
+    mut sender: PipeWriter,
     meters: Option<&LinkMeters>,
 ) -> Result<(), TransferAborted> {
     while let Some(chunk) = body.next().await.map_err(TransferAborted::ByPeer)? {

@@ -539,7 +539,7 @@ async fn invalid_snapshots_are_rejected() {
                 }
             };
             read.push((bytes, end));
-            inbound.ack.send(Ok(())).await;
+            inbound.ack.send(Ok(()));
         }
         read
     });

@@ -130,6 +130,7 @@ const RULES: &[Rule] = &[
             "detcd-core",
             "detcd-proto",
             "bytes",
+            "futures-channel",
             "futures-util",
             "prost",
             "sha2",

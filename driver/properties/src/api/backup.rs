@@ -72,7 +72,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let meters = node.meters();
     ensure_eq("the metric of snapshots", observations(&meters.client_snapshot_duration), 1)?;
     let steps = [
-        &meters.snap_db_fsync,
+        &*meters.snap_db_fsync,
         &meters.snap_db_save,
         &meters.snap_marshalling,
         &meters.snap_fsync,

@@ -3,7 +3,7 @@ use super::rig::{Check, Node, Rig, Shared, ensure, ensure_eq, varied};
 use detcd_core::{ClientError, Config, MemberId, Span, state::counters::OPERATIONS};
 use detcd_driver::{
     RequestStep,
-    observe::meters::{Direction, Histogram, Meters, OutcomeHistograms, SeenValues},
+    observe::meters::{Direction, Histogram, Meters, SeenValues},
 };
 use detcd_proto::etcdserverpb::{self as pb, request_op::Request};
 use detcd_runtime_sim::{Rng, observer, wall_nanos};
@@ -63,17 +63,21 @@ fn scrape(node: &Node) -> BTreeMap<String, u64> {
         ranges txns puts put_bytes deletes leases_granted leases_revoked leases_expired lease_ttl_secs compactions;
         hash_duration hash_kv_duration
     }
-    let mut add = |family: &str, label: &str, histograms: &OutcomeHistograms| {
-        for (outcome, histogram) in [("", &histograms.succeeded), (" failed", &histograms.failed)] {
+    let mut add = |family: &str, label: &str, histograms: [&Histogram; 2]| {
+        for (outcome, histogram) in ["", " failed"].into_iter().zip(histograms) {
             all.insert([family, label, outcome].concat(), observations(histogram));
         }
     };
-    add("range_requests", "", &meters.range_requests);
-    add("range_duration", "", &meters.range_duration);
-    add("read_only_txns", "", &meters.read_only_txns);
+    add("range_requests", "", [&meters.range_requests.succeeded, &meters.range_requests.failed]);
+    add("range_duration", "", [&meters.range_duration.succeeded, &meters.range_duration.failed]);
+    add("read_only_txns", "", [&meters.read_only_txns.succeeded, &meters.read_only_txns.failed]);
     for (at, operation) in OPERATIONS.iter().enumerate().take_while(|(_, name)| **name != "LeaseCheckpoint") {
-        add("request ", operation, &meters.request_durations[at]);
-        add("apply ", operation, &meters.apply_durations[at]);
+        add(
+            "request ",
+            operation,
+            [&meters.request_durations[at].succeeded, &meters.request_durations[at].failed],
+        );
+        add("apply ", operation, [&meters.apply_durations[at].succeeded, &meters.apply_durations[at].failed]);
     }
     all
 }
@@ -238,7 +242,7 @@ async fn check_latency(rig: &Rig, node: &Node) -> Check {
     rig.settle().await;
     let meters = node.meters();
     let sums = || {
-        [&meters.request_durations[0].succeeded, &meters.wal_write, &meters.wal_fsync]
+        [&*meters.request_durations[0].succeeded, &meters.wal_write, &meters.wal_fsync]
             .map(Histogram::sum_seconds)
     };
     let (before, started_at) = (sums(), rig.handle.now());

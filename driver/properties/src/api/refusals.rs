@@ -89,7 +89,21 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     if is_tight && rng.coin() {
         return check_strangers(&node).await;
     }
+    if is_tight && rng.permille(300) {
+        return check_response_switch(rig, config, budget, rng.coin()).await;
+    }
     check_no_space(rig, config, budget, rng).await
+}
+
+/// While memory is tight, a stalled stream is cancelled unless that protection is switched off.
+async fn check_response_switch(rig: &Rig, config: Config, budget: MemoryBudget, is_on: bool) -> Check {
+    let unread = if is_on { budget.unread } else { MemoryBudget::UNLIMITED };
+    let node = rig.boot(0, &Config { memory: Some(MemoryBudget { unread, ..budget }), ..config }).await?;
+    let account = node.unread_budget().open_account(0);
+    account.on_cancel(|| {});
+    account.set_transport_bytes(100);
+    rig.sleep_ms(3 * node.config().election_timeout.as_millis()).await;
+    ensure_eq("cancelled streams", node.meters().streams_cancelled.get(), is_on.into())
 }
 
 /// A caller without a login learns nothing about sizes, and causes no estimate, charge or entry.

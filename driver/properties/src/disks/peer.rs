@@ -111,7 +111,7 @@ impl Peer {
                     }
                     self.script
                         .with(|script| (script.received, script.follows_at) = (Some((skipped, bytes)), None));
-                    ack.send(Ok(())).await;
+                    ack.send(Ok(()));
                     break;
                 };
                 bytes.extend_from_slice(&chunk);

@@ -175,6 +175,7 @@ impl Case {
             inbox: Mailbox::bounded(4),
             stopping: Latch::default(),
             meters,
+            budgets: Arc::default(),
             received_snapshots: Default::default(),
             me: founder(MEMBER).id,
             bytes_max: self.bytes_max as u64,

@@ -66,7 +66,7 @@ impl Snapshot {
         part: Range<usize>,
         pause_ms: u64,
     ) -> impl Future<Output = bool> + Send + use<> {
-        let (Snapshot { message, image, piece_bytes, .. }, sim, (writer, body)) =
+        let (Snapshot { message, image, piece_bytes, .. }, sim, (mut writer, body)) =
             (self.clone(), bench.peer.sim(), pipe(1));
         let (skipped, handle) = (data::checksums(&image[..part.start]).image_prefix(), sim.handle().clone());
         sim.handle().spawn(async move {

@@ -126,7 +126,7 @@ async fn snapshots(down: &Route, rng: &mut Rng) -> Checked {
         Message { snapshot: Some(Snapshot { data: None, metadata }), ..down.message(MessageType::MsgSnap)? };
     down.net()?.send(Box::new(message.clone()));
     for is_complete in [true, false] {
-        let (writer, body) = pipe(1);
+        let (mut writer, body) = pipe(1);
         writer.push(vec![7; 1 + rng.index(9000)].into()).await.map_err(|_| "a new pipe is broken")?;
         if is_complete {
             writer.finish()

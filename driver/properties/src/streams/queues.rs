@@ -233,7 +233,7 @@ fn outbox(Context { rng, .. }: &mut Context) -> Checked {
 /// A writer runs ahead by exactly the capacity, and each side learns when the other is gone.
 fn pipe(Context { rng, .. }: &mut Context) -> Checked {
     let (capacity, chunks, reads, finishes) = (1 + rng.index(3), rng.index(7), rng.index(8), rng.coin());
-    let ((writer, mut reader), parker) = (pipe::pipe(capacity), Arc::<Parker>::default());
+    let ((mut writer, mut reader), parker) = (pipe::pipe(capacity), Arc::<Parker>::default());
     let chunk = |number: usize| Bytes::from(number.to_string());
     let mut writing = Task::new(async move {
         for number in 0..chunks {

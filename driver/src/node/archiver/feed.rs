@@ -3,7 +3,10 @@
 //! An entry reaches the leader and most followers before its client gets a response. A follower may apply it much
 //! later: after the next election, if the leader crashes. So point-in-time restore uses the append time.
 use super::{ArchiveSettings, ArchiveStatus};
-use crate::{Runtime, sync::mailbox::Mailbox};
+use crate::{
+    Runtime,
+    sync::{lock, mailbox::Mailbox},
+};
 use bytes::Bytes;
 use detcd_archive::{Link, Timed};
 use detcd_core::{MemberId, Moment, Replica, Span, StateUpdate, seeded, wal::LearnerLimit};
@@ -109,7 +112,7 @@ impl EntryRing {
 
 impl ArchiveFeed {
     fn ring(&self) -> MutexGuard<'_, EntryRing> {
-        self.0.ring.lock().expect("nothing panics while it holds this lock")
+        lock(&self.0.ring)
     }
 
     pub fn is_uploader(&self) -> bool {

@@ -2,7 +2,10 @@
 //!
 //! Each job has a loop of its own, so that retention makes room while an upload is stuck on a full store.
 use super::{ArchiveSettings, Archiver, feed::wall_ms};
-use crate::{Level, Node, Runtime, sync::mailbox::Mailbox};
+use crate::{
+    Level, Node, Runtime,
+    sync::{lock, mailbox::Mailbox},
+};
 use detcd_archive::{
     ChainId, ChainName, Claim, Marker, Owner, Point, Store, Writer,
     audit::{Audit, Fault},
@@ -71,7 +74,7 @@ impl<'a, R: Runtime> Upkeep<'a, R> {
     }
 
     pub fn shared(&self) -> MutexGuard<'_, Shared> {
-        self.shared.lock().expect("nothing panics while it holds this lock")
+        lock(&self.shared)
     }
 
     pub fn writer(&self) -> Writer {

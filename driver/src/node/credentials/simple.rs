@@ -1,5 +1,6 @@
 //! etcd's simple tokens: sixteen random letters, a dot, and the index of the entry before the one that assigned the
 //! token. Every member learns them from the log and expires them by its own clock. A restart forgets them.
+use crate::sync::lock;
 use detcd_core::{Moment, Span, auth::TokenChange};
 use std::{
     collections::BTreeMap,
@@ -60,7 +61,7 @@ impl SimpleTokens {
     }
 
     fn lock(&self) -> MutexGuard<'_, LiveTokens> {
-        self.live_tokens.lock().expect("nothing panics while it holds this lock")
+        lock(&self.live_tokens)
     }
 
     pub fn apply(&self, change: TokenChange, now: Moment) {

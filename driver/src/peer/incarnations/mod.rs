@@ -11,7 +11,7 @@ pub use file::KnownIncarnations;
 use crate::{
     Fault, Level, Net, PeerCall, PeerEvent, PeerResponse, Runtime,
     peer::arrivals,
-    sync::{latch::Latch, latest_state::LatestState, mailbox::Mailbox},
+    sync::{latch::Latch, latest_state::LatestState, lock, mailbox::Mailbox},
 };
 use detcd_core::{Config, Input, Line, Member, MemberId, wal};
 use detcd_proto::raftpb::Message;
@@ -77,7 +77,7 @@ impl<R: Runtime> Incarnations<R> {
     }
 
     fn guard(&self) -> MutexGuard<'_, IncarnationGuard> {
-        self.guard.lock().expect("nothing panics while it holds this lock")
+        lock(&self.guard)
     }
 
     pub fn send(&self, mut message: Box<Message>) {

@@ -3,6 +3,7 @@
 use super::{ReceivedSnapshot, ReceivedSnapshots, temporary_path};
 use crate::{
     Disk, Level, Runtime,
+    budget::Budgets,
     observe::meters::Meters,
     storage::backend_writer::{BackendCommand, Staging},
     storage::wal_writer::is_disk_full,
@@ -10,7 +11,10 @@ use crate::{
 };
 use detcd_core::{Input, Line, MemoryBudget};
 use detcd_proto::raftpb::SnapshotMetadata;
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 /// The core's decision about a received snapshot.
 pub enum SnapshotDecision {
@@ -25,6 +29,7 @@ pub struct SnapshotInstaller<R: Runtime> {
     pub received_snapshots: ReceivedSnapshots,
     pub backend: Mailbox<BackendCommand>,
     pub meters: Arc<Meters>,
+    pub budgets: Arc<Budgets>,
     pub memory: Option<MemoryBudget>,
     pub stopping: Latch,
     pub latest_state: LatestState,
@@ -60,7 +65,7 @@ impl<R: Runtime> SnapshotInstaller<R> {
             Ok(None) => return,
             Ok(Some(_)) => Ok(()),
             Err(reason) => {
-                self.meters.snapshots_without_room.add(is_disk_full(reason).into());
+                self.budgets.is_snapshot_refused.fetch_or(is_disk_full(reason), Relaxed);
                 self.rt.log(
                     Level::Warn,
                     Line::new("failed to apply snapshot")
@@ -74,7 +79,7 @@ impl<R: Runtime> SnapshotInstaller<R> {
         let failed = Input::CheckpointStaged { draft: transfer_id, restored: None };
         // Notify the core before acking: the entries that the peer sends next must arrive after the snapshot.
         self.inbox.push_completion(prepared.ok().flatten().unwrap_or(failed));
-        received.ack.send(result).await;
+        received.ack.send(result);
     }
 
     /// Returns the input for the core, or None if the member stopped meanwhile.
@@ -102,10 +107,10 @@ impl<R: Runtime> SnapshotInstaller<R> {
 
     /// Deletes a snapshot that the core does not need. The peer gets the same ack as for an installed snapshot.
     async fn discard(&self, transfer_id: u64) {
-        self.meters.snapshots_without_room.set(0);
+        self.budgets.is_snapshot_refused.store(false, Relaxed);
         if let Some(received) = self.received_snapshots.take(transfer_id) {
             self.remove_temp_file(transfer_id).await;
-            received.ack.send(Ok(())).await;
+            received.ack.send(Ok(()));
         }
     }
 

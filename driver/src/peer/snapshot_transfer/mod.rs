@@ -12,7 +12,7 @@ pub use install::{SnapshotDecision, SnapshotInstaller};
 pub use receive::{InboundStreams, Receiver};
 pub use send::{Sender, SenderCommand};
 
-use crate::{runtime::pipe::Ack, storage::checkpoint_files as files};
+use crate::{runtime::pipe::Ack, storage::checkpoint_files as files, sync::lock};
 use detcd_core::checkpoint::Checksums;
 use std::{
     collections::BTreeMap,
@@ -34,11 +34,11 @@ pub struct ReceivedSnapshots(Arc<Mutex<BTreeMap<u64, ReceivedSnapshot>>>);
 
 impl ReceivedSnapshots {
     fn put(&self, number: u64, received: ReceivedSnapshot) {
-        self.0.lock().expect("nothing panics while it holds this lock").insert(number, received);
+        lock(&self.0).insert(number, received);
     }
 
     fn take(&self, number: u64) -> Option<ReceivedSnapshot> {
-        self.0.lock().expect("nothing panics while it holds this lock").remove(&number)
+        lock(&self.0).remove(&number)
     }
 }
 

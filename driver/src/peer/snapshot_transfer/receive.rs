@@ -3,13 +3,14 @@
 use super::{ReceivedSnapshot, ReceivedSnapshots, temporary_path};
 use crate::{
     Disk, File, InboundSnapshot, Level, Net, Runtime,
+    budget::Budgets,
     observe::meters::{Direction, Meters},
     runtime::{
         pipe::{BrokenPipe, PipeReader},
         with_timeout,
     },
     storage::wal_writer::is_disk_full,
-    sync::{latch::Latch, mailbox::Mailbox},
+    sync::{latch::Latch, lock, mailbox::Mailbox},
 };
 use detcd_core::{
     Input, Limits, Line, MemberId, Span,
@@ -18,7 +19,7 @@ use detcd_core::{
 use detcd_proto::raftpb::Message;
 use std::{
     io,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
 };
 
 /// How long to wait for an aborted stream to stop. It may be blocked in an fsync.
@@ -31,6 +32,7 @@ pub struct Receiver<R: Runtime> {
     pub inbox: Mailbox<Input>,
     pub stopping: Latch,
     pub meters: Arc<Meters>,
+    pub budgets: Arc<Budgets>,
     pub received_snapshots: ReceivedSnapshots,
     pub me: MemberId,
     pub bytes_max: u64,
@@ -66,7 +68,7 @@ impl InboundStreams {
     /// Registers a stream sent in `term`. Returns its number, the latch that aborts it, and any partial snapshot of an
     /// earlier stream. Returns `None` if a stream of a newer term was already seen.
     fn begin(&self, term: u64, id: SnapshotId) -> Option<(u64, Latch, Option<PartialSnapshot>)> {
-        let mut latest = self.lock();
+        let mut latest = lock(&self.0);
         if term < latest.term {
             return None;
         }
@@ -77,19 +79,19 @@ impl InboundStreams {
     }
 
     fn mark_ended(&self, number: u64) {
-        let mut latest = self.lock();
+        let mut latest = lock(&self.0);
         if latest.number == number {
             latest.in_flight = None;
         }
     }
 
     fn is_latest(&self, number: u64) -> bool {
-        self.lock().number == number
+        lock(&self.0).number == number
     }
 
     /// Keeps a partial snapshot for resumption. Returns false if a newer stream has started.
     fn keep_partial(&self, partial: PartialSnapshot) -> bool {
-        let mut latest = self.lock();
+        let mut latest = lock(&self.0);
         let is_latest = latest.number == partial.number;
         if is_latest {
             latest.partial = Some(partial);
@@ -99,7 +101,7 @@ impl InboundStreams {
 
     /// Discards the partial snapshot of stream `number`. Returns whether it was still kept.
     fn discard_partial(&self, number: u64) -> bool {
-        self.lock().partial.take_if(|partial| partial.number == number).is_some()
+        lock(&self.0).partial.take_if(|partial| partial.number == number).is_some()
     }
 
     /// The checksums of the received prefix of snapshot `id`. The requesting peer is about to send that snapshot, so a
@@ -108,7 +110,7 @@ impl InboundStreams {
         let deadline = rt.now() + ABORT_TIMEOUT;
         loop {
             {
-                let latest = self.lock();
+                let latest = lock(&self.0);
                 if let Some(partial) = latest.partial.as_ref().filter(|partial| partial.id == id) {
                     return Some(partial.checksummer.clone().finish());
                 }
@@ -119,10 +121,6 @@ impl InboundStreams {
             }
             rt.sleep_until(rt.now() + POLL_INTERVAL).await;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, LatestStream> {
-        self.0.lock().expect("nothing panics while it holds this lock")
     }
 }
 
@@ -154,12 +152,12 @@ impl<R: Runtime> Receiver<R> {
     async fn receive(&self, inbound: InboundSnapshot) {
         let InboundSnapshot { message, skipped, mut body, ack } = inbound;
         let Some(snapshot) = &message.snapshot else {
-            return ack.send(Err("the message speaks of no snapshot".to_string())).await;
+            return ack.send(Err("the message speaks of no snapshot".to_string()));
         };
         let id = (snapshot.metadata.term, snapshot.metadata.index);
         let (from, started_at) = (MemberId(message.from), self.rt.now());
         let Some((number, aborted, partial)) = self.inbound_streams.begin(message.term, id) else {
-            return ack.send(Err("a snapshot of a newer term came before".to_string())).await;
+            return ack.send(Err("a snapshot of a newer term came before".to_string()));
         };
         let line = self.log_line("receiving database snapshot", &message);
         self.rt.log(Level::Info, line.with("skipped-bytes", skipped.bytes));
@@ -196,7 +194,7 @@ impl<R: Runtime> Receiver<R> {
                 self.inbound_streams.keep_partial(PartialSnapshot { number, id, checksummer }),
             ),
             ReceiveError::DiskFull(error) => {
-                self.meters.snapshots_without_room.add(1);
+                self.budgets.is_snapshot_refused.store(true, Relaxed);
                 (error.to_string(), false)
             }
             ReceiveError::Other(reason) => (reason, false),
@@ -204,7 +202,7 @@ impl<R: Runtime> Receiver<R> {
         self.inbound_streams.mark_ended(number);
         let line = self.log_line("failed to save incoming database snapshot", &message);
         self.rt.log(Level::Warn, line.with_text("error", &reason));
-        ack.send(Err(format!("failed to save KV snapshot ({reason})"))).await;
+        ack.send(Err(format!("failed to save KV snapshot ({reason})")));
         // Unblock the sender, which may still be waiting for space in the pipe.
         drop(body);
         if is_kept {

@@ -222,7 +222,7 @@ impl<R: Runtime> Sender<R> {
     }
 
     /// Reads the image into the pipe. Returns only on failure: success is the peer's acknowledgement.
-    async fn read_into_pipe(&self, mut source: Source, pipe_writer: PipeWriter) -> String {
+    async fn read_into_pipe(&self, mut source: Source, mut pipe_writer: PipeWriter) -> String {
         while let chunk = source.next(self.limits.snapshots.piece_bytes)
             && !chunk.is_empty()
         {

@@ -291,12 +291,12 @@ fn has_samples(histogram: &Histogram) -> bool {
 /// Returns the name, `success` label and histogram of each outcome that has samples.
 fn series_by_outcome<'a>(
     name: &'a str,
-    meters: &'a OutcomeHistograms,
+    meters: &'a OutcomeHistograms<impl std::ops::Deref<Target = Histogram>>,
 ) -> impl Iterator<Item = (&'a str, &'static str, &'a Histogram)> {
     [("false", &meters.failed), ("true", &meters.succeeded)]
         .into_iter()
         .filter(|(_, histogram)| has_samples(histogram))
-        .map(move |(success, histogram)| (name, success, histogram))
+        .map(move |(success, histogram)| (name, success, &**histogram))
 }
 
 fn add_request_and_wal_metrics(families: &mut MetricFamilies, meters: &Meters) {
@@ -360,7 +360,7 @@ fn add_checkpoint_metrics(families: &mut MetricFamilies, meters: &Meters) {
         (
             "etcd_snap_db_save_total_duration_seconds",
             "Duration of writing a checkpoint's database file.",
-            &meters.snap_db_save,
+            &*meters.snap_db_save,
         ),
         (
             "etcd_snap_db_fsync_duration_seconds",

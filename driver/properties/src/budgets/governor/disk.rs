@@ -207,8 +207,8 @@ pub fn check_refused_snapshot(host: &Host) -> Result<(), String> {
         ..Message::default()
     };
     rig.turn(Span::ZERO, None, Some(Input::Receive { from: MemberId(2), message: Box::new(heartbeat) }));
-    let follows = [1, 0].map(|refusals| {
-        rig.meters.snapshots_without_room.set(refusals);
+    let follows = [true, false].map(|is_refused| {
+        rig.budgets.is_snapshot_refused.store(is_refused, Relaxed);
         rig.turn(Span::ZERO, None, Some(Kind::Append.input(2, 10)));
         rig.has_admitted
     });
