@@ -72,7 +72,7 @@ impl Ack {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::{future::Future, pin::pin};
+    use std::{pin::pin, task::Waker};
 
     fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
         pin!(future).poll(&mut Context::from_waker(Waker::noop()))

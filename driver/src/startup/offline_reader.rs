@@ -50,15 +50,16 @@ impl Files<'_> {
 
     /// The last program that has changed a backend file; `None` if it has no valid meta page.
     pub(super) fn origin(self, path: &Path) -> Result<Option<Origin>, String> {
-        match self.last_commit(path)? {
-            Err(error) if is_damage(&error) => Ok(None),
-            last => Ok(Some(last.map_err(|error| format_path_error("read", path, &error))?.origin)),
-        }
+        Ok(self.last_commit(path)?.ok().map(|last| last.origin))
     }
 
-    fn last_commit(self, path: &Path) -> Result<io::Result<LastCommit>, String> {
+    /// The inner error means that the file has no valid meta page.
+    fn last_commit(self, path: &Path) -> Result<Result<LastCommit, String>, String> {
         let mut file = ReadOnlyPages(self.open_with_len(path)?.0);
-        Ok(read_last_commit(&mut file).now_or_never().expect("no read waits"))
+        match read_last_commit(&mut file).now_or_never().expect("no read waits") {
+            Err(error) if !is_damage(&error) => Err(format_path_error("read", path, &error)),
+            last => Ok(last.map_err(|damage| damage.to_string())),
+        }
     }
 
     /// Whether a member has made the last commit to a backend file.
@@ -111,8 +112,7 @@ impl Files<'_> {
 
     /// The log position of a backend file, without reading its keys.
     pub fn read_log_position(self, path: &Path) -> Result<BackendPosition, String> {
-        let last = self.last_commit(path)?.map_err(|error| error.to_string())?;
-        last.position.map_err(|damage| damage.to_string())
+        self.last_commit(path)??.position.map_err(|damage| damage.to_string())
     }
 
     /// Whether there is a non-empty backend file. Earlier releases left an empty one after a crash.
