@@ -60,7 +60,7 @@ pub mod state;
 pub mod store;
 pub mod time;
 pub mod urls;
-mod varint;
+pub mod varint;
 pub mod version;
 pub mod view;
 pub mod wal;

@@ -108,6 +108,11 @@ impl RecordShape {
 }
 
 impl VersionRun {
+    /// The memory of full runs for versions that are about `gap` main revisions apart. Their overhead adds a half.
+    pub fn estimate_bytes(versions: usize, gap: u64) -> u64 {
+        versions as u64 * (encoded_len_varint(gap) as u64 + 1) * 3 / 2
+    }
+
     pub fn heap_bytes(&self) -> u64 {
         RUN_OVERHEAD_BYTES
             + size_of::<VersionRun>() as u64

@@ -49,7 +49,7 @@ impl KeyTable {
         }
         uses.sort_unstable();
         let mut positions = vec![Box::<[u16]>::default(); blocks.len()];
-        for &[(key, block, _), (next, ..)] in uses.array_windows() {
+        for (&(key, block, _), &(next, ..)) in uses.iter().zip(uses.iter().skip(1)) {
             let block = usize::from(block);
             if key == next && positions[block].is_empty() {
                 positions[block] = vec![0; blocks[block].len()].into();
@@ -77,22 +77,32 @@ impl KeyTable {
 /// A low estimate of the bytes that pools save, for rows that are only counted.
 #[derive(Debug, Default)]
 pub(super) struct PoolSavings {
-    pub bytes: u64,
+    in_full_pools: u64,
+    in_last_pool: u64,
     /// The checksums of the shared keys since the last full pool.
     checksums: Vec<u32>,
     records: usize,
 }
 
 impl PoolSavings {
+    pub fn bytes(&self) -> u64 {
+        self.in_full_pools + self.in_last_pool
+    }
+
     pub fn add_cold_record(&mut self, shared_key: Option<&[u8]>) {
         self.checksums.extend(shared_key.map(crc32c::checksum));
         self.records += 1;
-        if self.records.is_multiple_of(POOL_BLOCKS * HEADERS_PER_BLOCK) {
-            self.checksums.sort_unstable();
+        let is_full = self.records.is_multiple_of(POOL_BLOCKS * HEADERS_PER_BLOCK);
+        // The estimate may lag by a sixteenth of the records, so that the sorting stays cheap.
+        if is_full || self.records.is_multiple_of((self.records.next_power_of_two() / 32).max(1)) {
+            self.checksums.sort();
             let keys = self.checksums.chunk_by(|a, b| a == b).count() as u64;
             // The last use of each key may be outside of the pool.
             let saved = (self.checksums.len() as u64 - keys) * u64::from(POINTER_BYTES - POSITION_BYTES);
-            self.bytes += saved.saturating_sub(keys * u64::from(POINTER_BYTES));
+            self.in_last_pool = saved.saturating_sub(keys * u64::from(POINTER_BYTES));
+        }
+        if is_full {
+            self.in_full_pools += core::mem::take(&mut self.in_last_pool);
             self.checksums.clear();
         }
     }
@@ -134,6 +144,6 @@ mod tests {
         assert_eq!((bytes[0], bytes[POOL_BLOCKS - 1]), (2, POINTER_BYTES));
         let saved =
             bytes.iter().map(|bytes| u64::from(POINTER_BYTES - bytes) * HEADERS_PER_BLOCK as u64).sum();
-        assert!((saved / 10 * 9..=saved).contains(&estimate.bytes), "{} of {saved}", estimate.bytes);
+        assert!((saved / 10 * 9..=saved).contains(&estimate.bytes()), "{} of {saved}", estimate.bytes());
     }
 }

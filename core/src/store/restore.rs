@@ -10,7 +10,7 @@ use super::{
     rebuild::SORT_BYTES,
     shared_keys::{SHARED_KEY_LEN_MIN, SeenKeys},
     stored_pair::StoredKeyValue,
-    version_run::FOLD_ENTRIES_MIN,
+    version_run::{FOLD_ENTRIES_MIN, VersionRun},
 };
 use crate::{SeededBugs, seeded};
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
@@ -48,6 +48,8 @@ struct LoadTotals {
     footprint: Footprint,
     pool_savings: PoolSavings,
     records: usize,
+    /// The number of main revisions.
+    revisions: usize,
     hot_records: usize,
     keys: usize,
     leases: usize,
@@ -97,14 +99,16 @@ impl KeyspaceLoader {
     }
 
     fn heap_usage(&self) -> HeapUsage {
-        let LoadTotals { footprint, records, hot_records, keys, leases, .. } = self.totals;
+        let LoadTotals { footprint, records, revisions, hot_records, keys, leases, .. } = self.totals;
         // A hot record also ends a slice of cold records.
         let slices = records.min(2 * hot_records + records.div_ceil(HEADERS_PER_BLOCK));
-        // Estimate the history entries: a few per key, plus folded runs at an eighth of the size of the entries that they
-        // replace.
-        let heap = footprint.heap_usage(slices, records.min(FOLD_ENTRIES_MIN * keys + records / 8), keys);
-        HeapUsage { index_bytes: heap.index_bytes - self.totals.pool_savings.bytes, ..heap }
-            .with_leases(leases)
+        // The history has a few entries per key, and runs for the rest.
+        let entries = records.min(FOLD_ENTRIES_MIN * keys);
+        let gap = (revisions as u64).saturating_mul(keys as u64) / records.max(1) as u64;
+        let mut heap = footprint.heap_usage(slices, entries, keys).with_leases(leases);
+        heap.index_bytes += VersionRun::estimate_bytes(records - entries, gap);
+        heap.index_bytes -= self.totals.pool_savings.bytes();
+        heap
     }
 
     fn enforce_memory_limit(&mut self) -> bool {
@@ -164,6 +168,7 @@ impl KeyspaceLoader {
         if is_tombstone && value.len() != field_len(pair.key.len()) {
             return Err("a pair in another encoding than etcd's");
         }
+        self.totals.revisions += usize::from(self.last_revision.is_none_or(|(last, _)| last < main));
         self.last_revision = Some(revision);
         self.keyspace.revision = seeded!(
             main,
