@@ -161,7 +161,9 @@ fn check_estimates(shape: Shape, failures: &mut Vec<String>) -> i64 {
     check_estimate("a start", install_peak_bytes - idle_bytes, peak_estimate, 25);
     let loaded = (load(None), ALLOCATED_AND_PEAK_BYTES.get().0 - idle_bytes).1;
     check_estimate("a state that is only counted", loaded, load(Some(0)).0.unwrap().index_bytes, 40);
-    check_estimate("counting it", peak_bytes_during(|| load(Some(0))) - idle_bytes, heap.index_bytes / 3, 0);
+    // The filter of keys grows with the file, as the plan of a snapshot does.
+    let counting_bytes = (heap.index_bytes / 3).max(heap.snapshot_bytes / 4 * 5);
+    check_estimate("counting it", peak_bytes_during(|| load(Some(0))) - idle_bytes, counting_bytes, 0);
     check_estimate(
         "a checkpoint",
         peak_bytes_during(|| files.push(write_checkpoint(&mut state))),

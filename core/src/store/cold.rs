@@ -7,7 +7,7 @@
 use super::{
     Keyspace, Record,
     header::{PackedHeaders, PackedHeadersBuilder, RecordMeta, RowInfo, SharedKey},
-    key_table::{KeyTable, POOL_BLOCKS},
+    key_table::{KeyPool, POOL_BLOCKS},
     record::LARGE_VALUE_BYTES,
     shared_keys::SharedKeys,
 };
@@ -121,7 +121,7 @@ pub struct BlockPacker {
     packs_small_values: bool,
     blocks: Vec<(PackedHeaders, RowOffsets)>,
     /// The shared keys of the last blocks, which have no table yet.
-    keys: Vec<Box<[SharedKey]>>,
+    keys: KeyPool,
     /// The block being built.
     headers: PackedHeadersBuilder,
     row_offsets: Vec<u64>,
@@ -198,19 +198,17 @@ impl BlockPacker {
 
     pub(super) fn finish_block(&mut self) {
         if !self.row_offsets.is_empty() {
-            let (headers, keys) = self.headers.finish();
-            self.blocks.push((headers, RowOffsets::new(&self.row_offsets)));
-            self.keys.push(keys);
+            self.blocks.push((self.headers.finish(&mut self.keys), RowOffsets::new(&self.row_offsets)));
             self.row_offsets.clear();
         }
-        if self.keys.len() == POOL_BLOCKS {
+        if self.keys.block_count() == POOL_BLOCKS {
             self.make_key_tables();
         }
     }
 
     fn make_key_tables(&mut self) {
-        let first = self.blocks.len() - self.keys.len();
-        let tables = KeyTable::of_blocks(core::mem::take(&mut self.keys));
+        let first = self.blocks.len() - self.keys.block_count();
+        let tables = core::mem::take(&mut self.keys).into_tables();
         self.blocks[first..].iter_mut().zip(tables).for_each(|((headers, _), keys)| headers.set_keys(keys));
     }
 

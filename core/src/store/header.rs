@@ -14,7 +14,7 @@
 //! Varints follow: the main revision relative to the first header's, sub-revision, version. A tombstone ends there. A
 //! put continues with twice its value length, plus 1 if it has a lease; its create revision; the lease, if any; and its
 //! row's checksum (4 bytes).
-use super::key_table::KeyTable;
+use super::key_table::{KeyPool, KeyTable};
 use crate::varint;
 use alloc::{boxed::Box, vec::Vec};
 use triomphe::ThinArc;
@@ -236,8 +236,8 @@ impl PackedHeadersBuilder {
         }
     }
 
-    /// Resets the builder. Returns the packed headers, and the keys for [`PackedHeaders::set_keys`].
-    pub fn finish(&mut self) -> (PackedHeaders, Box<[SharedKey]>) {
+    /// Returns the packed headers and resets the builder. Their shared keys go to `pool`, whose table they need before use.
+    pub fn finish(&mut self, pool: &mut KeyPool) -> PackedHeaders {
         let headers = PackedHeaders {
             bytes: self.bytes[..].into(),
             base_revision: self.base_revision,
@@ -246,6 +246,8 @@ impl PackedHeadersBuilder {
         };
         self.bytes.clear();
         self.header_offsets.clear();
-        (headers, self.keys.drain(..).collect())
+        pool.add_block(&self.keys);
+        self.keys.clear();
+        headers
     }
 }

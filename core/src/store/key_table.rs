@@ -5,7 +5,12 @@
 //! such a block, so none keeps the keys of the others alive for good.
 use super::header::{HEADERS_PER_BLOCK, SharedKey};
 use crate::crc32c;
-use alloc::{boxed::Box, sync::Arc, vec, vec::Vec};
+use alloc::{
+    boxed::Box,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    vec::Vec,
+};
 
 /// The number of blocks that may have one pool. A `u16` numbers all their keys.
 pub(super) const POOL_BLOCKS: usize = (1 << u16::BITS) / HEADERS_PER_BLOCK;
@@ -39,37 +44,50 @@ impl KeyTable {
             KeyTable::Pooled { reference_bytes, .. } => *reference_bytes,
         }
     }
+}
 
-    /// Makes the tables for the keys of up to [`POOL_BLOCKS`] consecutive blocks.
-    pub fn of_blocks(blocks: Vec<Box<[SharedKey]>>) -> impl Iterator<Item = KeyTable> {
-        // Addresses only tell equal keys. The order of the pool has no effect.
-        let mut uses = Vec::with_capacity(blocks.iter().map(|keys| keys.len()).sum());
-        for (block, keys) in blocks.iter().enumerate() {
-            uses.extend(keys.iter().zip(0u8..).map(|(key, nth)| (key.heap_ptr(), block as u16, nth)));
-        }
-        uses.sort_unstable();
-        let mut positions = vec![Box::<[u16]>::default(); blocks.len()];
-        for (&(key, block, _), &(next, ..)) in uses.iter().zip(uses.iter().skip(1)) {
-            let block = usize::from(block);
-            if key == next && positions[block].is_empty() {
-                positions[block] = vec![0; blocks[block].len()].into();
+/// Collects the shared keys of up to [`POOL_BLOCKS`] consecutive blocks.
+#[derive(Default)]
+pub(super) struct KeyPool {
+    keys: Vec<SharedKey>,
+    /// By a key's address, which only tells equal keys: its position, and the last block that has it.
+    known: BTreeMap<usize, (u16, u16)>,
+    /// Each block's positions, and whether one of its keys occurs again.
+    blocks: Vec<(Box<[u16]>, bool)>,
+}
+
+impl KeyPool {
+    pub fn block_count(&self) -> usize {
+        self.blocks.len()
+    }
+
+    pub fn add_block(&mut self, keys: &[SharedKey]) {
+        let block = self.blocks.len();
+        self.blocks.push(Default::default());
+        let position = |key: &SharedKey| {
+            let first_use = (self.keys.len() as u16, block as u16);
+            let (position, last_block) = self.known.entry(key.heap_ptr().addr()).or_insert(first_use);
+            if usize::from(*position) == self.keys.len() {
+                self.keys.push(key.clone());
+            } else {
+                self.blocks[usize::from(core::mem::replace(last_block, block as u16))].1 = true;
             }
-        }
-        uses.retain(|(_, block, _)| !positions[usize::from(*block)].is_empty());
-        let mut pool = Vec::new();
-        for same_key in uses.chunk_by(|a, b| a.0 == b.0) {
-            for &(_, block, nth) in same_key {
-                positions[usize::from(block)][usize::from(nth)] = pool.len() as u16;
+            *position
+        };
+        self.blocks[block].0 = keys.iter().map(position).collect();
+    }
+
+    pub fn into_tables(self) -> impl Iterator<Item = KeyTable> {
+        let superseded = self.blocks.iter().filter(|(_, is_superseded)| *is_superseded);
+        let uses = superseded.map(|(positions, _)| positions.len()).sum::<usize>().max(1);
+        let share = (self.keys.len() * usize::from(POINTER_BYTES) + uses / 2) / uses;
+        let reference_bytes = POSITION_BYTES + share.min(POINTER_BYTES.into()) as u8;
+        let pool = Arc::new(self.keys.into_boxed_slice());
+        self.blocks.into_iter().map(move |(positions, is_superseded)| {
+            if is_superseded && reference_bytes < POINTER_BYTES {
+                return KeyTable::Pooled { pool: pool.clone(), positions, reference_bytes };
             }
-            pool.push(blocks[usize::from(same_key[0].1)][usize::from(same_key[0].2)].clone());
-        }
-        let share = (pool.len() * usize::from(POINTER_BYTES) + uses.len() / 2) / uses.len().max(1);
-        let (pool, reference_bytes) = (Arc::new(pool.into_boxed_slice()), POSITION_BYTES + share as u8);
-        blocks.into_iter().zip(positions).map(move |(keys, positions)| {
-            if positions.is_empty() || reference_bytes >= POINTER_BYTES {
-                return KeyTable::Own(keys);
-            }
-            KeyTable::Pooled { pool: pool.clone(), positions, reference_bytes }
+            KeyTable::Own(positions.iter().map(|position| pool[usize::from(*position)].clone()).collect())
         })
     }
 }
@@ -78,32 +96,25 @@ impl KeyTable {
 #[derive(Debug, Default)]
 pub(super) struct PoolSavings {
     in_full_pools: u64,
-    in_last_pool: u64,
-    /// The checksums of the shared keys since the last full pool.
-    checksums: Vec<u32>,
     records: usize,
+    /// The checksums of the shared keys since the last full pool, and how often a key occurred again.
+    checksums: BTreeSet<u32>,
+    repeats: u64,
 }
 
 impl PoolSavings {
     pub fn bytes(&self) -> u64 {
-        self.in_full_pools + self.in_last_pool
+        // The last use of each key may be outside of the pool.
+        let saved = self.repeats * u64::from(POINTER_BYTES - POSITION_BYTES);
+        self.in_full_pools + saved.saturating_sub(self.checksums.len() as u64 * u64::from(POINTER_BYTES))
     }
 
     pub fn add_cold_record(&mut self, shared_key: Option<&[u8]>) {
-        self.checksums.extend(shared_key.map(crc32c::checksum));
+        self.repeats +=
+            u64::from(shared_key.is_some_and(|key| !self.checksums.insert(crc32c::checksum(key))));
         self.records += 1;
-        let is_full = self.records.is_multiple_of(POOL_BLOCKS * HEADERS_PER_BLOCK);
-        // The estimate may lag by a sixteenth of the records, so that the sorting stays cheap.
-        if is_full || self.records.is_multiple_of((self.records.next_power_of_two() / 32).max(1)) {
-            self.checksums.sort();
-            let keys = self.checksums.chunk_by(|a, b| a == b).count() as u64;
-            // The last use of each key may be outside of the pool.
-            let saved = (self.checksums.len() as u64 - keys) * u64::from(POINTER_BYTES - POSITION_BYTES);
-            self.in_last_pool = saved.saturating_sub(keys * u64::from(POINTER_BYTES));
-        }
-        if is_full {
-            self.in_full_pools += core::mem::take(&mut self.in_last_pool);
-            self.checksums.clear();
+        if self.records == POOL_BLOCKS * HEADERS_PER_BLOCK {
+            *self = PoolSavings { in_full_pools: self.bytes(), ..PoolSavings::default() };
         }
     }
 }
@@ -113,6 +124,12 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    fn tables(blocks: impl IntoIterator<Item = Box<[SharedKey]>>) -> impl Iterator<Item = KeyTable> {
+        let mut pool = KeyPool::default();
+        blocks.into_iter().for_each(|keys| pool.add_block(&keys));
+        pool.into_tables()
+    }
+
     proptest! {
         #[test]
         fn tables_have_their_keys_and_pool_only_superseded_ones(
@@ -120,7 +137,7 @@ mod tests {
         ) {
             let keys = Vec::from_iter((0..300usize).map(|it| SharedKey::from_header_and_slice((), &it.to_le_bytes())));
             let lists = blocks.iter().map(|block| block.iter().map(|key| keys[*key].clone()).collect());
-            for (at, table) in KeyTable::of_blocks(lists.collect()).enumerate() {
+            for (at, table) in tables(lists).enumerate() {
                 for (key, nth) in blocks[at].iter().zip(0..) {
                     prop_assert_eq!(&table.get(nth).slice, &key.to_le_bytes());
                 }
@@ -140,7 +157,7 @@ mod tests {
             (0..POOL_BLOCKS).map(|_| Box::from_iter(uses.by_ref().take(HEADERS_PER_BLOCK).cloned())),
         );
         blocks.iter().flatten().for_each(|key| estimate.add_cold_record(Some(&key.slice)));
-        let bytes = Vec::from_iter(KeyTable::of_blocks(blocks).map(|table| table.reference_bytes()));
+        let bytes = Vec::from_iter(tables(blocks).map(|table| table.reference_bytes()));
         assert_eq!((bytes[0], bytes[POOL_BLOCKS - 1]), (2, POINTER_BYTES));
         let saved =
             bytes.iter().map(|bytes| u64::from(POINTER_BYTES - bytes) * HEADERS_PER_BLOCK as u64).sum();
