@@ -33,7 +33,8 @@ const CORE: &[(&str, &[&str])] = &[
 const DRIVER: &[&[&str]] = &[
     &["recorder"],
     &["runtime"],
-    &["observe", "sync"],
+    &["sync"],
+    &["observe"],
     &["budget", "transport"],
     &["load"],
     &["storage", "watch"],
