@@ -108,6 +108,31 @@ async fn an_older_deletion_is_not_taken_for_a_deletion_after_the_archives_end() 
     assert_fails(undo(&member, &url, "--prefix=/app/ -y"), "before the deletion of 99 keys");
 }
 
+#[tokio::test]
+async fn an_undo_awaits_the_upload_and_restores_the_last_values_of_the_named_deletion() {
+    let folder = TempDir::new("undo-last");
+    let (mut member, url) = archiving(&folder);
+    member.terminate();
+    member.set("archive-interval", "2s");
+    member.start_healthy();
+    fill(&member, 3).await;
+    ctl(&member, "del /app/0/ --prefix");
+    fill(&member, 1).await;
+    let before = hash_kv(&member).1;
+    for line in ["del /app/1/ --prefix", "put /app/2/0 new", "put /app/2/created new", "del /app/2/ --prefix"]
+    {
+        ctl(&member, line);
+    }
+    assert_fails(undo(&member, &url, "--prefix=/app/ -y --deletion=1"), "no deletion of these keys begins");
+    let shown = stdout_of(undo(&member, &url, &format!("--prefix=/app/ -y --deletion={before}")));
+    assert!(
+        shown.contains("2 keys written after that revision") && shown.contains("Restored 201 of"),
+        "{shown}"
+    );
+    assert_eq!(ctl(&member, "get /app/2/0 --print-value-only"), "new\n");
+    assert_eq!(ctl(&member, "get /app/2/created --print-value-only"), "new\n");
+}
+
 #[test]
 fn a_change_during_the_question_stays() {
     let folder = TempDir::new("undo-question");
@@ -181,16 +206,16 @@ async fn limits_quota_and_permissions_of_the_target_are_respected() {
 fn a_terminating_namespace_is_refused_and_a_taken_address_is_named() {
     let folder = TempDir::new("undo-namespace");
     let member = started(&folder, &[]);
-    // A Service with the node port 100.
-    let service = |key| format!(r#"{{"key":"{key}","value":"azhzABIGEgQKAihk"}}"#);
-    let put_service = |name: &str| {
+    // A Service with the node port 100, for traffic or for health checks.
+    let [for_traffic, for_health] = ["azhzABIGEgQKAihk", "azhzABIEEgJgZA=="];
+    let put_service = |name: &str, value: &str| {
         let key = base64::Engine::encode(
             &base64::prelude::BASE64_STANDARD,
             format!("/registry/services/specs/{name}"),
         );
-        assert_eq!(member.http_post("/v3/kv/put", &service(key)).0, 200);
+        assert_eq!(member.http_post("/v3/kv/put", &format!(r#"{{"key":"{key}","value":"{value}"}}"#)).0, 200);
     };
-    put_service("shop/a");
+    put_service("shop/a", for_health);
     ctl(&member, "put /registry/pods/shop/p {}");
     ctl(&member, "put /registry/namespaces/shop {}");
     ctl(&member, r#"put /registry/namespaces/shop {"metadata":{"deletionTimestamp":"x"}}"#);
@@ -198,7 +223,7 @@ fn a_terminating_namespace_is_refused_and_a_taken_address_is_named() {
     assert_fails(undo(&member, &file, "-n shop -y --revision=4"), "still deleting");
     ctl(&member, "del /registry/ --prefix");
     assert_fails(undo(&member, &file, "-n shop -y"), "already has a deletionTimestamp");
-    put_service("other/b");
+    put_service("other/b", for_traffic);
     assert_fails(undo(&member, &file, "-n shop -y --revision=4"), "node port 100");
     stdout_of(undo(&member, &file, "-n shop -y --revision=4 --exclude=**/shop/a"));
     let revision = |key| {

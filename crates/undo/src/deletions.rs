@@ -18,15 +18,21 @@ const UPDATE_PAUSE_MS: u64 = 600_000;
 const ADMISSION_LAG_MS: u64 = 1_000;
 /// A range deletion this many times the size of the range deletions just before it is not their continuation.
 const DOMINANCE: usize = 10;
-/// A deletion of fewer keys casts no doubt on an earlier, larger deletion.
+/// A deletion of fewer keys casts no doubt on another deletion.
 const ROUTINE_KEYS: usize = 10;
+/// A deletion this shortly before another may be its first step, as an uninstall is before the deletion of its namespace.
+const PRELUDE_MS: u64 = 600_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deletion {
     /// The last revision before it.
     pub before: i64,
     pub time: u64,
+    /// The revision and the time of its last loss.
+    pub last: (i64, u64),
     pub keys: usize,
+    /// The keys that were lost in these revisions, and do not exist at the end of the history.
+    pub missing: usize,
     pub kind: Kind,
 }
 
@@ -45,9 +51,22 @@ impl Deletion {
         matches!(self.kind, Kind::Namespace | Kind::EncryptedNamespace)
     }
 
-    /// Whether it could be the incident, although an earlier deletion is larger.
-    pub fn is_notable(&self) -> bool {
-        self.is_namespace() || self.keys >= ROUTINE_KEYS
+    /// Whether this could be the incident, although [`choose`] prefers `chosen`.
+    pub fn rivals(&self, chosen: &Deletion) -> bool {
+        if (self.time, self.before) > (chosen.time, chosen.before) {
+            return self.is_namespace() || self.keys >= ROUTINE_KEYS;
+        }
+        let is_similar = 2 * self.keys > chosen.keys && self.is_namespace() == chosen.is_namespace();
+        self.keys.min(self.missing) >= ROUTINE_KEYS && (is_similar || self.last.1 + PRELUDE_MS >= chosen.time)
+    }
+
+    fn begin(revision: &Revision, kind: Kind, keys: usize) -> Deletion {
+        let Revision { number, time, .. } = *revision;
+        Deletion { before: number - 1, time, last: (number, time), keys, missing: 0, kind }
+    }
+
+    fn add_loss(&mut self, revision: &Revision) {
+        (self.keys, self.last) = (self.keys + 1, (revision.number, revision.time));
     }
 }
 
@@ -61,7 +80,7 @@ pub fn choose(deletions: &[Deletion], selection: &Selection) -> Option<usize> {
     deletions.iter().rposition(|deletion| 2 * size(deletion) > largest)
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Revision {
     number: i64,
     time: u64,
@@ -74,7 +93,6 @@ struct Burst {
     /// Its `keys` are the peak of `net_loss`.
     deletion: Deletion,
     net_loss: usize,
-    grown_at: u64,
 }
 
 /// Follows the changes of one history.
@@ -88,6 +106,14 @@ pub struct Finder {
     terminating: BTreeMap<Vec<u8>, i64>,
     /// Encrypted namespaces that may be terminating, with the time of their last update.
     suspected: BTreeMap<Vec<u8>, (Deletion, u64)>,
+    /// The revisions at which the keys that are missing now were lost.
+    missing: BTreeMap<Vec<u8>, i64>,
+}
+
+/// Whether the key was alive before this change, and whether it is afterwards.
+pub(crate) fn liveness(change: &Change) -> (bool, bool) {
+    let is_alive = |record: &Record| !record.is_tombstone() && !is_terminating(record.value());
+    (change.prev.as_ref().is_some_and(is_alive), is_alive(&change.record))
 }
 
 impl Finder {
@@ -101,10 +127,14 @@ impl Finder {
             self.finish_revision();
             self.current = Revision { number: record.mod_revision(), time, ..Revision::default() };
         }
-        let is_alive = |record: &Record| !record.is_tombstone() && !is_terminating(record.value());
-        let (was_alive, is_alive) = (prev.is_some_and(is_alive), is_alive(record));
+        let (was_alive, is_alive) = liveness(change);
         // A new leased key offsets nothing, because its expiry is no loss.
         let (is_lost, is_created) = (was_alive && !is_alive, !was_alive && is_alive && record.lease() == 0);
+        if is_lost {
+            self.missing.insert(record.key().to_vec(), record.mod_revision());
+        } else if is_alive && !was_alive {
+            self.missing.remove(record.key());
+        }
         if let Some(path) = selection.path(record.key())
             && let Some(name) = path.namespace
         {
@@ -112,11 +142,15 @@ impl Finder {
                 return;
             }
             if let Some(deletion) = self.terminating.get(name).and_then(|before| self.found.get_mut(before)) {
-                deletion.keys += usize::from(is_lost);
+                if is_lost {
+                    deletion.add_loss(&self.current);
+                }
                 return;
             }
             if let Some((deletion, _)) = self.suspected.get_mut(name) {
-                deletion.keys += usize::from(is_lost);
+                if is_lost {
+                    deletion.add_loss(&self.current);
+                }
                 // A terminating namespace accepts no new objects.
                 if is_created && time > deletion.time + ADMISSION_LAG_MS {
                     self.suspected.remove(name);
@@ -128,7 +162,7 @@ impl Finder {
             prev.lease() != 0
                 && prev.create_revision() > burst.deletion.before
                 && record.sub_revision() == 0
-                && time <= burst.grown_at + QUIET_MS
+                && time <= burst.deletion.last.1 + QUIET_MS
         });
         self.current.lost += usize::from(is_lost && !is_lock);
         self.current.created += usize::from(is_created);
@@ -136,8 +170,8 @@ impl Finder {
 
     /// Returns whether the change of a Namespace object is accounted for.
     fn follow_namespace(&mut self, name: &[u8], change: &Change, is_lost: bool) -> bool {
-        let (before, time) = (self.current.number - 1, self.current.time);
-        let new = |kind, keys| Deletion { before, time, keys, kind };
+        let (revision, time) = (self.current, self.current.time);
+        let new = |kind, keys| Deletion::begin(&revision, kind, keys);
         if change.is_delete() {
             self.terminating.remove(name);
             if let Some((deletion, _)) = self.suspected.remove(name) {
@@ -170,7 +204,7 @@ impl Finder {
         let Revision { number, time, lost, created } = self.current;
         let is_over = |burst: &Burst| {
             let factor = if burst.deletion.kind == Kind::Ranges { DOMINANCE } else { 1 };
-            time > burst.grown_at + QUIET_MS
+            time > burst.deletion.last.1 + QUIET_MS
                 || lost > factor * burst.deletion.keys
                 || 2 * burst.net_loss <= burst.deletion.keys
         };
@@ -180,11 +214,11 @@ impl Finder {
         if lost == 0 && self.burst.is_none() {
             return;
         }
-        let deletion = Deletion { before: number - 1, time, keys: 0, kind: Kind::SingleKeys };
-        let burst = self.burst.get_or_insert(Burst { deletion, net_loss: 0, grown_at: time });
+        let deletion = Deletion::begin(&self.current, Kind::SingleKeys, 0);
+        let burst = self.burst.get_or_insert(Burst { deletion, net_loss: 0 });
         burst.net_loss += lost;
         if burst.net_loss > burst.deletion.keys {
-            (burst.deletion.keys, burst.grown_at) = (burst.net_loss, time);
+            (burst.deletion.keys, burst.deletion.last) = (burst.net_loss, (number, time));
         }
         burst.net_loss = burst.net_loss.saturating_sub(created);
         if lost > 1 {
@@ -202,6 +236,13 @@ impl Finder {
     pub fn finish(mut self) -> Vec<Deletion> {
         self.finish_revision();
         self.finish_burst();
-        self.found.into_values().collect()
+        let mut losses = Vec::from_iter(self.missing.into_values());
+        losses.sort_unstable();
+        let upto = |revision| losses.partition_point(|lost_at| *lost_at <= revision);
+        let count = |deletion: Deletion| Deletion {
+            missing: upto(deletion.last.0) - upto(deletion.before),
+            ..deletion
+        };
+        self.found.into_values().map(count).collect()
     }
 }

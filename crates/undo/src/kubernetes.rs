@@ -74,6 +74,8 @@ struct Service {
 struct ServiceSpec {
     #[prost(message, repeated, tag = "1")]
     ports: Vec<ServicePort>,
+    #[prost(int32, tag = "12")]
+    health_check_node_port: i32,
     #[prost(string, repeated, tag = "18")]
     cluster_ips: Vec<String>,
 }
@@ -124,7 +126,8 @@ pub struct Collision {
 fn addresses(service: &[u8]) -> impl Iterator<Item = String> + use<> {
     let spec = decode::<Service>(service).and_then(|service| service.spec).unwrap_or_default();
     let ips = spec.cluster_ips.into_iter().filter(|ip| ip != "None");
-    let ports = spec.ports.into_iter().map(|port| port.node_port).filter(|port| *port != 0);
+    let ports = spec.ports.into_iter().map(|port| port.node_port);
+    let ports = ports.chain([spec.health_check_node_port]).filter(|port| *port != 0);
     ips.map(|ip| format!("cluster IP {}", ip.escape_debug()))
         .chain(ports.map(|port| format!("node port {port}")))
 }

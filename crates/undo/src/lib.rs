@@ -1,7 +1,8 @@
 //! Undo: brings keys of an earlier state back into a live cluster, through etcd's API.
 //!
-//! A [`Selection`] names the keys, and [`deletions`] finds the revision before they were deleted. [`Plan`] compares that
-//! state with a [`Cluster`], and [`apply`] writes the difference. Nothing here reads a clock or opens a connection.
+//! A [`Selection`] names the keys, and [`deletions`] finds the revision before they were deleted. [`LastValues`] adds what
+//! clients wrote after it. [`Plan`] compares that state with a [`Cluster`], and [`apply`] writes the difference. Nothing here
+//! reads a clock or opens a connection.
 //!
 //! This crate is internal to detcd: its API can change in any release.
 #![forbid(unsafe_code)]
@@ -10,6 +11,7 @@ mod apply;
 mod cluster;
 pub mod deletions;
 pub mod kubernetes;
+mod last_values;
 mod order;
 mod plan;
 mod selection;
@@ -19,5 +21,6 @@ mod txn;
 
 pub use apply::{Options, Outcome, Progress, Stop, apply};
 pub use cluster::{CallError, Cluster};
+pub use last_values::LastValues;
 pub use plan::{Plan, Policy, State, Write};
 pub use selection::{Pattern, Selection};

@@ -16,14 +16,27 @@ const UNKNOWN_TTL: i64 = 60;
 pub struct State {
     pub view: View,
     pub revision: i64,
+    /// Later records that take the place of those at `revision`; see [`LastValues`](crate::LastValues).
+    pub last_values: BTreeMap<Vec<u8>, Record>,
 }
 
 impl State {
+    pub fn new(view: View, revision: i64) -> State {
+        State { view, revision, last_values: BTreeMap::new() }
+    }
+
     /// The selected keys, ascending.
     pub fn records<'a>(&'a self, selection: &'a Selection) -> impl Iterator<Item = RecordRef<'a>> {
         let covered =
             selection.ranges().into_iter().flat_map(|range| self.view.keyspace.range(&range, self.revision));
-        covered.filter(|record| selection.contains(record.key()))
+        let mut older = covered.filter(|record| !self.last_values.contains_key(record.key())).peekable();
+        let mut later = self.last_values.values().map(RecordRef::Borrowed).peekable();
+        std::iter::from_fn(move || {
+            let is_next =
+                |record: &RecordRef<'_>| later.peek().is_none_or(|later| record.key() < later.key());
+            older.next_if(is_next).or_else(|| later.next())
+        })
+        .filter(|record| selection.contains(record.key()))
     }
 
     /// The selected keys that the cluster lacks, the keys that both have, and the number that only the cluster has.

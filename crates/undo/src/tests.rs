@@ -1,12 +1,15 @@
 //! Selections, the order of writes, and the choice of the moment. The driver's property `undo` covers the writing.
 use crate::{
-    Pattern, Selection, Write,
-    deletions::{Finder, choose},
+    LastValues, Pattern, Selection, State, Write,
+    deletions::{Deletion, Finder, choose},
     order,
     selection::prefix_range,
     txn,
 };
-use detcd_core::{SeededBugs, store::Store};
+use detcd_core::{
+    ClusterId, Config, Member, MemberId, SeededBugs, View,
+    store::{Change, Store},
+};
 
 const TERMINATING: &str = r#"{"metadata":{"deletionTimestamp":"2026-12-21T10:15:00Z"}}"#;
 /// An envelope with an object whose metadata has an empty field 9.
@@ -103,17 +106,30 @@ fn an_owner_precedes_its_dependents_and_shares_their_transaction() {
     assert_eq!(txn::batch(&writes[1..], usize::MAX, 2).len(), 2);
 }
 
+fn empty_view() -> View {
+    let (name, peer_urls, client_urls) = Default::default();
+    let me = Member { id: MemberId(1), name, peer_urls, client_urls, is_learner: false };
+    detcd_core::state::State::new(&Config::new(me, ClusterId(1), Vec::new())).view()
+}
+
 /// A history with one revision in 100 ms.
 struct History {
     store: Store,
     selection: Selection,
     finder: Finder,
+    changes: Vec<Change>,
     time: u64,
 }
 
 impl History {
     fn new(selection: Selection) -> History {
-        History { store: Store::new(SeededBugs::NONE), selection, finder: Finder::default(), time: 0 }
+        History {
+            store: Store::new(SeededBugs::NONE),
+            selection,
+            finder: Finder::default(),
+            changes: Vec::new(),
+            time: 0,
+        }
     }
 
     /// Puts a key or deletes a prefix. Returns the revision before.
@@ -125,7 +141,10 @@ impl History {
             None => drop(writing.delete_range(&prefix_range(key.as_bytes()))),
         }
         self.time += 100;
-        writing.finish().iter().for_each(|change| self.finder.observe(&self.selection, self.time, change));
+        for change in writing.finish() {
+            self.finder.observe(&self.selection, self.time, &change);
+            self.changes.push(change);
+        }
         before
     }
 
@@ -143,6 +162,25 @@ impl History {
     fn chosen(self) -> i64 {
         let deletions = self.finder.finish();
         deletions[choose(&deletions, &self.selection).unwrap()].before
+    }
+
+    /// The beginnings of the chosen deletion's rivals.
+    fn rivals(self) -> Vec<i64> {
+        let mut deletions = self.finder.finish();
+        let chosen = deletions.remove(choose(&deletions, &self.selection).unwrap());
+        deletions.retain(|other| other.rivals(&chosen));
+        deletions.iter().map(|Deletion { before, .. }| *before).collect()
+    }
+
+    /// The keys and values that an undo of the chosen deletion wants.
+    fn restored(self) -> Vec<(String, String)> {
+        let (deletions, keyspace) = (self.finder.finish(), self.store.keyspace());
+        let deletion = deletions[choose(&deletions, &self.selection).unwrap()];
+        let mut state = State::new(View { keyspace: keyspace.clone(), ..empty_view() }, deletion.before);
+        let mut last_values = LastValues::new(&mut state, &self.selection, &deletion);
+        self.changes.iter().for_each(|change| last_values.observe(change));
+        let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
+        state.records(&self.selection).map(|record| (text(record.key()), text(record.value()))).collect()
     }
 }
 
@@ -213,4 +251,73 @@ fn an_object_with_a_finalizer_is_lost_at_its_deletion_timestamp() {
     history.time += 3_600_000;
     history.each(PODS, 5, None);
     assert_eq!(history.chosen(), before);
+}
+
+#[test]
+fn each_key_has_its_last_value_before_its_own_first_deletion() {
+    let mut history = History::new(everything());
+    history.each("/a/", 20, Some("old"));
+    history.each("/b/", 2, Some("old"));
+    history.each("/a/", 10, None);
+    for key in ["/a/015", "/a/020", "/b/000", "/b/001"] {
+        history.write(key, Some("new"));
+    }
+    history.write("/a/000", Some("a blank successor"));
+    history.write("/a/021", Some(r#"{"metadata":{"ownerReferences":[{"uid":"1"}]}}"#));
+    history.each("/a/", 22, None);
+    history.time += 60_000;
+    history.write("/a/created afterwards", Some("new"));
+    history.write("/a/created afterwards", None);
+    history.write("/b/000", None);
+    let keys = (0..21).map(|number| format!("/a/{number:03}")).chain(["/b/000".into(), "/b/001".into()]);
+    let value =
+        |key: &str| if ["/a/015", "/a/020", "/b/000"].contains(&key) { "new" } else { "old" }.to_owned();
+    assert_eq!(history.restored(), Vec::from_iter(keys.map(|key| (key.clone(), value(&key)))));
+}
+
+#[test]
+fn an_object_has_its_last_value_that_is_known_to_lack_a_deletion_timestamp() {
+    let updated = r#"{"spec":2}"#;
+    let encrypted = [1, 2, 3].map(|version| format!("{ENCRYPTED}{version}"));
+    for ([old, new, terminating], wanted) in
+        [(["{}", updated, TERMINATING], updated), (encrypted.each_ref().map(String::as_str), &encrypted[0])]
+    {
+        let mut history = History::new(shop());
+        history.write(SHOP, Some("{}"));
+        history.write(PODS, Some(old));
+        for (key, value) in [(SHOP, TERMINATING), (PODS, new), (PODS, terminating)] {
+            history.write(key, Some(value));
+        }
+        history.write(PODS, None);
+        history.write(SHOP, None);
+        assert_eq!(history.restored(), [(SHOP.into(), "{}".into()), (PODS.into(), wanted.to_owned())]);
+    }
+}
+
+#[test]
+fn an_earlier_deletion_is_a_rival_while_its_keys_are_missing() {
+    for (is_undone, later_keys, is_rival) in [(false, 20, true), (true, 20, false), (false, 60, false)] {
+        let mut history = History::new(everything());
+        history.each("/a/", 20, Some(""));
+        history.each("/b/", later_keys, Some(""));
+        let earlier = history.write("/a/", None);
+        history.time += 3_600_000;
+        history.each("/a/", if is_undone { 20 } else { 1 }, Some(""));
+        history.write("/b/", None);
+        assert_eq!(history.rivals(), Vec::from_iter(is_rival.then_some(earlier)));
+    }
+}
+
+#[test]
+fn an_uninstall_shortly_before_the_deletion_of_its_namespace_is_a_rival() {
+    for (pause, is_rival) in [(0, true), (300_000, true), (3_600_000, false)] {
+        let mut history = History::new(shop());
+        history.write(SHOP, Some("{}"));
+        history.each(PODS, 50, Some("{}"));
+        let uninstall = history.each(PODS, 50, None);
+        history.time += pause;
+        history.write(SHOP, Some(TERMINATING));
+        history.write(SHOP, None);
+        assert_eq!(history.rivals(), Vec::from_iter(is_rival.then_some(uninstall)));
+    }
 }

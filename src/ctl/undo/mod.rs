@@ -33,7 +33,7 @@ const HEADER_BYTES: usize = 256;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 const AFTER_HELP: &str = "\
-Without --time or --revision, takes an archive's state just before the keys began to be deleted, or a snapshot's latest state.
+Without --time or --revision, takes each key's last value before its deletion from an archive, or a snapshot's latest state.
 Shows the difference, and asks before it writes. Deletes nothing, and never overwrites a change made after the difference.
 Writes one transaction if the keys fit a request: 1.5 MiB, or --max-request-bytes. After a failure, run it again.
 Kubernetes objects get separate revisions, owners first and the Namespace object last.
@@ -52,6 +52,9 @@ pub struct UndoArgs {
     /// Search for the deletion from this time on (default: the archive's last day, then further back)
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["time", "revision"])]
     since: Option<u64>,
+    /// Of several deletions in the archive, undo the one that begins after this revision
+    #[arg(long, value_name = "REVISION", conflicts_with_all = ["time", "revision"])]
+    deletion: Option<i64>,
     /// Also write the keys that have another value or lease now
     #[arg(long)]
     overwrite: bool,
@@ -93,13 +96,18 @@ impl UndoArgs {
 
         let (mut loaded, choice) = match (&source, target(self.from.time, self.from.revision)) {
             (Source::Archive(history), Target::Newest) => {
+                let hints = moment::Hints { since: self.since, deletion: self.deletion };
                 let (loaded, choice) =
-                    moment::before_deletion(history, &mut live, header.cluster_id, &selection, self.since)
-                        .await?;
+                    moment::before_deletion(history, &mut live, header, &selection, hints).await?;
                 (loaded, Some(choice))
             }
             _ if self.since.is_some() => {
                 return Err(Exit::bad_args("--since needs an archive: a snapshot file has no times"));
+            }
+            _ if self.deletion.is_some() => {
+                return Err(Exit::bad_args(
+                    "--deletion needs an archive; for a snapshot file, give --revision",
+                ));
             }
             (_, target) => (source.load(target).await?, None),
         };
@@ -123,10 +131,7 @@ impl UndoArgs {
                 "the Namespace object is encrypted, so the moment is inferred from its updates".to_owned(),
             );
         }
-        let is_ambiguous =
-            self.yes && !plan.writes.is_empty() && choice.as_ref().is_some_and(|choice| choice.is_ambiguous);
-        let ambiguity = is_ambiguous
-            .then(|| "a later deletion could be meant too; choose with --revision or --since".to_owned());
+        let ambiguity = choice.as_ref().filter(|_| self.yes).and_then(|choice| choice.ambiguity(&plan));
         let refusals = [
             self.check_cluster(&mut loaded, header),
             hazards::futility(&plan, &selection),

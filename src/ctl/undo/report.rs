@@ -19,7 +19,7 @@ pub struct Report<'a> {
     pub transactions: usize,
 }
 
-fn describe(deletion: &Deletion) -> String {
+pub fn describe(deletion: &Deletion) -> String {
     let namespace = if deletion.is_namespace() { "a namespace with " } else { "" };
     format!("{namespace}{} at {}", keys(deletion.keys), format_time(deletion.time))
 }
@@ -39,6 +39,14 @@ impl Report<'_> {
             writes.map(|write| write.record.key()).collect()
         };
         [writes(true), writes(false), self.plan.kept.iter().map(|record| record.key()).collect()]
+    }
+
+    fn later_values(&self) -> usize {
+        self.plan
+            .writes
+            .iter()
+            .filter(|write| write.record.mod_revision() > self.loaded.state.revision)
+            .count()
     }
 
     fn keys_by_outcome(&self, progress: &Progress) -> [Vec<&[u8]>; 3] {
@@ -66,6 +74,12 @@ impl Report<'_> {
                 format!("Another deletion: {} (--revision {})", describe(other), other.before)
             };
             lines.extend(choice.alternatives.iter().map(other));
+        }
+        if let later @ 1.. = self.later_values() {
+            lines.push(format!(
+                "{} written after that revision, and restored with the last value.",
+                keys(later)
+            ));
         }
         let [created, overwritten, kept] = self.keys_by_action();
         for (sign, listed) in [('+', &created), ('~', &overwritten), ('!', &kept)] {
@@ -156,6 +170,7 @@ impl Report<'_> {
             "time": self.loaded.archived.map(|(_, time)| format_time(time)),
             "deletion": self.choice.map(|choice| deletion(&choice.deletion)),
             "otherDeletions": Value::from_iter(self.choice.iter().flat_map(|choice| &choice.alternatives).map(deletion)),
+            "laterValues": self.later_values(),
             "create": create,
             "overwrite": overwrite,
             "keep": keep,

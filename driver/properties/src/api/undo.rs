@@ -152,7 +152,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     for number in 0..KEYS {
         link.put(number).await;
     }
-    let old = State { view: node.latest().view.clone(), revision: link.revision() };
+    let old = State::new(node.latest().view.clone(), link.revision());
     let policy = Policy { overwrites: link.rng.coin(), ..Policy::default() };
     for _ in 0..3 {
         node.delete_range(delete(link.rng.below(KEYS / 2), KEYS, false)).await?;

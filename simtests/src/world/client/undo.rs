@@ -14,7 +14,7 @@ impl Client {
     pub(super) async fn undo(&mut self, snapshot: &[u8], overwrites: bool) -> Option<()> {
         // The reference model reports a snapshot that cannot be read.
         let view = try_load(snapshot).ok()?.view;
-        let old = State { revision: view.keyspace.revision(), view };
+        let old = State::new(view.clone(), view.keyspace.revision());
         let selection = Selection { patterns: vec![Pattern::prefix(b"k")], ..Selection::default() };
         let plan =
             Plan::new(self, &old, &selection, Policy { overwrites, ..Policy::default() }).await.ok()?;

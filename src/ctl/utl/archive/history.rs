@@ -1,17 +1,17 @@
 //! The archive as `etcdctl undo` and `etcdutl keys` read it.
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::ops::{ControlFlow, RangeInclusive};
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
 use detcd_archive::changes::{self, Found};
 use detcd_archive::restore::{Request, Restored, Target, restore};
-use detcd_archive::{ChainId, Error, Store};
+use detcd_archive::{ChainId, Error, Point, Store};
 use detcd_core::ClusterId;
 use detcd_undo::deletions::{Deletion, Finder};
-use detcd_undo::{Selection, State};
+use detcd_undo::{LastValues, Selection, State};
 
 pub use super::time::parse as parse_time;
 use super::{Source, coverage, parse_cluster, restore::warnings};
@@ -79,31 +79,38 @@ impl History {
         Ok(Loaded {
             warnings,
             archived: Some((restored.chain, restored.point.time)),
-            state: State { view: restored.view, revision: restored.point.revision },
+            state: State::new(restored.view, restored.point.revision),
         })
     }
 
-    /// The deletions of selected keys, oldest first. Fails if chains overlap in this period.
-    pub async fn deletions(
+    /// The end of the newest chain of `cluster`. `None` if the archive has none, or the flags name another cluster.
+    pub async fn end(&self, cluster: ClusterId) -> Result<Option<Point>, Exit> {
+        let (store, explain) = (&*self.store, |error| self.source.explain(error));
+        let mut chains = detcd_archive::chains(store, Some(cluster)).await.map_err(explain)?;
+        chains.retain(|chain| {
+            self.source.cluster.is_none_or(|named| named == cluster)
+                && self.chain.is_none_or(|named| named == chain.name.id)
+        });
+        let newest = chains.into_iter().filter_map(|chain| Some((*chain.copies.last()?, chain)));
+        let Some((copy, mut chain)) = newest.max_by_key(|(copy, _)| copy.time) else { return Ok(None) };
+        chain.list_files(store, copy.index, None).await.map_err(explain)?;
+        Ok(Some(chain.end()))
+    }
+
+    /// Replays the changes from this time on. Fails if an object is unreadable.
+    async fn replay(
         &self,
-        selection: &Selection,
-        times: RangeInclusive<u64>,
+        since: u64,
         warnings: &mut Vec<String>,
-    ) -> Result<Vec<Deletion>, Exit> {
-        let request =
-            changes::Request { cluster: self.source.cluster, chain: self.chain, prefix: Vec::new(), times };
+        mut observe: impl FnMut(changes::Change<'_>) + Send,
+    ) -> Result<(), Exit> {
+        let (cluster, times) = (self.source.cluster, since..=u64::MAX);
+        let request = changes::Request { cluster, chain: self.chain, prefix: Vec::new(), times };
         let mut scratch = files::scratch(&std::env::temp_dir()).map_err(Exit::error)?;
-        // Each chain's finder, and the time of its last change.
-        let (mut chains, mut broken) = (BTreeMap::<ChainId, (Finder, u64)>::new(), None);
+        let mut broken = None;
         let mut visit = |found: Found<'_>| {
             match found {
-                Found::Change(found) => {
-                    let (finder, last) = chains.entry(found.chain).or_default();
-                    *last = found.entry.time;
-                    if found.revoked.is_none() {
-                        finder.observe(selection, found.entry.time, found.change);
-                    }
-                }
+                Found::Change(found) => observe(found),
                 Found::Gap { since, until } => warnings.push(format!(
                     "the archive has a gap from {} to {}, whose deletions are unknown",
                     format_time(since),
@@ -117,11 +124,39 @@ impl History {
             .await
             .map_err(|error| self.source.explain(error))?;
         warnings.extend(coverage::warnings(&covered, None, None));
-        if let Some(why) = broken {
-            return Err(Exit::error(format!(
+        broken.map_or(Ok(()), |why| {
+            Err(Exit::error(format!(
                 "{why}, so deletions may be missing; give a later --since, or --time or --revision"
-            )));
-        }
+            )))
+        })
+    }
+
+    /// The state before a deletion, in which each key that was deleted since has its last value.
+    pub async fn load_before(&self, deletion: &Deletion, selection: &Selection) -> Result<Loaded, Exit> {
+        let mut loaded = self.load(Target::Revision(deletion.before)).await?;
+        let mut last_values = LastValues::new(&mut loaded.state, selection, deletion);
+        // The search has given the warnings about this period.
+        self.replay(deletion.time, &mut Vec::new(), |found| last_values.observe(found.change)).await?;
+        Ok(loaded)
+    }
+
+    /// The deletions of selected keys from this time on, oldest first. Fails if chains overlap in this period.
+    pub async fn deletions(
+        &self,
+        selection: &Selection,
+        since: u64,
+        warnings: &mut Vec<String>,
+    ) -> Result<Vec<Deletion>, Exit> {
+        // Each chain's finder, and the time of its last change.
+        let mut chains = BTreeMap::<ChainId, (Finder, u64)>::new();
+        let observe = |found: changes::Change<'_>| {
+            let (finder, last) = chains.entry(found.chain).or_default();
+            *last = found.entry.time;
+            if found.revoked.is_none() {
+                finder.observe(selection, found.entry.time, found.change);
+            }
+        };
+        self.replay(since, warnings, observe).await?;
         for ((earlier, (_, last)), later) in chains.iter().zip(chains.keys().skip(1)) {
             if *last > later.time {
                 return Err(self.source.explain(Error::SeveralChains(vec![*earlier, *later])));

@@ -129,6 +129,6 @@ impl Source {
                 path.display()
             )));
         }
-        Ok(Loaded { state: State { view, revision }, archived: None, warnings: Vec::new() })
+        Ok(Loaded { state: State::new(view, revision), archived: None, warnings: Vec::new() })
     }
 }
