@@ -2,8 +2,8 @@
 use crate::store::HeapUsage;
 use alloc::{format, string::String};
 
-/// The process's fixed memory overhead: threads, buffers and metrics.
-const PROCESS_OVERHEAD_BYTES: u64 = 12 << 20;
+/// The process's fixed memory overhead: threads, buffers and metrics. A member of three takes 13 MiB at rest.
+const PROCESS_OVERHEAD_BYTES: u64 = 16 << 20;
 
 /// The shares of a member's memory limit, in bytes. The simulator randomizes each share independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
