@@ -122,6 +122,8 @@ pub struct BlockPacker {
     blocks: Vec<(PackedHeaders, RowOffsets)>,
     /// The shared keys of the last blocks, which have no table yet.
     keys: KeyPool,
+    /// A pool would save nothing.
+    has_distinct_keys: bool,
     /// The block being built.
     headers: PackedHeadersBuilder,
     row_offsets: Vec<u64>,
@@ -142,6 +144,11 @@ impl BlockPacker {
     /// Unless `packs_small_values` is set, records with small values stay on the heap.
     pub fn new(packs_small_values: bool) -> BlockPacker {
         BlockPacker { packs_small_values, ..BlockPacker::default() }
+    }
+
+    /// For the tombstones of one revision. They have no values, so they need no file.
+    pub(super) fn for_tombstones() -> BlockPacker {
+        BlockPacker { has_distinct_keys: true, ..BlockPacker::new(true) }
     }
 
     /// Lets the records share their keys with earlier revisions in this keyspace.
@@ -198,7 +205,8 @@ impl BlockPacker {
 
     pub(super) fn finish_block(&mut self) {
         if !self.row_offsets.is_empty() {
-            self.blocks.push((self.headers.finish(&mut self.keys), RowOffsets::new(&self.row_offsets)));
+            let pool = (!self.has_distinct_keys).then_some(&mut self.keys);
+            self.blocks.push((self.headers.finish(pool), RowOffsets::new(&self.row_offsets)));
             self.row_offsets.clear();
         }
         if self.keys.block_count() == POOL_BLOCKS {

@@ -16,7 +16,7 @@
 //! row's checksum (4 bytes).
 use super::key_table::{KeyPool, KeyTable};
 use crate::varint;
-use alloc::{boxed::Box, vec::Vec};
+use alloc::vec::Vec;
 use triomphe::ThinArc;
 
 /// A record's MVCC metadata. A tombstone sets only `main` and `sub`.
@@ -172,7 +172,9 @@ impl PackedHeaders {
     }
 
     pub fn set_keys(&mut self, keys: KeyTable) {
-        self.index = ThinArc::from_header_and_slice(keys, self.header_offsets());
+        self.index.with_arc_mut(|index| {
+            *triomphe::Arc::get_mut(index).expect("only the packer has the block").header_mut() = keys
+        });
     }
 
     pub fn header_offsets(&self) -> &[u16] {
@@ -236,18 +238,24 @@ impl PackedHeadersBuilder {
         }
     }
 
-    /// Returns the packed headers and resets the builder. Their shared keys go to `pool`, whose table they need before use.
-    pub fn finish(&mut self, pool: &mut KeyPool) -> PackedHeaders {
+    /// Returns the packed headers and resets the builder. With a `pool`, their shared keys go there, and they need its table
+    /// before use: a table of their own would take four times the memory until then.
+    pub fn finish(&mut self, pool: Option<&mut KeyPool>) -> PackedHeaders {
+        if let Some(pool) = pool {
+            pool.add_block(&self.keys);
+            self.keys.clear();
+        }
         let headers = PackedHeaders {
             bytes: self.bytes[..].into(),
             base_revision: self.base_revision,
-            index: ThinArc::from_header_and_slice(KeyTable::Own(Box::default()), &self.header_offsets),
+            index: ThinArc::from_header_and_slice(
+                KeyTable::Own(self.keys.drain(..).collect()),
+                &self.header_offsets,
+            ),
             shared_key_bitmap: core::mem::take(&mut self.shared_key_bitmap),
         };
         self.bytes.clear();
         self.header_offsets.clear();
-        pool.add_block(&self.keys);
-        self.keys.clear();
         headers
     }
 }

@@ -4,7 +4,6 @@
 //! other's keys have one pool of pointers. Only a block with a superseded record joins a pool: a compaction replaces
 //! such a block, so none keeps the keys of the others alive for good.
 use super::header::{HEADERS_PER_BLOCK, SharedKey};
-use crate::crc32c;
 use alloc::{
     boxed::Box,
     collections::{BTreeMap, BTreeSet},
@@ -109,9 +108,8 @@ impl PoolSavings {
         self.in_full_pools + saved.saturating_sub(self.checksums.len() as u64 * u64::from(POINTER_BYTES))
     }
 
-    pub fn add_cold_record(&mut self, shared_key: Option<&[u8]>) {
-        self.repeats +=
-            u64::from(shared_key.is_some_and(|key| !self.checksums.insert(crc32c::checksum(key))));
+    pub fn add_cold_record(&mut self, shared_key_checksum: Option<u32>) {
+        self.repeats += u64::from(shared_key_checksum.is_some_and(|it| !self.checksums.insert(it)));
         self.records += 1;
         if self.records == POOL_BLOCKS * HEADERS_PER_BLOCK {
             *self = PoolSavings { in_full_pools: self.bytes(), ..PoolSavings::default() };
@@ -156,7 +154,10 @@ mod tests {
         let blocks = Vec::from_iter(
             (0..POOL_BLOCKS).map(|_| Box::from_iter(uses.by_ref().take(HEADERS_PER_BLOCK).cloned())),
         );
-        blocks.iter().flatten().for_each(|key| estimate.add_cold_record(Some(&key.slice)));
+        blocks
+            .iter()
+            .flatten()
+            .for_each(|key| estimate.add_cold_record(Some(crate::crc32c::checksum(&key.slice))));
         let bytes = Vec::from_iter(tables(blocks).map(|table| table.reference_bytes()));
         assert_eq!((bytes[0], bytes[POOL_BLOCKS - 1]), (2, POINTER_BYTES));
         let saved =

@@ -12,7 +12,7 @@ use super::{
     stored_pair::StoredKeyValue,
     version_run::{FOLD_ENTRIES_MIN, VersionRun},
 };
-use crate::{SeededBugs, seeded};
+use crate::{SeededBugs, crc32c, seeded};
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 use bytes::Bytes;
 
@@ -192,15 +192,15 @@ impl KeyspaceLoader {
             })
         });
         let may_share = offset.is_some() && key_len >= SHARED_KEY_LEN_MIN && !is_tombstone;
-        let times_seen =
-            if may_share || self.memory_max.is_some() { self.seen_keys.insert(pair.key) } else { 0 };
-        let has_shared_key = may_share && times_seen > 0;
+        let checksum = (may_share || self.memory_max.is_some()).then(|| crc32c::checksum(pair.key));
+        let times_seen = checksum.map_or(0, |checksum| self.seen_keys.insert(checksum));
+        let shared_checksum = checksum.filter(|_| may_share && times_seen > 0);
         if self.memory_max.is_some() {
-            let key_reference_bytes = has_shared_key.then_some(POINTER_BYTES);
+            let key_reference_bytes = shared_checksum.map(|_| POINTER_BYTES);
             let shape =
                 RecordShape { key_len, meta, value_len, is_cold: offset.is_some(), key_reference_bytes };
             if shape.is_cold {
-                self.totals.pool_savings.add_cold_record(has_shared_key.then_some(pair.key));
+                self.totals.pool_savings.add_cold_record(shared_checksum);
             }
             self.totals.records += 1;
             self.totals.hot_records += usize::from(offset.is_none());
@@ -217,7 +217,8 @@ impl KeyspaceLoader {
         }
         match (&mut self.cold_storage, offset) {
             (Some((_, packer)), Some(offset)) => {
-                let shared = if has_shared_key { packer.shared_keys.intern(pair.key) } else { None };
+                let shared =
+                    shared_checksum.and_then(|checksum| packer.shared_keys.intern(pair.key, checksum));
                 packer.add_parts(meta, (pair.key, shared), value_len, value, offset);
             }
             _ => self.hot_records.push(Record::with_copied_value(

@@ -14,13 +14,9 @@ pub(super) const SHARED_KEY_LEN_MIN: usize = 20;
 pub(super) struct SharedKeys(BTreeMap<u32, SharedKey>);
 
 impl SharedKeys {
-    /// Interns a key that has an earlier revision. Returns `None` if the key is too short or its checksum collides.
-    pub fn intern(&mut self, key: &[u8]) -> Option<SharedKey> {
-        if key.len() < SHARED_KEY_LEN_MIN {
-            return None;
-        }
-        let shared =
-            self.0.entry(crc32c::checksum(key)).or_insert_with(|| SharedKey::from_header_and_slice((), key));
+    /// Interns a key that has an earlier revision. Returns `None` if its checksum collides.
+    pub fn intern(&mut self, key: &[u8], checksum: u32) -> Option<SharedKey> {
+        let shared = self.0.entry(checksum).or_insert_with(|| SharedKey::from_header_and_slice((), key));
         (shared.slice == *key).then(|| shared.clone())
     }
 
@@ -47,7 +43,7 @@ impl SharedKeys {
         match cold.as_deref().and_then(Record::shared_key).or(earlier.shared_key()) {
             Some(shared) => Some(self.0.entry(checksum).or_insert(shared.clone()).clone()),
             None if record.is_tombstone() => None,
-            None => self.intern(key),
+            None => self.intern(key, checksum),
         }
     }
 }
@@ -63,9 +59,8 @@ impl SeenKeys {
         SeenKeys(vec![0; (len / 512).clamp(1, 1 << 20) as usize])
     }
 
-    /// Returns how often the key was probably inserted before, up to 2.
-    pub fn insert(&mut self, key: &[u8]) -> usize {
-        let checksum = crc32c::checksum(key);
+    /// Returns how often a key with this checksum was probably inserted before, up to 2.
+    pub fn insert(&mut self, checksum: u32) -> usize {
         [checksum, !checksum].into_iter().take_while(|checksum| self.test_and_set(*checksum)).count()
     }
 

@@ -151,8 +151,7 @@ impl WriteTxn<'_> {
             }
             return;
         }
-        // Tombstones have no values, so they can be packed as cold records without a backing file.
-        let (mut packer, first) = (BlockPacker::new(true), self.next_record_meta());
+        let (mut packer, first) = (BlockPacker::for_tombstones(), self.next_record_meta());
         for (pair, sub) in pairs.iter().zip(first.sub..) {
             packer.add_parts(
                 RecordMeta { sub, ..first },

@@ -15,7 +15,7 @@ mod sweep;
 mod transaction;
 
 pub use leaves::Edit;
-pub use meta::{LastCommit, Origin, read_last_commit};
+pub use meta::{MetaPage, Origin, read_newest, read_position};
 pub use sweep::{ROW_HEAP_BYTES, RowId, Sweep, SweepStep};
 pub use transaction::{PlacedRow, Transaction};
 

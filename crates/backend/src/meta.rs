@@ -21,7 +21,7 @@ const STAMP_END: usize = CRC_AT + 4;
 pub struct MetaPage {
     pub fields: Meta,
     /// `None` after another program's commit.
-    pub root: Option<Link>,
+    pub(crate) root: Option<Link>,
 }
 
 /// The last program that has changed a file.
@@ -45,17 +45,11 @@ impl MetaPage {
     }
 }
 
-/// The commit that [`Backend::open`] would load.
-pub struct LastCommit {
-    pub meta: Meta,
-    pub origin: Origin,
-    /// An error if damage hides it.
-    pub position: Result<BackendPosition, Damage>,
-}
-
-/// Fails with damage if no meta page is valid.
-pub async fn read_last_commit(file: &mut dyn PageFile) -> io::Result<LastCommit> {
-    let newest = read_newest(file).await?;
+/// The log position of a commit. The inner error means that damage hides it.
+pub async fn read_position(
+    file: &mut dyn PageFile,
+    newest: MetaPage,
+) -> io::Result<Result<BackendPosition, Damage>> {
     let mut reader = PositionReader::new(file.size().await?).at_meta_page(newest.fields);
     while let Ok(walk) = &mut reader
         && let Some((offset, len)) = walk.next_read()
@@ -63,11 +57,7 @@ pub async fn read_last_commit(file: &mut dyn PageFile) -> io::Result<LastCommit>
         let fed = walk.feed(&file.read_at(offset, len).await?);
         reader = fed.and(reader);
     }
-    Ok(LastCommit {
-        meta: newest.fields,
-        origin: newest.origin(),
-        position: reader.and_then(PositionReader::finish),
-    })
+    Ok(reader.and_then(PositionReader::finish))
 }
 
 fn crc(page: &[u8]) -> [u8; 4] {
@@ -84,7 +74,7 @@ fn decode(page: &[u8]) -> Option<MetaPage> {
     is_valid.then_some(MetaPage { fields, root })
 }
 
-/// The newest valid meta page. The parity of its transaction ID is its page.
+/// The newest valid meta page, which [`Backend::open`] would load. The parity of its transaction ID is its page.
 pub async fn read_newest(file: &mut dyn PageFile) -> io::Result<MetaPage> {
     let (first, mut second) = (decode(&file.read_at(0, STAMP_END).await?), None);
     for size in PAGE_SIZES_LOG2.map(|log2| 1 << log2) {
@@ -108,7 +98,8 @@ pub async fn read_newest(file: &mut dyn PageFile) -> io::Result<MetaPage> {
 impl Backend {
     /// The applied index in the file, if it can be read.
     pub async fn committed_index(&mut self) -> Option<u64> {
-        Some(read_last_commit(&mut *self.file).await.ok()?.position.ok()?.index)
+        let newest = read_newest(&mut *self.file).await.ok()?;
+        Some(read_position(&mut *self.file, newest).await.ok()?.ok()?.index)
     }
 
     /// Whether another program has written to the file, as `cp` does without replacing it.

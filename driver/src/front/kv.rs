@@ -5,7 +5,7 @@
 use super::{expect_reply, reads::ReadPlacement};
 use crate::{Node, RequestStep, Runtime, node::admission::AdmittedRead};
 use detcd_core::{
-    ClientError, Moment,
+    ClientError, Moment, Span,
     command::check,
     query::{self, EncodedRange, RangePieces, RangeSink, cost},
     quota,
@@ -94,8 +94,7 @@ impl<R: Runtime> Node<R> {
         request: &RangeRequest,
         read_sliced: impl FnOnce(&'a Node<R>, Keyspace, RangeRequest) -> F,
     ) -> Result<(A, Moment), ClientError> {
-        let (update, permit) = self.admit_range(request).await?;
-        let _permit = permit?;
+        let (update, _permit) = self.admit_range(request).await?;
         let (started_at, header, keyspace) =
             (self.inner.rt.now(), self.header(&update), &update.view.keyspace);
         let is_get = request.range_end.is_empty() && self.trusts_page_cache(keyspace);
@@ -139,8 +138,7 @@ impl<R: Runtime> Node<R> {
         check::range(&request)?;
         self.note_key(&request.key);
         query::check_streamable(&request)?;
-        let (update, permit) = self.admit_range(&request).await?;
-        let _permit = permit?;
+        let (update, _permit) = self.admit_range(&request).await?;
         let (keyspace, is_fully_buffered) =
             (&update.view.keyspace, query::check_divisible(&request).is_err());
         let _reserved = self.reserve_memory(|keyspace, samples| {
@@ -209,10 +207,11 @@ impl<R: Runtime> Node<R> {
     }
 
     async fn read_txn(&self, request: TxnRequest) -> Result<TxnResponse, ClientError> {
-        let (update, permit) = self
+        let count_denial = |_: &_| self.inner.meters.read_only_txns.for_outcome(false).observe(Span(0));
+        let (update, _permit) = self
             .admit_read(
                 check::is_serializable(&request),
-                |view, caller| view.auth.permit_txn(caller, &view.leases, &request),
+                |view, caller| view.auth.permit_txn(caller, &view.leases, &request).inspect_err(count_denial),
                 |keyspace| cost::txn_memory(keyspace, &request, 1),
             )
             .await?;
@@ -220,7 +219,6 @@ impl<R: Runtime> Node<R> {
         let (compares, keyspace) = (request.compare.len(), update.view.keyspace.clone());
         drop(update);
         let outcome = async {
-            let _permit = permit?;
             let _reserved =
                 self.reserve_memory(|keyspace, samples| cost::txn_memory(keyspace, &request, samples))?;
             let is_light =

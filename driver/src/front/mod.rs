@@ -76,3 +76,50 @@ impl<R: Runtime> Node<R> {
         }
     }
 }
+
+/// All futures are `Send`, so that a call can run on any thread.
+#[cfg(test)]
+#[allow(dead_code)]
+fn calls_are_send<R: Runtime>(node: &Node<R>) {
+    fn assert_send(_: impl Send) {}
+    assert_send(node.range(Default::default()));
+    assert_send(node.range_encoded(Default::default()));
+    assert_send(node.range_stream(Default::default()));
+    assert_send(node.put(Default::default()));
+    assert_send(node.delete_range(Default::default()));
+    assert_send(node.txn(Default::default()));
+    assert_send(node.compact(Default::default()));
+    assert_send(node.lease_grant(Default::default()));
+    assert_send(node.lease_revoke(Default::default()));
+    assert_send(node.lease_keep_alive(Default::default()));
+    assert_send(node.lease_time_to_live(Default::default()));
+    assert_send(node.lease_leases());
+    assert_send(node.lock(Default::default()));
+    assert_send(node.unlock(Default::default()));
+    assert_send(node.campaign(Default::default()));
+    assert_send(node.proclaim(Default::default()));
+    assert_send(node.leader(Default::default()));
+    assert_send(node.resign(Default::default()));
+    assert_send(async { node.observe(Default::default())?.next().await });
+    assert_send(node.authenticate(Default::default()));
+    assert_send(node.user_add(Default::default()));
+    assert_send(node.user_change_password(Default::default()));
+    assert_send(node.member_list(Default::default()));
+    assert_send(node.member_add(Default::default()));
+    assert_send(node.member_remove(Default::default()));
+    assert_send(node.member_update(Default::default()));
+    assert_send(node.member_promote(Default::default()));
+    assert_send(node.defragment());
+    assert_send(node.move_leader(Default::default()));
+    assert_send(node.downgrade(Default::default()));
+    assert_send(node.status());
+    assert_send(node.alarm(Default::default()));
+    assert_send(node.hash_kv(Default::default()));
+    assert_send(node.hash());
+    assert_send(async { Some(node.snapshot().await.ok()?.next_piece()) });
+    assert_send(node.serve_peer_call(crate::PeerCall::Version));
+    assert_send(node.health(&[], false));
+    assert_send(node.probe(crate::HealthProbe::NonLearner));
+    assert_send(node.ready());
+    assert_send(node.stop());
+}

@@ -58,34 +58,42 @@ impl Drop for Permit<'_> {
     }
 }
 
-/// The state to read, and the charge for the response or the reason for its denial.
-pub(crate) type AdmittedRead = (Arc<StateUpdate>, Result<Option<Charge>, ClientError>);
-
-fn authorize(view: &View, principal: &Principal, write: &InternalRaftRequest) -> Result<(), ClientError> {
-    let View { auth, leases, .. } = view;
-    match write {
-        InternalRaftRequest { put: Some(put), .. } => auth.permit_put(principal, leases, put),
-        InternalRaftRequest { txn: Some(txn), .. } => auth.permit_txn(principal, leases, txn),
-        InternalRaftRequest { delete_range: Some(delete), .. } => auth.permit_delete_range(principal, delete),
-        InternalRaftRequest { lease_revoke: Some(revoke), .. } => {
-            auth.permit_lease_change(principal, leases, revoke.id)
-        }
-        _ => Ok(()),
-    }
-}
+/// The state to read, and the charge for the response.
+pub(crate) type AdmittedRead = (Arc<StateUpdate>, Option<Charge>);
 
 impl<R: Runtime> Node<R> {
+    fn authorize(
+        &self,
+        view: &View,
+        principal: &Principal,
+        write: &InternalRaftRequest,
+    ) -> Result<(), ClientError> {
+        let View { auth, leases, .. } = view;
+        match write {
+            InternalRaftRequest { put: Some(put), .. } => auth.permit_put(principal, leases, put),
+            InternalRaftRequest { txn: Some(txn), .. } => auth.permit_txn(principal, leases, txn),
+            InternalRaftRequest { delete_range: Some(delete), .. } => {
+                auth.permit_delete_range(principal, delete)
+            }
+            InternalRaftRequest { lease_revoke: Some(revoke), .. } => {
+                let permit = auth.permit_lease_change(principal, leases, revoke.id);
+                detcd_core::seeded!(permit, self.config().bugs, LeaseRevokeUnchecked = Ok(()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Proposes a client's write of keys or leases once it is admitted. Returns when this member has applied it.
     pub(crate) fn write(&self, request: InternalRaftRequest) -> impl Future<Output = Outcome> + Send + '_ {
         // Box the request outside the future, which would otherwise reserve space for several copies of it.
         let request = Box::new(request);
         async move {
             let (mut principal, mut update) = self.principal().await?;
-            if update.view.auth.is_enabled() && authorize(&update.view, &principal, &request).is_err() {
+            if update.view.auth.is_enabled() && self.authorize(&update.view, &principal, &request).is_err() {
                 // The permission may be newer than this member's state.
                 drop(update);
                 (principal, update) = Box::pin(self.state_for_read(false)).await?;
-                if let Err(denial) = authorize(&update.view, &principal, &request) {
+                if let Err(denial) = self.authorize(&update.view, &principal, &request) {
                     // In etcd, these two errors come first.
                     if update.view.alarms.is_empty()
                         && request.encoded_len() <= self.config().max_request_bytes
@@ -212,35 +220,32 @@ impl<R: Runtime> Node<R> {
     }
 
     /// Returns the state for a read, and its permit: the read is authorized, and then waits until the unread budget has
-    /// room for the first slice of its response. The outer error means that there is no state to read.
+    /// room for the first slice of its response.
     pub(crate) async fn admit_read(
         &self,
         is_serializable: bool,
         permit: impl Fn(&View, &Principal) -> Result<(), ClientError>,
         response_bytes: impl FnOnce(&Keyspace) -> u64,
     ) -> Result<AdmittedRead, ClientError> {
-        let authorize = |(principal, update): &(Principal, Arc<StateUpdate>)| {
-            permit(&update.view, principal)
-                .and_then(|()| update.view.auth.require_current_revision(principal))
+        let authorize = |(principal, update): (Principal, Arc<StateUpdate>)| {
+            permit(&update.view, &principal)?;
+            update.view.auth.require_current_revision(&principal).map(|()| update)
         };
-        let (state, unread) = (self.state_for_read(is_serializable).await?, self.unread_budget());
-        let (verdict, update) = (authorize(&state), state.1);
-        let is_charged = verdict.is_ok() && unread.bytes_min.is_some();
-        let bytes = if is_charged { response_bytes(&update.view.keyspace) } else { 0 };
+        let (update, unread) =
+            (authorize(self.state_for_read(is_serializable).await?)?, self.unread_budget());
+        let bytes = unread.bytes_min.map_or(0, |_| response_bytes(&update.view.keyspace));
         let bytes = bytes.min(self.config().limits.reads.slice_bytes as u64);
         if unread.is_small(bytes) {
-            return Ok((update, verdict.map(|()| None)));
+            return Ok((update, None));
         }
         let connection = self.caller.call().map_or(0, Call::connection_id);
         if let Some(charge) = unread.semaphore.try_acquire(connection, bytes) {
-            return Ok((update, Ok(Some(charge))));
+            return Ok((update, Some(charge)));
         }
         // A waiting read must not pin an old view. The box keeps the futures of requests small.
         drop(update);
         let charge = Box::pin(self.wait_for_unread_budget(connection, bytes)).await?;
-        let state = self.principal().await?;
-        let verdict = authorize(&state);
-        Ok((state.1, verdict.map(|()| Some(charge))))
+        Ok((authorize(self.principal().await?)?, Some(charge)))
     }
 
     async fn wait_for_unread_budget(&self, connection: u64, bytes: u64) -> Result<Charge, ClientError> {

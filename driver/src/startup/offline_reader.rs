@@ -1,7 +1,7 @@
 //! Reads the checkpoints and the WAL of a stopped member.
 use super::{Files, OpenFile, OpenMode, text::format_path_error};
 use bytes::Bytes;
-use detcd_backend::{Backend, LastCommit, Origin, PageFile, is_damage, read_last_commit};
+use detcd_backend::{Backend, MetaPage, Origin, PageFile, is_damage, read_newest, read_position};
 use detcd_core::{
     SeededBugs,
     checkpoint::{
@@ -50,13 +50,13 @@ impl Files<'_> {
 
     /// The last program that has changed a backend file; `None` if it has no valid meta page.
     pub(super) fn origin(self, path: &Path) -> Result<Option<Origin>, String> {
-        Ok(self.last_commit(path)?.ok().map(|last| last.origin))
+        Ok(self.last_commit(path)?.ok().map(MetaPage::origin))
     }
 
     /// The inner error means that the file has no valid meta page.
-    fn last_commit(self, path: &Path) -> Result<Result<LastCommit, String>, String> {
+    fn last_commit(self, path: &Path) -> Result<Result<MetaPage, String>, String> {
         let mut file = ReadOnlyPages(self.open_with_len(path)?.0);
-        match read_last_commit(&mut file).now_or_never().expect("no read waits") {
+        match read_newest(&mut file).now_or_never().expect("no read waits") {
             Err(error) if !is_damage(&error) => Err(format_path_error("read", path, &error)),
             last => Ok(last.map_err(|damage| damage.to_string())),
         }
@@ -99,7 +99,7 @@ impl Files<'_> {
         }
         // The walk alone would also trust a meta page with a wrong stamp.
         if let Ok(last) = self.last_commit(path)? {
-            walk = walk.at_meta_page(last.meta).map_err(|damage| damage.to_string())?;
+            walk = walk.at_meta_page(last.fields).map_err(|damage| damage.to_string())?;
         }
         run_walk(walk, &*file)
     }
@@ -112,7 +112,11 @@ impl Files<'_> {
 
     /// The log position of a backend file, without reading its keys.
     pub fn read_log_position(self, path: &Path) -> Result<BackendPosition, String> {
-        self.last_commit(path)??.position.map_err(|damage| damage.to_string())
+        let (last, mut file) = (self.last_commit(path)??, ReadOnlyPages(self.open_with_len(path)?.0));
+        let position = read_position(&mut file, last).now_or_never().expect("no read waits");
+        position
+            .map_err(|error| format_path_error("read", path, &error))?
+            .map_err(|damage| damage.to_string())
     }
 
     /// Whether there is a non-empty backend file. Earlier releases left an empty one after a crash.

@@ -14,7 +14,7 @@ use super::{
     wal_writer::is_disk_full,
 };
 use crate::{Disk, Fault, File, Level, Runtime};
-use detcd_backend::{Origin, damaged, is_damage, read_last_commit};
+use detcd_backend::{Origin, damaged, is_damage, read_newest, read_position};
 use detcd_core::{
     Config, Line,
     checkpoint::{Checksums, LoadedState, complete_etcd_state, members_in_wal, snap, voters_in_wal},
@@ -412,14 +412,15 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
 /// Reads a file's origin, and the index of `db`. If that is unreadable, `db` comes first, so that loading reports it.
 async fn probe(disk: &impl Disk, candidate: &mut Candidate, config: &Config) -> io::Result<()> {
     let mut file = PacedFile::new(disk.open_read_only(&candidate.path()).await?, &config.limits);
-    let last = match read_last_commit(&mut file).await {
+    let newest = match read_newest(&mut file).await {
         Err(error) if is_damage(&error) => None,
-        last => Some(last?),
+        newest => Some(newest?),
     };
-    candidate.origin = last.as_ref().map(|last| last.origin);
-    if !candidate.is_image {
-        candidate.index =
-            last.and_then(|last| last.position.ok()).map_or(u64::MAX, |position| position.index);
-    }
+    candidate.origin = newest.map(|newest| newest.origin());
+    candidate.index = match newest {
+        _ if candidate.is_image => candidate.index,
+        Some(newest) => read_position(&mut file, newest).await?.map_or(u64::MAX, |position| position.index),
+        None => u64::MAX,
+    };
     Ok(())
 }

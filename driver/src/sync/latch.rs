@@ -4,7 +4,7 @@ use std::{
     collections::BTreeMap,
     future::{Future, poll_fn},
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex},
     task::{Context, Poll, Waker},
 };
 
@@ -26,13 +26,9 @@ struct Waiter<'a> {
 }
 
 impl Latch {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        lock(&self.0)
-    }
-
     pub fn open(&self) {
         let wakers = {
-            let mut inner = self.lock();
+            let mut inner = lock(&self.0);
             inner.open = true;
             std::mem::take(&mut inner.wakers)
         };
@@ -42,7 +38,7 @@ impl Latch {
     }
 
     pub fn is_open(&self) -> bool {
-        self.lock().open
+        lock(&self.0).open
     }
 
     pub async fn wait(&self) {
@@ -62,7 +58,7 @@ impl Latch {
     }
 
     fn waiter(&self) -> Waiter<'_> {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.0);
         inner.last_waiter_id += 1;
         Waiter { latch: self, id: inner.last_waiter_id }
     }
@@ -70,7 +66,7 @@ impl Latch {
 
 impl Waiter<'_> {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut inner = self.latch.lock();
+        let mut inner = lock(&self.latch.0);
         if inner.open {
             return Poll::Ready(());
         }
@@ -84,7 +80,7 @@ impl Waiter<'_> {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let waker = self.latch.lock().wakers.remove(&self.id);
+        let waker = lock(&self.latch.0).wakers.remove(&self.id);
         drop(waker);
     }
 }
@@ -111,9 +107,9 @@ mod tests {
             let mut wait_future = Box::pin(latch.run_until_open(pending::<()>()));
             assert!(wait_future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
             assert!(wait_future.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-            assert_eq!(latch.lock().wakers.len(), 1, "a waiter has one waker");
+            assert_eq!(lock(&latch.0).wakers.len(), 1, "a waiter has one waker");
         }
-        assert!(latch.lock().wakers.is_empty());
+        assert!(lock(&latch.0).wakers.is_empty());
     }
 
     #[test]

@@ -13,7 +13,7 @@ use detcd_core::{ClientError, Input, Moment, Outcome, Reply, Ticket, deferred::D
 use std::{
     future::Future,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, Mutex},
     task::{Context, Poll, Waker},
 };
 
@@ -74,10 +74,6 @@ impl PendingRequests {
         PendingRequests { inbox, slots: Arc::default(), schedule_wake }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Slots> {
-        lock(&self.slots)
-    }
-
     /// Sends an input to the core and waits for the reply. Fails immediately if the inbox is full.
     pub async fn request(&self, input: impl FnOnce(Ticket) -> Input) -> Outcome {
         self.request_timed(input).await.0
@@ -117,7 +113,7 @@ impl PendingRequests {
         if tickets.peek().is_none() {
             return;
         }
-        let mut slots = self.lock();
+        let mut slots = lock(&self.slots);
         for ticket in tickets {
             if let Some(slot) = slots.find(ticket) {
                 slot.timing.dequeued_at = now;
@@ -127,7 +123,7 @@ impl PendingRequests {
 
     /// Delivers a reply that the core made in this turn.
     pub fn resolve(&self, ticket: Ticket, outcome: Outcome, turn: TurnTimes) -> ReplyDelivery {
-        let mut slots = self.lock();
+        let mut slots = lock(&self.slots);
         let Some(slot) = slots.find(ticket) else {
             return ReplyDelivery::Abandoned(if let Ok(Reply::Deferred(deferred)) = outcome {
                 Some(deferred)
@@ -145,7 +141,7 @@ impl PendingRequests {
     /// Refuses all later requests.
     pub fn close(&self) {
         let drained = {
-            let mut slots = self.lock();
+            let mut slots = lock(&self.slots);
             slots.is_closed = true;
             slots.latch_if_drained()
         };
@@ -154,13 +150,14 @@ impl PendingRequests {
 
     /// A latch that opens after `close`, once every request has its response or was dropped by its caller.
     pub fn drained(&self) -> Latch {
-        self.lock().drained.clone()
+        lock(&self.slots).drained.clone()
     }
 
     /// Rejects all later requests, and fails the requests in flight with `error`.
     pub fn stop(&self, error: &ClientError) {
         self.close();
-        let wakers: Vec<Waker> = self.lock().slots.iter_mut().filter_map(|slot| slot.stop(error)).collect();
+        let wakers: Vec<Waker> =
+            lock(&self.slots).slots.iter_mut().filter_map(|slot| slot.stop(error)).collect();
         for waker in wakers {
             waker.wake();
         }
@@ -168,18 +165,18 @@ impl PendingRequests {
 
     /// The number of slots, which never shrinks: the peak number of concurrent requests.
     pub fn slots(&self) -> usize {
-        self.lock().slots.len()
+        lock(&self.slots).slots.len()
     }
 
     /// The number of requests in flight.
     pub fn in_flight(&self) -> usize {
-        let slots = self.lock();
+        let slots = lock(&self.slots);
         slots.slots.len() - slots.free.len()
     }
 
     /// Allocates a slot and its ticket. Returns `None` after `close`, unless `even_if_closed` is set.
     fn allocate_slot(&self, even_if_closed: bool) -> Option<ResponseFuture> {
-        let mut slots = self.lock();
+        let mut slots = lock(&self.slots);
         if slots.is_closed && !even_if_closed {
             return None;
         }
@@ -231,7 +228,7 @@ impl Future for ResponseFuture {
     type Output = (Outcome, Timing);
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut slots = self.pending.lock();
+        let mut slots = lock(&self.pending.slots);
         let slot = &mut slots.slots[self.ticket.0 as u32 as usize];
         match &mut slot.state {
             SlotState::Waiting(Some(waker)) => waker.clone_from(cx.waker()),
@@ -249,7 +246,7 @@ impl Future for ResponseFuture {
 
 impl Drop for ResponseFuture {
     fn drop(&mut self) {
-        let mut slots = self.pending.lock();
+        let mut slots = lock(&self.pending.slots);
         let index = self.ticket.0 as u32;
         let slot = &mut slots.slots[index as usize];
         slot.generation = slot.generation.wrapping_add(1);

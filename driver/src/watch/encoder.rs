@@ -10,7 +10,7 @@ use detcd_core::{
 };
 use std::{
     mem,
-    sync::{Arc, Mutex, MutexGuard, Weak},
+    sync::{Arc, Mutex, Weak},
     task::{Context, Poll, Waker},
 };
 
@@ -25,15 +25,9 @@ enum State {
     Finished(Option<Bytes>),
 }
 
-impl SharedEncoding {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        lock(&self.0)
-    }
-}
-
 impl DeferredEncoding for SharedEncoding {
     fn poll_encoded(&self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        match &mut *self.lock() {
+        match &mut *lock(&self.0) {
             State::Finished(bytes) => Poll::Ready(bytes.clone()),
             State::Running(wakers) => {
                 // Check only the last waker: searching all would be quadratic in the number of streams, while a
@@ -56,7 +50,7 @@ struct EncodeJob {
 impl Drop for EncodeJob {
     fn drop(&mut self) {
         let Some(encoding) = self.encoding.upgrade() else { return };
-        let previous = mem::replace(&mut *encoding.lock(), State::Finished(self.result.take()));
+        let previous = mem::replace(&mut *lock(&encoding.0), State::Finished(self.result.take()));
         if let State::Running(wakers) = previous {
             wakers.into_iter().for_each(Waker::wake);
         }

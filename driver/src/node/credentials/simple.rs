@@ -2,10 +2,7 @@
 //! token. Every member learns them from the log and expires them by its own clock. A restart forgets them.
 use crate::sync::lock;
 use detcd_core::{Moment, Span, auth::TokenChange};
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard},
-};
+use std::{collections::BTreeMap, sync::Mutex};
 
 const TOKEN_ALPHABET: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
@@ -60,12 +57,8 @@ impl SimpleTokens {
         SimpleTokens { ttl, live_tokens: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, LiveTokens> {
-        lock(&self.live_tokens)
-    }
-
     pub fn apply(&self, change: TokenChange, now: Moment) {
-        let mut live_tokens = self.lock();
+        let mut live_tokens = lock(&self.live_tokens);
         match change {
             TokenChange::Assigned { token, user } => {
                 // Expired tokens stay for at most one more `ttl`.
@@ -81,18 +74,18 @@ impl SimpleTokens {
     }
 
     pub fn count(&self) -> usize {
-        self.lock().by_token.len()
+        lock(&self.live_tokens).by_token.len()
     }
 
     /// The index of the entry that assigned the token, if it is known.
     pub fn assigned_index(&self, token: &str) -> Option<u64> {
-        let known = self.lock().stored_token(token)?;
+        let known = lock(&self.live_tokens).stored_token(token)?;
         log_index(&known).map(|before| before.saturating_add(1))
     }
 
     /// Returns the user of an unexpired token, and resets the token's TTL.
     pub fn user(&self, token: &str, now: Moment) -> Option<String> {
-        let mut live_tokens = self.lock();
+        let mut live_tokens = lock(&self.live_tokens);
         let token = &live_tokens.stored_token(token)?;
         let owner = live_tokens.by_token.get_mut(token)?;
         if owner.expires_at <= now {
@@ -129,7 +122,7 @@ mod tests {
         assert_eq!(tokens.user("u.2", at(10)), None);
         assert_eq!(tokens.user("t.1", at(37)), None);
         assert_eq!(tokens.user("t.1", at(37)), None);
-        assert!(tokens.lock().by_token.is_empty());
+        assert!(lock(&tokens.live_tokens).by_token.is_empty());
     }
 
     #[test]
@@ -137,7 +130,7 @@ mod tests {
         let tokens = SimpleTokens::new(TTL);
         for secs in 0..100 {
             assign_token(&tokens, &format!("t.{secs}"), "ann", secs);
-            assert!(tokens.lock().by_token.len() <= 20);
+            assert!(lock(&tokens.live_tokens).by_token.len() <= 20);
         }
     }
 
