@@ -134,7 +134,7 @@ impl ObjectSplitter {
                 b'}' | b']' if !self.in_string => self.depth -= 1,
                 _ => {}
             }
-            if self.value_count > max.values_max {
+            if self.value_count > max.values_max || self.block_bytes + self.bytes_scanned > max.bytes_max {
                 return Err(InvalidObject);
             }
             if self.depth == 0 {

@@ -168,3 +168,18 @@ fn a_value_that_is_not_an_object_ends_the_stream() {
     assert_eq!(objects.next(JSON_LIMITS), Err(InvalidObject));
     assert!(objects.exceeds_limits(JSON_LIMITS));
 }
+
+#[test]
+fn the_size_limit_does_not_depend_on_the_pieces() {
+    let object = br#"{"key":"YWFhYWFh"}"#;
+    for piece in 1..=object.len() {
+        for bytes_max in [object.len() - 1, object.len()] {
+            let mut objects = ObjectSplitter::default();
+            let result = object.chunks(piece).find_map(|piece| {
+                objects.push(piece);
+                objects.next(JsonLimits { bytes_max, ..JSON_LIMITS }).transpose()
+            });
+            assert_eq!(result.unwrap().is_ok(), bytes_max == object.len(), "{piece}");
+        }
+    }
+}
