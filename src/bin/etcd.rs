@@ -45,6 +45,8 @@ mod memory {
     const PURGE_DELAY: c_int = 15;
     /// Below this limit, huge pages and free lists would take much of it.
     const FRUGAL_BYTES: u64 = 1 << 30;
+    /// The heap grows no faster, so a member far below its limit seldom needs to wake.
+    const GROWTH_BYTES_PER_MS: u64 = 2 << 20;
     static IS_FRUGAL: AtomicBool = AtomicBool::new(false);
 
     unsafe extern "C" {
@@ -110,17 +112,17 @@ mod memory {
         // SAFETY: it reads a number.
         let usual = unsafe { mi_option_get(PURGE_DELAY) };
         let collect = move || loop {
-            let is_close = detcd_platform::memory_used().is_some_and(|used| used > limit / 2);
+            let headroom = (limit / 2).saturating_sub(detcd_platform::memory_used().unwrap_or(0));
             // SAFETY: the option is a number that the allocator reads whenever it frees a page, and any thread may collect.
             unsafe {
                 // Without a delay, mimalloc does not look for purges that are pending.
                 mi_option_set(PURGE_DELAY, usual);
-                if is_close {
+                if headroom == 0 {
                     mi_collect(true);
                     mi_option_set(PURGE_DELAY, 0);
                 }
             }
-            thread::sleep(Duration::from_millis(25));
+            thread::sleep(Duration::from_millis((headroom / GROWTH_BYTES_PER_MS).clamp(25, 1_000)));
         };
         thread::Builder::new().name("memory-purge".to_string()).spawn(collect).ok();
     }
