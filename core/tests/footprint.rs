@@ -205,7 +205,9 @@ fn the_estimate_covers_what_the_allocator_counts() {
     let mut failures = Vec::new();
     for key_len in [8, 60, 400] {
         for versions in [1, 2, 7, 200] {
-            for (leases, is_scattered) in [(0, false), (0, true), (1, true), (50, false), (PUT_COUNT, true)] {
+            for (leases, is_scattered) in
+                [(0, false), (0, true), (1, true), (50, false), (PUT_COUNT / 128, true), (PUT_COUNT, true)]
+            {
                 let idle_bytes =
                     check_estimates(Shape { key_len, versions, leases, is_scattered }, &mut failures);
                 assert!(

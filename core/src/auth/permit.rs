@@ -133,12 +133,14 @@ impl Table {
     pub fn permit_lease_keys<'a>(
         &self,
         principal: &Principal,
-        mut keys: impl Iterator<Item = &'a Bytes>,
+        mut keys: impl Iterator<Item = &'a [u8]>,
     ) -> Result<(), ClientError> {
         if self.permit_admin(principal).is_ok() {
             return Ok(());
         }
-        keys.try_for_each(|key| self.permit(principal, Access::Read, key, &Bytes::new()))
+        keys.try_for_each(|key| {
+            self.permit(principal, Access::Read, &Bytes::copy_from_slice(key), &Bytes::new())
+        })
     }
 
     /// Checks one key per granted interval and skips the rest of the interval, so the cost does not grow with the
@@ -147,14 +149,14 @@ impl Table {
         &self,
         principal: &Principal,
         access: Access,
-        first_key_from: impl Fn(&[u8]) -> Option<&'a Bytes>,
+        first_key_from: impl Fn(&[u8]) -> Option<&'a [u8]>,
     ) -> Result<(), ClientError> {
         if self.permit_admin(principal).is_ok() {
             return Ok(());
         }
         let mut next = first_key_from(&[]);
         while let Some(key) = next {
-            self.permit(principal, access, key, &Bytes::new())?;
+            self.permit(principal, access, &Bytes::copy_from_slice(key), &Bytes::new())?;
             let roles = self
                 .user(&principal.name)
                 .into_iter()

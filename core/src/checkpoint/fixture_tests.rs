@@ -70,8 +70,7 @@ fn real_files_have_the_state_that_their_members_reported() {
                 "{label}"
             );
             assert_eq!(view.keyspace.len(), 33, "{label}");
-            let attached: Vec<&[u8]> =
-                view.leases.iter().flat_map(|(_, lease)| lease.keys()).map(|key| &key[..]).collect();
+            let attached: Vec<&[u8]> = view.leases.iter().flat_map(|(_, lease)| lease.keys()).collect();
             assert_eq!(attached, [&b"/leased/a"[..], b"/leased/b"], "{label}");
             assert!(view.leases.iter().all(|(_, lease)| lease.ttl == 3600), "{label}");
             let users: Vec<String> =

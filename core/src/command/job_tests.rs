@@ -72,7 +72,7 @@ fn populated_store(rng: &mut Rng) -> (Store, lease::Table) {
 
 fn contents(store: &Store, leases: &lease::Table) -> (Vec<Record>, Option<Vec<Bytes>>) {
     let pairs = store.keyspace().range(&KeyRange::all(), 0).map(|it| it.into_owned()).collect();
-    (pairs, leases.get(LEASE).map(|lease| lease.keys().cloned().collect()))
+    (pairs, leases.get(LEASE).map(|lease| lease.keys().map(bytes::Bytes::copy_from_slice).collect()))
 }
 
 #[test]

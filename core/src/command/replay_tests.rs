@@ -79,8 +79,7 @@ fn hash_kv_matches_real_etcd() {
             }
             member.store.compact_step(7);
         }
-        let attached: alloc::vec::Vec<_> =
-            member.leases.iter().flat_map(|(_, lease)| lease.keys()).map(|key| &key[..]).collect();
+        let attached: alloc::vec::Vec<_> = member.leases.iter().flat_map(|(_, lease)| lease.keys()).collect();
         assert_eq!(attached, [&b"/leased/a"[..], b"/leased/b"], "{version}");
     }
 }

@@ -1,10 +1,45 @@
 //! The replicated part of leases: their ids, granted TTLs and attached keys. It has no clock.
 use crate::{
-    SeededBugs, seeded,
-    store::tree::{Counted, Iter, Tree},
+    SeededBugs,
+    saved::{Reader, Saved, SavedStateError, Writer},
+    seeded,
+    store::tree::{Counted, Iter, Key, Tree},
 };
 use alloc::vec::Vec;
-use bytes::Bytes;
+use core::borrow::Borrow;
+use triomphe::ThinArc;
+
+/// One word, whose clone allocates nothing: a delete of scattered keys copies every lease's tree while views hold the old.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct AttachedKey(ThinArc<(), u8>);
+
+impl AttachedKey {
+    fn new(key: &[u8]) -> AttachedKey {
+        AttachedKey(ThinArc::from_header_and_slice((), key))
+    }
+}
+
+impl Key for AttachedKey {
+    type AbbreviatedKey = u64;
+    fn bytes(&self) -> &[u8] {
+        &self.0.slice
+    }
+}
+
+impl Borrow<[u8]> for AttachedKey {
+    fn borrow(&self) -> &[u8] {
+        self.bytes()
+    }
+}
+
+impl Saved for AttachedKey {
+    fn save(&self, to: &mut Writer<'_>) {
+        to.bytes(self.bytes());
+    }
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        from.read_bytes().map(AttachedKey::new)
+    }
+}
 
 #[derive(Clone, Debug)]
 pub struct Lease {
@@ -12,7 +47,7 @@ pub struct Lease {
     pub ttl: i64,
     /// The remaining TTL at the last lease checkpoint, in seconds; 0 if there was no checkpoint.
     pub remaining_ttl: i64,
-    keys: Tree<Bytes, ()>,
+    keys: Tree<AttachedKey, ()>,
 }
 
 impl Counted for Lease {}
@@ -24,22 +59,22 @@ impl Lease {
     }
 
     /// The attached keys, ascending.
-    pub fn keys(&self) -> impl ExactSizeIterator<Item = &Bytes> {
-        self.keys.iter().map(|(key, ())| key)
+    pub fn keys(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.keys.iter().map(|(key, ())| key.bytes())
     }
 
     /// The attached keys after the first `skip_count`, which are skipped without iterating over them.
-    pub fn keys_from(&self, skip_count: usize) -> impl Iterator<Item = &Bytes> {
+    pub fn keys_from(&self, skip_count: usize) -> impl Iterator<Item = &[u8]> {
         let mut keys = self.keys.iter();
         if let Some(last) = skip_count.checked_sub(1) {
             keys.nth(last);
         }
-        keys.map(|(key, ())| key)
+        keys.map(|(key, ())| key.bytes())
     }
 
     /// The first attached key at or after `start`. O(log n).
-    pub fn first_key_from(&self, start: &[u8]) -> Option<&Bytes> {
-        self.keys.nth(self.keys.rank(|key: &Bytes| key[..] < *start)).map(|(key, ())| key)
+    pub fn first_key_from(&self, start: &[u8]) -> Option<&[u8]> {
+        self.keys.nth(self.keys.rank(|key: &AttachedKey| key.bytes() < start)).map(|(key, ())| key.bytes())
     }
 }
 
@@ -127,7 +162,7 @@ impl Table {
 
     /// Attaches a key to a lease. Returns whether the lease exists.
     pub fn attach(&mut self, id: i64, key: &[u8]) -> bool {
-        self.leases.edit(&id, |lease| lease.keys.insert(Bytes::copy_from_slice(key), ())).is_some()
+        self.leases.edit(&id, |lease| lease.keys.insert(AttachedKey::new(key), ())).is_some()
     }
 
     /// Moves a key between leases after a put; id 0 means no lease. Only the lease of the last put deletes the key.

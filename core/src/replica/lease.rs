@@ -197,7 +197,11 @@ impl Replica {
                 id,
                 ttl: deadlines.remaining_secs(now, id).unwrap_or(0),
                 granted_ttl: lease.ttl,
-                keys: if with_keys { lease.keys().cloned().collect() } else { Vec::new() },
+                keys: if with_keys {
+                    lease.keys().map(bytes::Bytes::copy_from_slice).collect()
+                } else {
+                    Vec::new()
+                },
             },
         };
         self.reply(ticket, Ok(Reply::TimeToLive(response)));

@@ -28,7 +28,8 @@ const HOT_OVERHEAD_BYTES: u64 = 46;
 const THIN_ARC_BYTES: u64 = 24;
 /// The overhead of a run of folded versions: its allocation header, and the gaps that folding leaves in tree nodes.
 const RUN_OVERHEAD_BYTES: u64 = 64;
-/// Heap bytes for attaching a key to a lease, excluding the key itself.
+/// Heap bytes for attaching a key to a lease, excluding the key itself. A third is the copy of the lease's tree
+/// that a delete makes.
 const LEASE_ATTACHMENT_BYTES: u64 = 80;
 /// The size of a [`Change`](super::Change) in a state update.
 const CHANGE_BYTES: u64 = 32;

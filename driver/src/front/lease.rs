@@ -75,7 +75,7 @@ impl<R: Runtime> Node<R> {
         }
         let (node, keys) = (self.clone(), response.keys.len());
         let permit = async move {
-            let permit = |key| update.view.auth.permit_lease_keys(&principal, once(key));
+            let permit = |key: &Bytes| update.view.auth.permit_lease_keys(&principal, once(&key[..]));
             node.try_for_each_yielding(response.keys.iter(), permit).await?;
             Ok(response)
         };
@@ -178,7 +178,7 @@ impl<R: Runtime> Node<R> {
         if with_keys {
             let Some(lease) = self.latest().view.leases.get(lease).cloned() else { return Ok(None) };
             let (node, keys) = (self.clone(), lease.keys().len());
-            let copy = async move { Ok(node.collect_yielding(lease.keys(), Bytes::clone).await) };
+            let copy = async move { Ok(node.collect_yielding(lease.keys(), Bytes::copy_from_slice).await) };
             response.keys = self.run_inline_or_offload(keys, copy).await?;
         }
         Ok(Some(response))

@@ -157,13 +157,13 @@ fn compare_leases(model: &Model, view: &View) -> Compared {
     let leases = view.leases.iter().map(|(id, lease)| (*id, stored(lease))).collect();
     compare_stored_leases(model, &leases)?;
     view.leases.iter().try_for_each(|(id, lease)| {
-        let told = |keys: Vec<&Bytes>| {
+        let told = |keys: Vec<&[u8]>| {
             let keys: Vec<String> = keys.into_iter().map(|key| Quoted(key).to_string()).collect();
             format!("[{}]", keys.join(" "))
         };
         same(
             || format!("the list of keys of lease {id}"),
-            told(model.keys_of(*id)),
+            told(model.keys_of(*id).into_iter().map(|key| &key[..]).collect()),
             told(lease.keys().collect()),
         )
     })

@@ -472,7 +472,7 @@ fn misplaced(update: &StateUpdate) -> Option<String> {
             return Some(format!("{} carries lease {id} and does not hang on it", key.escape_ascii()));
         }
     }
-    let mut attached = table.iter().flat_map(|(&id, lease)| lease.keys().map(move |key| (id, &key[..])));
+    let mut attached = table.iter().flat_map(|(&id, lease)| lease.keys().map(move |key| (id, key)));
     let carries = |id: i64, key: &[u8]| keyspace.current(key).is_some_and(|record| record.lease() == id);
     let (id, key) = attached.find(|&(id, key)| !carries(id, key))?;
     Some(format!("{} hangs on lease {id} and does not carry it", key.escape_ascii()))
