@@ -41,7 +41,7 @@ pub use checksums::{Checksummer, Checksums, ImagePrefix};
 pub use contents::{BackendContents, Bucket, Row};
 pub use hash::BackendHasher;
 pub use image::{Image, ImagePlanner, PADDING_DIVISOR};
-pub use import::{complete_etcd_state, import_etcd_member, is_v2_write};
+pub use import::{apply_entries, complete_etcd_state, import_etcd_member, is_v2_write};
 pub use inspect::{InspectSink, Inspection, Inspector};
 pub use loader::{Damage, Loader, PageWalker, RowSink};
 pub use locate::{BackendPosition, PositionReader, PositionSink};

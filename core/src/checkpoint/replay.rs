@@ -49,6 +49,10 @@ impl Replay {
         self.state.store.relocate(&mut cold, usize::MAX, false);
     }
 
+    pub fn lease_ttl(&self, id: i64) -> Option<i64> {
+        self.state.leases.get(id).map(|lease| lease.ttl)
+    }
+
     pub fn view(&self) -> View {
         self.state.view()
     }

@@ -1,7 +1,7 @@
 //! The changes of keys, with their users and times. Only a replay shows them: an entry may delete a range, or fail its comparison.
 use crate::{
-    Chain, ChainId, Error, Scratch, Store, Timed, all_chains, catalog::require_one_cluster,
-    coverage::Coverage, walk::Walk,
+    Chain, ChainId, Error, Scratch, Store, Timed, all_chains, coverage::Coverage, lineage, restore::Target,
+    walk::Walk,
 };
 use detcd_core::{ClusterId, SeededBugs, store};
 use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest};
@@ -34,6 +34,8 @@ pub struct Change<'a> {
     /// The lease whose end deleted the key.
     pub revoked: Option<i64>,
     pub change: &'a store::Change,
+    /// The TTL of the new record's lease.
+    pub ttl: Option<i64>,
 }
 
 /// Shows the changes to `visit`, chain by chain, until it breaks.
@@ -51,7 +53,7 @@ pub async fn changes(
         let first = chain.expired_before();
         chain.copies.retain(|copy| Some(*copy) >= first);
     }
-    require_one_cluster(&chains)?;
+    lineage::narrow(store, &mut chains, Target::Time(*request.times.end())).await?;
     for chain in &mut chains {
         let from = chain.copies.get(first_copy(chain, request)).map_or(0, |copy| copy.index);
         chain.list_files_while(store, from, |end| end.time <= *request.times.end()).await?;
@@ -130,7 +132,8 @@ async fn follow(
         let user = decoded.header.as_ref().map_or("", |header| &header.username);
         let revoked = decoded.lease_revoke.as_ref().map(|revoke| revoke.id);
         for change in &changes {
-            if visit(Found::Change(Change { chain, entry: &entry, user, revoked, change })).is_break() {
+            let ttl = walk.replay.lease_ttl(change.record.lease());
+            if visit(Found::Change(Change { chain, entry: &entry, user, revoked, change, ttl })).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }

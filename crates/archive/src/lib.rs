@@ -20,6 +20,7 @@ mod error;
 mod fork;
 mod full_copy;
 mod gzip;
+pub mod lineage;
 mod link;
 mod marker;
 mod memory;

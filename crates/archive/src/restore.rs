@@ -1,9 +1,9 @@
 //! The state of a cluster at a moment: the newest full copy before it, and the entries up to it.
 use crate::{
     Chain, ChainId, ChainName, Error, Marker, Point, Scratch, Store, all_chains,
-    catalog::require_one_cluster,
     coverage::{Doubt, STALE_AFTER_MS},
     fork::{self, Fork},
+    lineage,
     walk::Walk,
 };
 use detcd_core::{ClusterId, SeededBugs, View, checkpoint::LogPosition, seeded, version};
@@ -99,7 +99,7 @@ impl Target {
     }
 
     /// Whether a state is not behind the target.
-    fn includes(self, point: Point) -> bool {
+    pub(crate) fn includes(self, point: Point) -> bool {
         match self {
             Target::Newest => true,
             Target::Time(time) => point.time <= time,
@@ -130,13 +130,7 @@ pub async fn restore(
 ) -> Result<Restored, Error> {
     let mut chains = all_chains(store, None).await?;
     let highest_revision = chains.iter().map(|chain| revision_bound(chain, request.now)).max().unwrap_or(0);
-    let named = chains.iter().find(|chain| Some(chain.name.id) == request.chain);
-    let cluster = request.cluster.or(named.map(|chain| chain.name.cluster));
-    chains.retain(|chain| cluster.is_none_or(|id| id == chain.name.cluster));
-    if let Some(id) = request.chain.filter(|id| chains.iter().all(|chain| chain.name.id != *id)) {
-        return Err(Error::NoSuchChain(id));
-    }
-    require_one_cluster(&chains)?;
+    keep_requested(store, &mut chains, &request).await?;
     let mut notices = Vec::new();
     let mut chain = choose(store, &chains, &request, &mut notices).await?;
     let mut state = restore_chain(store, &mut chain, &request, scratch).await?;
@@ -163,6 +157,23 @@ pub async fn restore(
     state.notices.extend(notices);
     state.highest_revision = state.highest_revision.max(highest_revision);
     Ok(state)
+}
+
+/// The chain that [`restore`] would read, with its files up to the target.
+pub async fn chain_of(store: &dyn Store, request: &Request) -> Result<Chain, Error> {
+    let mut chains = all_chains(store, None).await?;
+    keep_requested(store, &mut chains, request).await?;
+    choose(store, &chains, request, &mut Vec::new()).await
+}
+
+async fn keep_requested(store: &dyn Store, chains: &mut Vec<Chain>, request: &Request) -> Result<(), Error> {
+    let named = chains.iter().find(|chain| Some(chain.name.id) == request.chain);
+    let cluster = request.cluster.or(named.map(|chain| chain.name.cluster));
+    chains.retain(|chain| cluster.is_none_or(|id| id == chain.name.cluster));
+    if let Some(id) = request.chain.filter(|id| chains.iter().all(|chain| chain.name.id != *id)) {
+        return Err(Error::NoSuchChain(id));
+    }
+    lineage::narrow(store, chains, request.target).await
 }
 
 /// Independent of the listed files, so that a later restore has a higher bound whatever its target.

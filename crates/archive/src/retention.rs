@@ -2,7 +2,11 @@
 //!
 //! Of an owner's chains, the newest full copy before the limit stays, with everything after it. So do the two newest
 //! copies, however old. Only times in names count: the store's own times change when a bucket is copied.
-use crate::{Chain, ChainName, Error, Marker, Owner, Point, Store, StoreError, all_chains, put_marker};
+use crate::{
+    Chain, ChainName, Error, Marker, Owner, Point, Store, StoreError, all_chains, chains,
+    lineage::{Entry, Lineages},
+    put_marker,
+};
 use detcd_core::{SeededBugs, seeded};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -72,6 +76,35 @@ pub async fn expired(
             && ends_before(store, &mut chain, limit).await?
         {
             removals.push(Removal::of_chain(store, chain).await?);
+        }
+    }
+    Ok(removals)
+}
+
+/// The removals of the chains of the clusters before `current`, once its own copies span the time to keep them.
+pub async fn expired_before(
+    store: &dyn Store,
+    current: Entry,
+    now: u64,
+    policy: Policy,
+) -> Result<Vec<Removal>, Error> {
+    let (lineages, mut removals) = (Lineages::list(store).await?, Vec::new());
+    let former =
+        lineages.of_release(current.release).filter(|it| **it < current && it.cluster != current.cluster);
+    let former = BTreeSet::from_iter(former.map(|entry| entry.cluster));
+    if former.is_empty() {
+        return Ok(removals);
+    }
+    let times = copy_times(&chains(store, Some(current.cluster)).await?);
+    for cluster in former {
+        let chains = all_chains(store, Some(cluster)).await?;
+        let policy = Policy { keep: chains.iter().map(Chain::keep).fold(policy.keep, u64::max), ..policy };
+        for mut chain in chains {
+            if let Some(limit) = policy.oldest_kept(&times, now)
+                && ends_before(store, &mut chain, limit).await?
+            {
+                removals.push(Removal::of_chain(store, chain).await?);
+            }
         }
     }
     Ok(removals)

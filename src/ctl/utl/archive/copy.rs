@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use detcd_archive::coverage::STALE_AFTER_MS;
-use detcd_archive::{Chain, ChainId, Error, Marker, chains, put_marker};
+use detcd_archive::{Chain, ChainId, Error, Marker, chains, lineage, put_marker, restore::Target};
 use serde_json::json;
 
 use super::{Source, describe, point_json, time};
@@ -34,6 +34,8 @@ impl CopyArgs {
         if let Some(id) = self.chain.filter(|_| listed.is_empty()) {
             return Err(explain(Error::NoSuchChain(id)));
         }
+        // Unrelated clusters are no obstacle if they have ended long ago.
+        lineage::narrow(&*store, &mut listed, Target::Newest).await.ok();
         for chain in &mut listed {
             chain.list_since(&*store, u64::MAX).await.map_err(explain)?;
         }

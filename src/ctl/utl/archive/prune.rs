@@ -1,7 +1,7 @@
 //! `archive prune`.
 use clap::{ArgGroup, Args};
 use detcd_archive::retention::{Policy, Removal, expired_of_owner};
-use detcd_archive::{ChainId, Error, Store, all_chains};
+use detcd_archive::{ChainId, Error, Store, all_chains, lineage, restore::Target};
 use detcd_core::SeededBugs;
 use detcd_driver::ArchiveSettings;
 use serde_json::json;
@@ -88,6 +88,8 @@ impl PruneArgs {
         if chains.is_empty() {
             return Err(self.chain.map_or(Error::Empty, Error::NoSuchChain));
         }
+        // Chains without a full copy can be pruned too.
+        lineage::narrow(store, &mut chains, Target::Newest).await.ok();
         let mut clusters: Vec<_> = chains.iter().map(|chain| chain.name.cluster).collect();
         clusters.dedup();
         if clusters.len() > 1 {
