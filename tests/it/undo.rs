@@ -235,6 +235,34 @@ fn a_terminating_namespace_is_refused_and_a_taken_address_is_named() {
 }
 
 #[test]
+fn a_volume_without_its_claim_is_held_back_and_a_replaced_object_is_reported() {
+    let folder = TempDir::new("undo-volume");
+    let member = started(&folder, &[]);
+    let claim = "/registry/persistentvolumeclaims/n/c";
+    let put_claim = |uid: &str| ctl(&member, &format!(r#"put {claim} {{"metadata":{{"uid":"{uid}"}}}}"#));
+    // The policy Delete, and a claim n/c with the UID u.
+    let volume = b"k8s\0\x12\x17\x0a\0\x12\x13\x22\x09\x12\x01n\x1a\x01c\x22\x01u\x2a\x06Delete";
+    let [key, value] = [&b"/registry/persistentvolumes/v"[..], volume]
+        .map(|it| base64::Engine::encode(&base64::prelude::BASE64_STANDARD, it));
+    assert_eq!(member.http_post("/v3/kv/put", &format!(r#"{{"key":"{key}","value":"{value}"}}"#)).0, 200);
+    put_claim("u");
+    let file = snapshot(&member, &folder, "saved.db");
+    ctl(&member, "del /registry/ --prefix");
+    put_claim("other");
+    assert_fails(undo(&member, &file, "--prefix=/ -y"), "volumes without their claims");
+    let has_volume = || !ctl(&member, "get /registry/persistentvolumes/v --keys-only").trim().is_empty();
+    assert!(!has_volume());
+    std::thread::scope(|scope| {
+        let running = scope.spawn(|| undo(&member, &file, "--prefix=/ -y --overwrite"));
+        while !has_volume() && !running.is_finished() {
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+        put_claim("other");
+        assert_fails(running.join().unwrap(), "1 key did not stay");
+    });
+}
+
+#[test]
 fn keys_are_read_and_compared_without_a_server() {
     let folder = TempDir::new("undo-offline");
     let member = started(&folder, &[]);

@@ -6,13 +6,13 @@ use crate::{
     CallError, Cluster, Plan, Write,
     cluster::{self, ATTEMPTS},
     plan::is_same,
-    txn,
+    txn, verify,
 };
 use detcd_core::{ClientError, SeededBugs, seeded};
 use detcd_proto::etcdserverpb as pb;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The time for controllers to see the restored pods.
+/// The time for controllers to see the objects that are restored so far.
 const HOLD_PAUSES: u32 = 3;
 
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +29,8 @@ pub enum Outcome {
     Conflict,
     /// The key alone exceeds the request limit.
     TooLarge,
+    /// A PersistentVolume is not written, because its claim is not in place.
+    Unclaimed,
 }
 
 /// Is accurate at every await, so the caller may drop [`apply`].
@@ -43,6 +45,16 @@ pub struct Progress {
     pub revision: Option<i64>,
     /// The leases that were gone, and have been granted again.
     pub granted: BTreeSet<i64>,
+    /// The positions of the writes that have not stayed.
+    pub gone: Vec<usize>,
+    /// The revision of each transaction, by the position of its first write.
+    revisions: BTreeMap<usize, Option<i64>>,
+}
+
+impl Progress {
+    pub(crate) fn revision_of(&self, write: usize) -> Option<i64> {
+        *self.revisions.range(..=write).next_back()?.1
+    }
 }
 
 #[derive(Debug)]
@@ -62,13 +74,26 @@ pub async fn apply(
 ) -> Result<(), Stop> {
     let mut bytes_max = if plan.policy.is_atomic { usize::MAX } else { options.request_bytes };
     let (mut keys_max, mut failures, mut alive) = (usize::MAX, 0, BTreeSet::new());
+    let mut unclaimed = None;
     while progress.outcomes.len() < plan.writes.len() {
         if plan.pauses.contains(&progress.outcomes.len()) {
             for _ in 0..HOLD_PAUSES {
                 cluster.pause().await;
             }
         }
-        let batch = txn::batch(plan.due(progress.outcomes.len()), bytes_max, keys_max);
+        let done = progress.outcomes.len();
+        let batch = txn::batch(plan.due(done), bytes_max, keys_max);
+        if unclaimed.is_none() && !plan.policy.is_atomic && batch.iter().any(|write| plan.is_volume(write)) {
+            unclaimed = Some(verify::unclaimed_volumes(cluster, plan, progress).await.map_err(Stop::Failed)?);
+        }
+        let batch =
+            match unclaimed.as_ref().and_then(|unclaimed| unclaimed.range(done..done + batch.len()).next()) {
+                Some(at) if *at == done => {
+                    progress.outcomes.push(Outcome::Unclaimed);
+                    continue;
+                }
+                next => &batch[..next.map_or(batch.len(), |at| at - done)],
+            };
         grant_leases(cluster, plan, batch, &mut alive, progress).await.map_err(Stop::Failed)?;
         let Err(error) = send(cluster, batch, options.bugs, progress).await else {
             failures = 0;
@@ -164,6 +189,7 @@ async fn send(
     }
     progress.in_doubt = 0;
     progress.transactions += 1;
+    progress.revisions.insert(progress.outcomes.len(), revision);
     progress.revision = revision.filter(|_| written.contains(&true)).or(progress.revision);
     progress.outcomes.extend(
         written.iter().map(|is_written| if *is_written { Outcome::Written } else { Outcome::Conflict }),

@@ -31,7 +31,8 @@ pub struct Deletion {
     /// The revision and the time of its last loss.
     pub last: (i64, u64),
     pub keys: usize,
-    /// The keys that were lost in these revisions, and do not exist at the end of the history.
+    /// The keys that were lost in these revisions, and do not exist at the end of the history. Too low for a
+    /// routine deletion.
     pub missing: usize,
     pub kind: Kind,
 }
@@ -108,6 +109,8 @@ pub struct Finder {
     suspected: BTreeMap<Vec<u8>, (Deletion, u64)>,
     /// The revisions at which the keys that are missing now were lost.
     missing: BTreeMap<Vec<u8>, i64>,
+    /// The length of `missing` after routine losses were last dropped from it.
+    pruned_len: usize,
 }
 
 /// Whether the key was alive before this change, and whether it is afterwards.
@@ -125,6 +128,9 @@ impl Finder {
         }
         if record.mod_revision() != self.current.number {
             self.finish_revision();
+            if self.missing.len() > 2 * self.pruned_len + self.found.len() / 16 {
+                self.forget_routine_losses();
+            }
             self.current = Revision { number: record.mod_revision(), time, ..Revision::default() };
         }
         let (was_alive, is_alive) = liveness(change);
@@ -230,6 +236,21 @@ impl Finder {
         if let Some(Burst { deletion, .. }) = self.burst.take() {
             self.found.entry(deletion.before).or_insert(deletion);
         }
+    }
+
+    /// Keeps the names of short-lived keys, such as those of pods, from adding up.
+    fn forget_routine_losses(&mut self) {
+        let open = self.suspected.values().map(|(deletion, _)| deletion);
+        let large =
+            self.found.values().filter(|deletion| deletion.is_namespace() || deletion.keys >= ROUTINE_KEYS);
+        let mut spans = Vec::from_iter(open.chain(large).map(|deletion| (deletion.before, deletion.last.0)));
+        spans.extend(self.burst.as_ref().map(|burst| (burst.deletion.before, i64::MAX)));
+        spans.sort_unstable();
+        (1..spans.len()).for_each(|at| spans[at].1 = spans[at].1.max(spans[at - 1].1));
+        self.missing.retain(|_, lost_at| {
+            spans[..spans.partition_point(|it| it.0 < *lost_at)].last().is_some_and(|it| *lost_at <= it.1)
+        });
+        self.pruned_len = self.missing.len();
     }
 
     /// The deletions, oldest first.

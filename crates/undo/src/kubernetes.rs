@@ -13,6 +13,9 @@ pub struct Path<'a> {
     pub resource: &'a [u8],
     /// A Namespace object belongs to itself.
     pub namespace: Option<&'a [u8]>,
+    /// `[GROUP/]RESOURCE`: the keys of one watch.
+    pub(crate) collection: &'a [u8],
+    pub(crate) name: &'a [u8],
 }
 
 impl<'a> Path<'a> {
@@ -20,12 +23,20 @@ impl<'a> Path<'a> {
     pub(crate) fn parse(key: &'a [u8]) -> Option<Path<'a>> {
         let mut segments = key.split(|byte| *byte == b'/');
         let resource = segments.next()?;
-        if resource == b"services" || resource.contains(&b'.') {
-            segments.next()?;
-        }
+        let is_grouped = resource == b"services" || resource.contains(&b'.');
+        let collection = if is_grouped { &key[..=resource.len() + segments.next()?.len()] } else { resource };
+        let name = segments.clone().next_back()?;
         let first = segments.next()?;
         let is_namespaced = segments.count() == usize::from(resource != b"namespaces");
-        Some(Path { resource, namespace: is_namespaced.then_some(first) })
+        Some(Path { resource, namespace: is_namespaced.then_some(first), collection, name })
+    }
+
+    /// Guesses from the spelling: a resource is the plural of its kind.
+    pub(crate) fn is_of_kind(self, kind: &str) -> bool {
+        let stem = kind.trim_end_matches('y').to_ascii_lowercase();
+        self.collection
+            .split(|byte| *byte == b'/')
+            .any(|name| name.starts_with(stem.as_bytes()) && name.len() <= stem.len() + 3)
     }
 
     pub fn is_namespace(self) -> bool {
@@ -54,14 +65,58 @@ pub(crate) struct Metadata {
     #[prost(message, optional, tag = "9")]
     #[serde(deserialize_with = "presence")]
     deletion_timestamp: Option<()>,
+    #[prost(btree_map = "string, string", tag = "12")]
+    #[serde(skip)]
+    annotations: BTreeMap<String, String>,
     #[prost(message, repeated, tag = "13")]
     pub owner_references: Vec<OwnerReference>,
 }
 
+impl Metadata {
+    pub fn is_alive_with(&self, uid: &str) -> bool {
+        self.uid == uid && self.deletion_timestamp.is_none()
+    }
+
+    /// The name and UID of a token's ServiceAccount.
+    pub fn service_account(&self) -> Option<(&str, &str)> {
+        let field = |name| self.annotations.get(name).map(String::as_str);
+        field("kubernetes.io/service-account.name").zip(field("kubernetes.io/service-account.uid"))
+    }
+}
+
 #[derive(Deserialize, Message)]
+#[serde(default)]
 pub(crate) struct OwnerReference {
+    #[prost(string, tag = "1")]
+    pub kind: String,
+    #[prost(string, tag = "3")]
+    pub name: String,
     #[prost(string, tag = "4")]
     pub uid: String,
+}
+
+#[derive(Message)]
+struct Volume {
+    #[prost(message, optional, tag = "2")]
+    spec: Option<VolumeSpec>,
+}
+
+#[derive(Message)]
+struct VolumeSpec {
+    #[prost(message, optional, tag = "4")]
+    claim_ref: Option<ObjectReference>,
+    #[prost(string, tag = "5")]
+    reclaim_policy: String,
+}
+
+#[derive(Message)]
+struct ObjectReference {
+    #[prost(string, tag = "2")]
+    namespace: String,
+    #[prost(string, tag = "3")]
+    name: String,
+    #[prost(string, tag = "4")]
+    uid: String,
 }
 
 #[derive(Message)]
@@ -104,6 +159,18 @@ pub(crate) fn metadata(value: &[u8]) -> Option<Metadata> {
 /// Whether the object has a `deletionTimestamp`. False if it cannot be read.
 pub fn is_terminating(value: &[u8]) -> bool {
     metadata(value).is_some_and(|metadata| metadata.deletion_timestamp.is_some())
+}
+
+/// `NAMESPACE/NAME` and the UID of the claim without which a PersistentVolume loses its disk.
+pub(crate) fn vital_claim(volume: &[u8]) -> Option<(String, String)> {
+    let spec = decode::<Volume>(volume)?.spec.filter(|spec| spec.reclaim_policy != "Retain")?;
+    spec.claim_ref
+        .filter(|claim| !claim.uid.is_empty())
+        .map(|claim| (format!("{}/{}", claim.namespace, claim.name), claim.uid))
+}
+
+pub fn has_node_port(service: &[u8]) -> bool {
+    addresses(service).any(|address| address.starts_with("node port"))
 }
 
 pub fn is_encrypted(value: &[u8]) -> bool {

@@ -18,11 +18,13 @@ pub struct State {
     pub revision: i64,
     /// Later records that take the place of those at `revision`; see [`LastValues`](crate::LastValues).
     pub last_values: BTreeMap<Vec<u8>, Record>,
+    /// The TTLs of the leases of those records.
+    pub(crate) later_ttls: BTreeMap<i64, i64>,
 }
 
 impl State {
     pub fn new(view: View, revision: i64) -> State {
-        State { view, revision, last_values: BTreeMap::new() }
+        State { view, revision, last_values: BTreeMap::new(), later_ttls: BTreeMap::new() }
     }
 
     /// The selected keys, ascending.
@@ -75,8 +77,6 @@ pub struct Write {
     pub record: Record,
     /// The `mod_revision` that the key must still have; 0 if it must be absent.
     pub guard: i64,
-    /// The number of restored owners above this object. A dependent belongs into the transaction of the previous write.
-    pub(crate) depth: usize,
     /// The write is a Kubernetes object that must not share the revision of the previous write.
     pub(crate) starts_revision: bool,
 }
@@ -84,6 +84,7 @@ pub struct Write {
 #[derive(Debug, Default)]
 pub struct Plan {
     pub policy: Policy,
+    pub(crate) selection: Selection,
     /// In the order of writing.
     pub writes: Vec<Write>,
     /// The positions of the writes that wait until Kubernetes' controllers have seen the earlier writes. Ascending.
@@ -94,6 +95,10 @@ pub struct Plan {
     pub leases: BTreeMap<i64, i64>,
     /// Keys that have another value or lease now, and keep it.
     pub kept: Vec<Record>,
+    /// Those of them that were deleted and created again, perhaps as another object.
+    pub(crate) recreated: Vec<Bytes>,
+    /// The number of objects that no order protects from a running controller manager.
+    pub contested: usize,
     pub unchanged: usize,
     /// Selected keys that only the cluster has. An undo deletes nothing.
     pub added: usize,
@@ -111,7 +116,7 @@ impl Plan {
         policy: Policy,
     ) -> Result<Plan, CallError> {
         let (absent, present, added) = state.partition(cluster, selection).await?;
-        let mut plan = Plan { policy, added, ..Plan::default() };
+        let mut plan = Plan { policy, added, selection: selection.clone(), ..Plan::default() };
         let mut compare = |record: &Record, live: Option<KeyValue>| {
             let is_namespace = selection.path(record.key()).is_some_and(kubernetes::Path::is_namespace);
             let terminating =
@@ -119,16 +124,17 @@ impl Plan {
             plan.terminating.extend(terminating.map(|live| live.key.clone()));
             match live {
                 Some(live) if is_same(record, &live) => plan.unchanged += 1,
-                Some(_) if !policy.overwrites => plan.kept.push(record.clone()),
+                Some(live) if !policy.overwrites => {
+                    plan.recreated.extend(
+                        (live.create_revision != record.create_revision())
+                            .then(|| Bytes::copy_from_slice(&live.key)),
+                    );
+                    plan.kept.push(record.clone());
+                }
                 _ if policy.skips_leased && record.lease() != 0 => plan.skipped_leased += 1,
                 _ => {
                     let guard = live.map_or(0, |live| live.mod_revision);
-                    plan.writes.push(Write {
-                        record: record.clone(),
-                        guard,
-                        depth: 0,
-                        starts_revision: false,
-                    });
+                    plan.writes.push(Write { record: record.clone(), guard, starts_revision: false });
                 }
             }
         };
@@ -136,14 +142,23 @@ impl Plan {
         let keys: Vec<&[u8]> = present.iter().map(|record| record.key()).collect();
         cluster::get_each(cluster, &keys, |at, live| compare(&present[at], live)).await?;
         for id in plan.writes.iter().map(|write| write.record.lease()).filter(|id| *id != 0) {
-            plan.leases.insert(id, state.view.leases.get(id).map_or(UNKNOWN_TTL, |lease| lease.ttl));
+            let ttl = state.later_ttls.get(&id).or(state.view.leases.get(id).map(|lease| &lease.ttl));
+            plan.leases.insert(id, ttl.copied().unwrap_or(UNKNOWN_TTL));
         }
-        plan.writes = order::owners_first(plan.writes, selection);
-        if !policy.is_atomic {
-            plan.pauses = order::stage(&mut plan.writes, selection);
-        }
+        order::Schedule { writes: plan.writes, pauses: plan.pauses, contested: plan.contested } =
+            order::schedule(plan.writes, selection);
+        plan.pauses.retain(|_| !policy.is_atomic);
         plan.has_objects = plan.writes.iter().skip(1).any(|write| write.starts_revision);
         Ok(plan)
+    }
+
+    pub(crate) fn is_object(&self, record: &Record) -> bool {
+        self.selection.path(record.key()).is_some()
+            && (kubernetes::is_opaque(record.value()) || kubernetes::metadata(record.value()).is_some())
+    }
+
+    pub(crate) fn is_volume(&self, write: &Write) -> bool {
+        self.selection.path(write.record.key()).is_some_and(|path| path.resource == b"persistentvolumes")
     }
 
     /// The writes that may share the next transaction.

@@ -4,7 +4,6 @@ use crate::{
     deletions::{Deletion, Finder, choose},
     order,
     selection::prefix_range,
-    txn,
 };
 use detcd_core::{
     ClusterId, Config, Member, MemberId, SeededBugs, View,
@@ -72,38 +71,70 @@ fn globs_match_whole_keys() {
     }
 }
 
-#[test]
-fn an_owner_precedes_its_dependents_and_shares_their_transaction() {
+/// Schedules `KEY<OWNER<OWNER` for readable objects and `KEY*` for encrypted ones. `;` ends a revision, and `|` is a pause.
+fn schedule(objects: &str) -> (String, usize) {
     let mut store = Store::new(SeededBugs::NONE);
     let mut writing = store.begin();
-    let objects = [
-        ("secrets/shop/s", ""),
-        ("deployments/shop/a", ""),
-        ("replicasets/shop/a", "deployments/shop/a"),
-        ("pods/shop/a", "replicasets/shop/a"),
-        ("pods/shop/b", "replicasets/shop/a"),
-        ("z.io/databases/shop/b", ""),
-        ("configmaps/shop/b", "z.io/databases/shop/b"),
-        ("pods/shop/cycle", "pods/shop/cycle"),
-        ("namespaces/shop", ""),
-    ];
-    for (uid, owner) in objects.iter().rev() {
-        let value = format!(r#"{{"metadata":{{"uid":"{uid}","ownerReferences":[{{"uid":"{owner}"}}]}}}}"#);
+    for object in objects.split(' ') {
+        let mut names = object.trim_end_matches('*').split('<');
+        let uid = names.next().unwrap();
+        let owner = |uid: &str| serde_json::json!({ "uid": uid, "kind": uid.split("s/").next(), "name": uid.rsplit('/').next() });
+        let readable = serde_json::json!({ "metadata": { "uid": uid, "ownerReferences": Vec::from_iter(names.map(owner)) } });
+        let value = if object.ends_with('*') { ENCRYPTED.to_owned() } else { readable.to_string() };
         writing.put(format!("/registry/{uid}").as_bytes(), value.as_bytes(), 0);
     }
-    let writes = writing.finish().into_iter().map(|change| Write {
-        record: change.record,
-        guard: 0,
-        depth: 0,
-        starts_revision: false,
-    });
-    let writes = order::owners_first(writes.collect(), &shop());
-    let keys: Vec<_> = writes.iter().map(|write| write.record.key().escape_ascii().to_string()).collect();
-    assert_eq!(keys, objects.map(|(key, _)| format!("/registry/{key}")));
-    assert_eq!([4, 5, 6].map(|keys| txn::batch(&writes, usize::MAX, keys).len()), [1, 5, 5]);
-    assert_eq!([1, 2, 3, 4].map(|at| writes[at].starts_revision), [true, false, false, true]);
-    assert_eq!(order::stage(&mut writes.clone(), &shop()), [5, 7, 8]);
-    assert_eq!(txn::batch(&writes[1..], usize::MAX, 2).len(), 2);
+    let write = |change: Change| Write { record: change.record, guard: 0, starts_revision: false };
+    let order::Schedule { writes, pauses, contested } =
+        order::schedule(writing.finish().into_iter().map(write).collect(), &shop());
+    let show = |(at, write): (usize, &Write)| {
+        let separator = if pauses.contains(&at) {
+            " | "
+        } else if write.starts_revision {
+            "; "
+        } else {
+            " "
+        };
+        format!("{separator}{}", shop().path(write.record.key()).unwrap().name.escape_ascii())
+    };
+    (writes.iter().enumerate().map(show).collect::<String>().trim().to_owned(), contested)
+}
+
+#[test]
+fn objects_follow_what_their_controllers_look_for() {
+    let app =
+        "deployments/n/d replicasets/n/r<deployments/n/d pods/n/p<replicasets/n/r pods/n/q<replicasets/n/r";
+    for (objects, expected, contested) in [
+        (app, "d r p; q", 3),
+        (&format!("{app} namespaces/n configmaps/n/c<namespaces/n"), "d r | p; q | n c", 1),
+        ("secrets/n/a secrets/n/b roles/n/c roles/n/d a.io/as/n/e a.io/bs/n/f", "c a; d b; e f", 0),
+        ("secrets/n/s* z.io/dbs/n/db roles/n/r<secrets/n/s namespaces/n", "db | s | r | n", 0),
+        (
+            "persistentvolumes/v persistentvolumeclaims/n/c<statefulsets/n/s statefulsets/n/s namespaces/n",
+            "s c | n | v",
+            0,
+        ),
+        ("roles/n/r<a.io/as/n/a<a.io/as/n/b a.io/as/n/a a.io/as/n/b namespaces/n", "a; b r | n", 0),
+        ("pods/n/p* replicasets/n/r* deployments/n/d* z.io/dbs/n/db* namespaces/n*", "db | d | r | p | n", 5),
+        ("pods/n/a<pods/n/b pods/n/b<pods/n/a pods/n/c<pods/n/c", "c | a | b", 3),
+    ] {
+        assert_eq!(schedule(objects), (expected.to_owned(), contested), "{objects}");
+    }
+}
+
+#[test]
+fn a_last_value_keeps_the_ttl_of_a_lease_that_is_newer_than_the_incident() {
+    let (mut history, selection) = (History::new(everything()), everything());
+    history.write("/a", Some(""));
+    history.write("/b", Some(""));
+    let mut state = State::new(empty_view(), history.write("/a", None));
+    let deletion = std::mem::take(&mut history.finder).finish()[0];
+    let mut last_values = LastValues::new(&mut state, &selection, &deletion);
+    let mut writing = history.store.begin();
+    writing.put(b"/b", b"", 7);
+    last_values.observe(&writing.finish()[0], Some(3600));
+    history.write("/b", None);
+    last_values.observe(history.changes.last().unwrap(), None);
+    assert_eq!(state.later_ttls, [(7, 3600)].into());
 }
 
 fn empty_view() -> View {
@@ -178,7 +209,7 @@ impl History {
         let deletion = deletions[choose(&deletions, &self.selection).unwrap()];
         let mut state = State::new(View { keyspace: keyspace.clone(), ..empty_view() }, deletion.before);
         let mut last_values = LastValues::new(&mut state, &self.selection, &deletion);
-        self.changes.iter().for_each(|change| last_values.observe(change));
+        self.changes.iter().for_each(|change| last_values.observe(change, None));
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         state.records(&self.selection).map(|record| (text(record.key()), text(record.value()))).collect()
     }

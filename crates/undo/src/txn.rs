@@ -19,16 +19,14 @@ pub(crate) fn size(write: &Write) -> usize {
     2 * write.record.key().len() + write.record.value_len() + LEAF_BYTES
 }
 
-/// The leading writes that fit the limits, at least one. Dependents stay with their owner if possible.
+/// The leading writes that fit the limits, at least one.
 pub(crate) fn batch(writes: &[Write], bytes_max: usize, keys_max: usize) -> &[Write] {
     let mut bytes = 0;
     let fits = |write: &&Write| {
         bytes += size(write);
         bytes <= bytes_max
     };
-    let fitting = writes.iter().take(keys_max).take_while(fits).count().max(1);
-    let end = (1..=fitting).rfind(|end| writes.get(*end).is_none_or(|next| next.depth == 0));
-    &writes[..end.unwrap_or(fitting)]
+    &writes[..writes.iter().take(keys_max).take_while(fits).count().max(1)]
 }
 
 pub(crate) fn request(writes: &[Write]) -> pb::TxnRequest {

@@ -1,5 +1,5 @@
 //! Reactions of Kubernetes to restored objects that an operator may not expect.
-use detcd_undo::kubernetes::{Collision, Path, collisions, is_encrypted, is_terminating};
+use detcd_undo::kubernetes::{Collision, Path, collisions, has_node_port, is_encrypted, is_terminating};
 use detcd_undo::{CallError, Plan, Selection};
 
 use super::{keys, live::Live};
@@ -51,8 +51,12 @@ pub fn warnings(plan: &Plan, selection: &Selection) -> Vec<String> {
         ),
         (plan.terminating.len(), "namespaces are terminating now"),
         (
-            if plan.pauses.is_empty() { count(|path, _| path.resource == b"pods") } else { 0 },
-            "controllers may replace or duplicate restored pods, unless kube-controller-manager is stopped during the undo",
+            plan.contested,
+            "no order keeps controllers from replacing or deleting objects that are encrypted, or have an owner in an existing namespace: stop kube-controller-manager first",
+        ),
+        (
+            count(|path, value| path.resource == b"services" && has_node_port(value)),
+            "the API server can give these Services' node ports away for up to 3 minutes: create no Service until then",
         ),
     ];
     counts

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use detcd_archive::restore::Target;
-use detcd_core::{ClientError, SeededBugs};
+use detcd_core::{ClientError, ClusterId, SeededBugs};
 use detcd_proto::etcdserverpb::{RangeRequest, ResponseHeader};
 use detcd_undo::{
-    CallError, Cluster as _, Options, Outcome, Plan, Policy, Progress, Stop, apply, deletions::Kind,
+    CallError, Cluster as _, Options, Outcome, Plan, Policy, Progress, Stop, apply, deletions::Kind, verify,
 };
 
 use self::{live::Live, report::Report};
@@ -36,7 +36,8 @@ const AFTER_HELP: &str = "\
 Without --time or --revision, takes each key's last value before its deletion from an archive, or a snapshot's latest state.
 Shows the difference, and asks before it writes. Deletes nothing, and never overwrites a change made after the difference.
 Writes one transaction if the keys fit a request: 1.5 MiB, or --max-request-bytes. After a failure, run it again.
-Kubernetes objects get separate revisions, owners first and the Namespace object last.
+Kubernetes objects take several revisions, in an order that suits their controllers.
+Reads the keys back, and exits with 1 if some have not stayed.
 
 Examples:
   etcdctl undo s3://backups/prod --namespace shop
@@ -83,7 +84,7 @@ impl UndoArgs {
                 "undo needs --prefix, --pattern or --namespace; --prefix '' selects all keys",
             ));
         };
-        let source = Source::open(&self.from.source, &self.from.archive)?;
+        let mut source = Source::open(&self.from.source, &self.from.archive)?;
         let globals = context.options()?;
         let (settings, is_json) = (&globals.settings, is_json(globals.printer.format)?);
         let mut live = Live {
@@ -94,7 +95,12 @@ impl UndoArgs {
         let probe = RangeRequest { key: first.start, count_only: true, ..Default::default() };
         let header = live.range(probe).await.map_err(|error| explain(&error))?.header.unwrap_or_default();
 
-        let (mut loaded, choice) = match (&source, target(self.from.time, self.from.revision)) {
+        let target = target(self.from.time, self.from.revision);
+        let is_own = match &mut source {
+            Source::Archive(history) => history.follow_lineage(ClusterId(header.cluster_id), target).await?,
+            Source::Snapshot(_) => false,
+        };
+        let (mut loaded, choice) = match (&source, target) {
             (Source::Archive(history), Target::Newest) => {
                 let hints = moment::Hints { since: self.since, deletion: self.deletion };
                 let (loaded, choice) =
@@ -133,7 +139,7 @@ impl UndoArgs {
         }
         let ambiguity = choice.as_ref().filter(|_| self.yes).and_then(|choice| choice.ambiguity(&plan));
         let refusals = [
-            self.check_cluster(&mut loaded, header),
+            self.check_cluster(&mut loaded, header).filter(|_| !is_own),
             hazards::futility(&plan, &selection),
             ambiguity,
             collision,
@@ -215,14 +221,25 @@ async fn write(live: &mut Live, plan: &Plan, options: Options, progress: &mut Pr
             error_line!("{} of {}…", progress.outcomes.len(), keys(plan.writes.len()));
         }
     };
+    let write_and_verify = async {
+        apply(live, plan, options, progress, show).await?;
+        verify(live, plan, progress).await.map_err(Stop::Failed)
+    };
     let result = tokio::select! {
-        result = apply(live, plan, options, progress, show) => result,
+        result = write_and_verify => result,
         (signal, name) = signals.next() => return Err(Exit::like(128 + signal as u8, format!("signal: {name}. {RERUN}"))),
     };
     match result {
         Ok(()) if progress.outcomes.contains(&Outcome::TooLarge) => {
             Err(Exit::error("some keys need a higher --max-request-bytes, in the cluster and in etcdctl"))
         }
+        Ok(()) if !progress.gone.is_empty() => Err(Exit::error(format!(
+            "{} did not stay: stop the clients that delete them, such as kube-controller-manager, and run the command again; --overwrite also takes the place of their successors",
+            keys(progress.gone.len())
+        ))),
+        Ok(()) if progress.outcomes.contains(&Outcome::Unclaimed) => Err(Exit::error(
+            "Kubernetes would delete the disks of volumes without their claims: stop kube-controller-manager, and run the command again with the claims and --overwrite",
+        )),
         Ok(()) => Ok(()),
         Err(Stop::NotAtomic(error)) => Err(Exit::error(format!(
             "the keys do not fit one transaction: {}; select fewer keys, or leave out --atomic",

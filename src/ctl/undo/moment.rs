@@ -1,8 +1,8 @@
 //! The default moment of an undo from an archive: just before each selected key was deleted.
 use std::time::{Duration, Instant};
 
-use detcd_archive::restore::Target;
-use detcd_core::{ClusterId, store::RecordRef};
+use detcd_archive::{Point, restore::Target};
+use detcd_core::store::RecordRef;
 use detcd_proto::etcdserverpb::ResponseHeader;
 use detcd_undo::deletions::{Deletion, QUIET_MS, choose};
 use detcd_undo::{Cluster as _, Plan, Selection, kubernetes};
@@ -57,14 +57,18 @@ fn offer(deletion: &Deletion) -> String {
     format!("--deletion {} ({})", deletion.before, describe(deletion))
 }
 
-/// Waits until the archive has all that the cluster had when the command began. Returns whether it stays behind.
-async fn await_upload(history: &History, live: &mut Live, header: ResponseHeader) -> Result<bool, Exit> {
+/// Waits until the archive has all that the cluster had when the command began. Returns its end, and whether it stays behind.
+async fn await_upload(
+    history: &History,
+    live: &mut Live,
+    header: ResponseHeader,
+) -> Result<(Point, bool), Exit> {
     let (started_at, mut has_waited) = (Instant::now(), false);
     loop {
-        let end = history.end(ClusterId(header.cluster_id)).await?;
-        let is_behind = end.is_some_and(|end| end.revision < header.revision);
+        let (cluster, end) = history.end().await?;
+        let is_behind = cluster.0 == header.cluster_id && end.revision < header.revision;
         if !is_behind || started_at.elapsed() >= UPLOAD_WAIT {
-            return Ok(is_behind);
+            return Ok((end, is_behind));
         }
         if !std::mem::replace(&mut has_waited, true) {
             error_line!("Waiting for the archive to reach revision {}…", header.revision);
@@ -80,18 +84,17 @@ pub async fn before_deletion(
     selection: &Selection,
     hints: Hints,
 ) -> Result<(Loaded, Choice), Exit> {
-    let is_behind = await_upload(history, live, header).await?;
+    let (Point { time: end, revision: end_revision, .. }, is_behind) =
+        await_upload(history, live, header).await?;
     error_line!("Searching the archive for the deletion…");
-    let Loaded { state: newest, archived, .. } = history.load(Target::Newest).await?;
-    let (end, end_revision) = (archived.map_or(0, |(_, time)| time), newest.revision);
     let mut unarchived = 0;
     if is_behind {
+        let newest = history.load(Target::Newest).await?.state;
         let (absent, ..) = newest.partition(live, selection).await.map_err(|error| explain(&error))?;
         let is_lost =
             |record: &&RecordRef<'_>| record.lease() == 0 && !kubernetes::is_terminating(record.value());
         unarchived = absent.iter().filter(is_lost).count();
     }
-    drop(newest);
 
     let mut period = FIRST_PERIOD_MS;
     let (mut deletions, chosen, since, mut warnings) = loop {

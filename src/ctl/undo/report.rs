@@ -49,11 +49,15 @@ impl Report<'_> {
             .count()
     }
 
-    fn keys_by_outcome(&self, progress: &Progress) -> [Vec<&[u8]>; 3] {
-        [Outcome::Written, Outcome::Conflict, Outcome::TooLarge].map(|wanted| {
+    fn keys_by_outcome(&self, progress: &Progress) -> [Vec<&[u8]>; 4] {
+        [Outcome::Written, Outcome::Conflict, Outcome::TooLarge, Outcome::Unclaimed].map(|wanted| {
             let done = self.plan.writes.iter().zip(&progress.outcomes);
             done.filter(|(_, outcome)| **outcome == wanted).map(|(write, _)| write.record.key()).collect()
         })
+    }
+
+    fn gone(&self, progress: &Progress) -> Vec<&[u8]> {
+        progress.gone.iter().map(|at| self.plan.writes[*at].record.key()).collect()
     }
 
     pub fn difference(&self, lists_all: bool) -> String {
@@ -112,18 +116,21 @@ impl Report<'_> {
             count => format!("Not atomic: the request size limit needs {count} transactions."),
         });
         if !plan.pauses.is_empty() {
-            lines.push(
-                "The Namespace object comes last, so that controllers create no surplus pods.".to_owned(),
-            );
+            lines.push(format!(
+                "{} for Kubernetes' controllers to catch up.",
+                counted(plan.pauses.len() as u64, "pause")
+            ));
         }
         lines.join("\n") + "\n"
     }
 
     pub fn result(&self, progress: &Progress) -> String {
-        let ([written, conflicts, too_large], mut lines) = (self.keys_by_outcome(progress), Vec::new());
+        let ([written, conflicts, too_large, unclaimed], mut lines) =
+            (self.keys_by_outcome(progress), Vec::new());
         for (listed, why) in [
             (conflicts, "changed by another client meanwhile"),
             (too_large, "larger than the request size limit"),
+            (unclaimed, "volumes whose claims are not in place"),
         ] {
             lines.extend((!listed.is_empty()).then(|| format!("{} not written, {why}:", keys(listed.len()))));
             list(&mut lines, '!', &listed, KEYS_SHOWN);
@@ -142,6 +149,10 @@ impl Report<'_> {
             }
         };
         lines.push(format!("Restored {} of {}{how}.", written.len(), keys(self.plan.writes.len())));
+        if !progress.gone.is_empty() {
+            lines.push(format!("{} deleted or replaced since:", keys(progress.gone.len())));
+            list(&mut lines, '-', &self.gone(progress), KEYS_SHOWN);
+        }
         if progress.in_doubt > 0 {
             lines.push(format!("The outcome of a transaction with {} is unknown.", keys(progress.in_doubt)));
         }
@@ -153,11 +164,13 @@ impl Report<'_> {
         let encoded = |keys: Vec<&[u8]>| Value::from_iter(keys.iter().map(|key| STANDARD.encode(key)));
         let deletion = |deletion: &Deletion| json!({ "revisionBefore": deletion.before, "time": format_time(deletion.time), "keys": deletion.keys });
         let result = progress.map(|progress| {
-            let [written, conflicts, too_large] = self.keys_by_outcome(progress);
+            let [written, conflicts, too_large, unclaimed] = self.keys_by_outcome(progress);
             json!({
                 "written": written.len(),
                 "conflicts": encoded(conflicts),
                 "tooLarge": encoded(too_large),
+                "unclaimed": encoded(unclaimed),
+                "gone": encoded(self.gone(progress)),
                 "unknown": progress.in_doubt,
                 "transactions": progress.transactions,
                 "revision": progress.revision,

@@ -211,7 +211,7 @@ async fn run(link: &mut Link<'_>, old: &State, policy: Policy) -> Check {
             Some(Outcome::Conflict) => keyspace
                 .changes(write.guard.max(old.revision) + 1)
                 .any(|other| other.key() == key && !revisions.contains(&other.mod_revision())),
-            Some(Outcome::TooLarge) => false,
+            Some(Outcome::TooLarge | Outcome::Unclaimed) => false,
             None => {
                 !matches!(result, Some(Ok(())))
                     && (at < progress.outcomes.len() + progress.in_doubt || !written.contains(key))

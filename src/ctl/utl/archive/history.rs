@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use clap::Args;
 use detcd_archive::changes::{self, Found};
-use detcd_archive::restore::{Request, Restored, Target, restore};
+use detcd_archive::lineage::{self, Lineages};
+use detcd_archive::restore::{self, Request, Restored, Target, restore};
 use detcd_archive::{ChainId, Error, Point, Store};
 use detcd_core::ClusterId;
 use detcd_undo::deletions::{Deletion, Finder};
@@ -83,18 +84,30 @@ impl History {
         })
     }
 
-    /// The end of the newest chain of `cluster`. `None` if the archive has none, or the flags name another cluster.
-    pub async fn end(&self, cluster: ClusterId) -> Result<Option<Point>, Exit> {
+    /// Chooses `live` or its predecessor at `target`, unless flags have chosen. Returns whether the archive has one of them.
+    pub async fn follow_lineage(&mut self, live: ClusterId, target: Target) -> Result<bool, Exit> {
         let (store, explain) = (&*self.store, |error| self.source.explain(error));
-        let mut chains = detcd_archive::chains(store, Some(cluster)).await.map_err(explain)?;
-        chains.retain(|chain| {
-            self.source.cluster.is_none_or(|named| named == cluster)
-                && self.chain.is_none_or(|named| named == chain.name.id)
+        let mut chains = detcd_archive::chains(store, self.source.cluster).await.map_err(explain)?;
+        chains.retain(|chain| !chain.copies.is_empty() && self.chain.is_none_or(|id| id == chain.name.id));
+        let lineages = Lineages::list(store).await.map_err(explain)?;
+        chains.retain(|chain| match target {
+            // A predecessor's last deletion is not the incident.
+            Target::Newest if self.source.cluster.is_none() => chain.name.cluster == live,
+            _ => lineages.are_related(live, chain.name.cluster),
         });
-        let newest = chains.into_iter().filter_map(|chain| Some((*chain.copies.last()?, chain)));
-        let Some((copy, mut chain)) = newest.max_by_key(|(copy, _)| copy.time) else { return Ok(None) };
-        chain.list_files(store, copy.index, None).await.map_err(explain)?;
-        Ok(Some(chain.end()))
+        if !chains.is_empty() {
+            lineage::narrow(store, &mut chains, target).await.map_err(explain)?;
+            self.source.cluster = Some(chains[0].name.cluster);
+        }
+        Ok(!chains.is_empty())
+    }
+
+    /// The cluster and the end of the chain that has the newest state.
+    pub async fn end(&self) -> Result<(ClusterId, Point), Exit> {
+        let request = Request { cluster: self.source.cluster, chain: self.chain, ..Request::default() };
+        let chain =
+            restore::chain_of(&*self.store, &request).await.map_err(|error| self.source.explain(error))?;
+        Ok((chain.name.cluster, chain.end()))
     }
 
     /// Replays the changes from this time on. Fails if an object is unreadable.
@@ -136,7 +149,8 @@ impl History {
         let mut loaded = self.load(Target::Revision(deletion.before)).await?;
         let mut last_values = LastValues::new(&mut loaded.state, selection, deletion);
         // The search has given the warnings about this period.
-        self.replay(deletion.time, &mut Vec::new(), |found| last_values.observe(found.change)).await?;
+        self.replay(deletion.time, &mut Vec::new(), |found| last_values.observe(found.change, found.ttl))
+            .await?;
         Ok(loaded)
     }
 

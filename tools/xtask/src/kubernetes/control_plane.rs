@@ -27,8 +27,8 @@ const API_SERVER: &str = "--bind-address=127.0.0.1 --advertise-address=127.0.0.1
     --authorization-mode=RBAC --service-cluster-ip-range=10.96.0.0/16 --service-account-issuer=https://localhost \
     --service-account-key-file=server.pem --service-account-signing-key-file=server-key.pem";
 /// With leader election, the controller manager would exit while all members are down.
-const CONTROLLER_MANAGER: &str =
-    "--kubeconfig=kubeconfig --secure-port=0 --leader-elect=false --flex-volume-plugin-dir=plugins";
+const CONTROLLER_MANAGER: &str = "--kubeconfig=kubeconfig --secure-port=0 --leader-elect=false --flex-volume-plugin-dir=plugins \
+    --service-account-private-key-file=server-key.pem";
 
 pub struct ControlPlane {
     /// The working directory of all programs, with the certificates.
@@ -39,7 +39,7 @@ pub struct ControlPlane {
 }
 
 impl ControlPlane {
-    pub fn start(directory: &Path, endpoints: &str) -> Result<ControlPlane, Failure> {
+    pub fn start(directory: &Path, endpoints: &str, flags: &str) -> Result<ControlPlane, Failure> {
         let (port, proxy_port) = (unused_port()?, unused_port()?);
         let server =
             json!({ "server": format!("https://127.0.0.1:{port}"), "certificate-authority": "ca.pem" });
@@ -58,7 +58,7 @@ impl ControlPlane {
         };
         plane.spawn(
             "kube-apiserver",
-            &format!("{API_SERVER} --secure-port={port} --etcd-servers={endpoints}"),
+            &format!("{API_SERVER} --secure-port={port} --etcd-servers={endpoints} {flags}"),
         )?;
         plane.spawn("kubectl", &format!("proxy --address=127.0.0.1 --port={proxy_port}"))?;
         plane.wait_served("/readyz")?;

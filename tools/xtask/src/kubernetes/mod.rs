@@ -49,10 +49,13 @@ fn check(root: &Path, binaries: &Path, directory: &Path) -> Result<(), Failure> 
     let flags = [&format!("--archive={archive}"), "--snapshot-count=200", "--log-level=info"];
     let mut cluster =
         Cluster::start_with_tls(&binaries.join("etcd"), directory, &certificates, &flags, &stop)?;
-    let mut plane = ControlPlane::start(directory, &cluster.endpoints())?;
+    let mut plane = ControlPlane::start(directory, &cluster.endpoints(), "")?;
     kills::check(&plane, &mut cluster)?;
     chart::check(&plane, &root.join("packaging/helm/etcd"))?;
-    undo::check(&plane, &binaries.join("etcdctl"), &cluster.endpoints(), &archive)?;
     plane.check_running()?;
+    drop(plane);
+    for encrypted in undo::ENCRYPTED {
+        undo::check(directory, &binaries.join("etcdctl"), &cluster.endpoints(), &archive, encrypted)?;
+    }
     Ok(cluster.check_running()?)
 }
