@@ -1,53 +1,44 @@
-//! Sends requests to pods, for the pods themselves and for `etcdutl pods`.
+//! The network of the pods and of `etcdutl pods`.
+use bytes::Bytes;
 use detcd_driver::startup::BootstrapRole;
-use detcd_pods::{Member, Pods, Request, State, Status, UrlTemplate};
+use detcd_pods::{Network, Reply};
 use detcd_runtime_tokio::peer::{self, Dialer};
-use std::time::Duration;
-use tokio::task::JoinSet;
+use detcd_runtime_tokio::transport::dns::Resolver;
+use std::time::{Duration, Instant};
 
-const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+use crate::urls;
 
 #[derive(Clone)]
-pub struct Client {
-    pub urls: UrlTemplate,
+pub struct PeerNetwork {
     pub dialer: Dialer,
+    pub started: Instant,
+    /// A name that resolves whenever DNS works.
+    pub known_host: Option<String>,
 }
 
-impl Client {
-    /// Omits the pods that do not respond.
-    pub async fn poll(&self, ordinals: impl Iterator<Item = u8>, request: Request) -> Pods {
-        let call = |ordinal| {
-            let client = self.clone();
-            async move { Some((ordinal, client.call(ordinal, request, &[], POLL_TIMEOUT).await.ok()?)) }
-        };
-        ordinals.map(call).collect::<JoinSet<_>>().join_all().await.into_iter().flatten().collect()
+impl Network for PeerNetwork {
+    fn now(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64
     }
 
-    pub async fn call(
-        &self,
-        ordinal: u8,
-        request: Request,
-        payload: &[u8],
-        wait_max: Duration,
-    ) -> Result<Status, String> {
-        let (url, line) =
-            (self.urls.url(ordinal), serde_json::to_vec(&request).expect("a request has plain fields"));
-        let body = [&line[..], b"\n", payload].concat().into();
-        if let Some(json) = peer::pods::call(&url, body, &self.dialer, wait_max).await? {
-            return serde_json::from_slice(&json).map_err(|error| error.to_string());
+    async fn sleep(&self, ms: u64) {
+        tokio::time::sleep(Duration::from_millis(ms)).await;
+    }
+
+    async fn post(&self, url: &str, body: Bytes, wait_ms: u64) -> Result<Reply, String> {
+        if let Some(json) = peer::pods::call(url, body, &self.dialer, Duration::from_millis(wait_ms)).await? {
+            return Ok(Reply::Json(json));
         }
-        let remote =
-            peer::member_list(&url, BootstrapRole::Founder, &self.dialer).await.ok_or("no member list")?;
-        let state = State::Unmanaged { members: self.members(&remote.members) };
-        Ok(Status { state, generation: 0, wanted_generation: 0, waits_for: None })
+        let remote = peer::member_list(url, BootstrapRole::Founder, &self.dialer).await;
+        Ok(Reply::Unmanaged(remote.ok_or("no member list")?.members))
     }
 
-    pub fn members(&self, members: &[detcd_core::Member]) -> Vec<Member> {
-        let member = |member: &detcd_core::Member| Member {
-            id: member.id.0,
-            ordinal: self.urls.ordinal(&member.peer_urls),
-            is_learner: member.is_learner,
+    async fn is_unknown(&self, url: &str) -> bool {
+        let Some((known, (host, _))) = self.known_host.as_ref().zip(urls::split(urls::authority(url))) else {
+            return false;
         };
-        members.iter().map(member).collect()
+        let resolver = Resolver::from_system();
+        resolver.addresses(known).await.is_ok()
+            && resolver.addresses(host).await.is_err_and(|error| error.ends_with("no such host"))
     }
 }

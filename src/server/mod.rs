@@ -184,10 +184,10 @@ fn serve(settings: &Settings) -> Result<(), String> {
         let mut signals = Signals::listen().map_err(|error| error.to_string())?;
         let starting = first.spawn(end_blocked_start(Signals::listen().map_err(|error| error.to_string())?));
         let mut hangup = signal(SignalKind::hangup()).map_err(|error| error.to_string())?;
-        let pod = pods::Pod::new(settings, &listeners)?;
+        let pod = pods::new(settings, &listeners)?;
         let start = async {
             let (settings, start) = match &pod {
-                Some(pod) => pod.wait_for_start(&listeners, &reactors).await?,
+                Some(pod) => pods::wait_for_start(pod, settings, &listeners, &reactors).await?,
                 None => (settings.clone(), pods::Start::default()),
             };
             run::start(&settings, &listeners, reactors, &notifier, start).await

@@ -209,7 +209,7 @@ pub async fn start(
     let v2 = settings.enable_v2.then(|| v2::Api::start(node.clone(), net.clone(), reactors.first()));
     let handler = |kind| {
         let handler = Handler::new(services.clone(), settings.access.clone(), metrics.clone(), kind);
-        handler.with_v2(v2.clone())
+        handler.with_options(v2.clone(), pod.readiness.clone())
     };
     let client_listeners = asynchronous(&listeners.client, PortKind::Client, reactors.first())?
         .into_iter()

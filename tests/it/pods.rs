@@ -68,6 +68,15 @@ impl StatefulSet {
         assert!(members.lines().count() == count && !members.contains("true"), "{members}");
     }
 
+    fn await_value(&self, ordinal: usize, value: &str) {
+        let (pod, begun) = (&self.pods[ordinal], Instant::now());
+        while pod.etcdctl(&[ROOT, "get", "key", "--print-value-only"]).stdout.trim_ascii() != value.as_bytes()
+        {
+            assert!(begun.elapsed() < Duration::from_secs(180), "{}", pod.log_text());
+            thread::sleep(Duration::from_millis(300));
+        }
+    }
+
     fn value(&self, ordinal: usize) -> String {
         retry(&self.pods[ordinal], &[ROOT, "get", "key", "--print-value-only"]).trim().to_owned()
     }
@@ -127,6 +136,41 @@ fn a_lost_majority_waits_for_a_survivor_and_a_snapshot_is_restored_once() {
     assert!(put["header"]["revision"].as_u64() > Some(1_000_000_000));
     assert!(stdout_of(restore(&snapshot)).contains("nothing was restored"));
     assert_eq!(set.value(0), "after");
+
+    // The way back.
+    set.configure(r#""replicas":3,"generation":3,"replaced":1"#);
+    set.await_value(0, "later");
+}
+
+#[test]
+fn a_copied_volume_waits_for_an_order_and_a_pod_for_its_password() {
+    let [mut original, mut copy] = ["pods-original", "pods-copy"].map(StatefulSet::new);
+    original.configure(r#""replicas":1,"auth":true"#);
+    original.pods[0].start();
+    original.pods[0].wait_for_line("authentication is off");
+    assert_eq!(original.pods[0].http_get("/readyz").unwrap().0, 503);
+    for command in [&["put", "key", "kept"][..], &["user", "add", "root:pw"], &["auth", "enable"]] {
+        retry(&original.pods[0], command);
+    }
+    original.await_members(1);
+    original.pods[0].kill();
+    let data = Path::new(copy.pods[0].setting("data-dir")).to_owned();
+    fs::rename(original.pods[0].setting("data-dir"), &data).unwrap();
+    // The first format names no pod, so the WAL must tell.
+    fs::write(data.join("member/pod.json"), r#"{"generation":0,"pending":null}"#).unwrap();
+    copy.configure(r#""replicas":1"#);
+    copy.pods[0].start();
+    copy.pods[0].wait_for_line("a copy from another pod");
+    copy.pods[0].kill();
+
+    // A survivor of the first format, which has not started yet.
+    fs::rename(&data, original.pods[0].setting("data-dir")).unwrap();
+    let record = Path::new(original.pods[0].setting("data-dir")).join("member/pod.json");
+    fs::write(record, r#"{"generation":1,"pending":{"Seed":{"forces_new_cluster":true}}}"#).unwrap();
+    original.configure(r#""replicas":1,"generation":1,"survivor":0"#);
+    original.pods[0].start();
+    original.pods[0].wait_for_line("former data aside");
+    original.await_value(0, "kept");
 }
 
 /// The order of events in `kubeadm reset`.

@@ -112,8 +112,8 @@ class Release:
         self.restarts: dict[str, int] = {}
         self.forfeited: set[str] = set()
 
-    def kubectl(self, *args: str) -> str:
-        return run("kubectl", "--context", self.options.context, "-n", self.namespace, *args)
+    def kubectl(self, *args: str, stdin: str = "") -> str:
+        return run("kubectl", "--context", self.options.context, "-n", self.namespace, *args, stdin=stdin)
 
     def helm(self, *args: str, stdin: str = "") -> str:
         return run("helm", "--kube-context", self.options.context, "-n", self.namespace, *args, stdin=stdin)
@@ -131,10 +131,13 @@ class Release:
                     raise
             time.sleep(1)
 
-    def apply(self, **values: object) -> None:
+    def apply(self, chart: Path = CHART, /, **values: object) -> None:
         self.values.update(values)
         files = [f"--values={file}" for file in [*self.options.values, "-"]]
-        self.helm("upgrade", "--install", "etcd", str(CHART), *files, stdin=json.dumps(self.values))
+        command = ["template", "--no-hooks"] if self.options.kubectl_apply else ["upgrade", "--install"]
+        output = self.helm(*command, "etcd", str(chart), *files, stdin=json.dumps(self.values))
+        if self.options.kubectl_apply:
+            self.kubectl("apply", "--filename=-", stdin=output)
         self.client.address = self.get("service/etcd")["spec"]["clusterIP"]
         self.refresh()
 
@@ -230,6 +233,10 @@ class Release:
 def scale(release: Release) -> None:
     release.scale(5)
     release.scale(3)
+
+
+def rollback(release: Release) -> None:
+    """Follows `scale`."""
     with release.step("rollback to 5, old claims"):
         release.helm("rollback", "etcd")
         release.values["replicas"] = 5
@@ -284,7 +291,7 @@ def snapshot(release: Release) -> None:
 def archive(release: Release) -> None:
     with release.step("restore from the archive"):
         last_kept = release.next_write()
-        moment = {"revision": last_kept.revision, "cluster": f"{last_kept.cluster:x}"}
+        moment = {"revision": last_kept.revision}
         flags = [f"--{flag}={value}" for flag, value in moment.items()]
         # Uploads lag behind the writes.
         probe = ["etcdutl", "archive", "restore", release.values["archive"]["url"], "/var/lib/etcd/probe.db", *flags]
@@ -327,12 +334,14 @@ def test(release: Release) -> None:
 
 
 def main() -> int:
-    steps = [scale, image, volume, majority, snapshot, archive, reinstall, adopt, password, test]
+    steps = [scale, rollback, image, volume, majority, snapshot, archive, reinstall, adopt, password, test]
     names = [step.__name__ for step in steps]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--context", required=True, help="the kube context")
     parser.add_argument("--image", required=True, help="the image under test")
     parser.add_argument("--old-image", required=True, help="an earlier version, which runs with manual membership")
+    parser.add_argument("--old-chart", type=Path, help="install this chart with --old-image, and then upgrade")
+    parser.add_argument("--kubectl-apply", action="store_true", help="apply `helm template`; name steps with --only")
     parser.add_argument("--archive", metavar="URL", help="the run leaves its archive in a directory below this URL")
     parser.add_argument("--values", metavar="FILE", action="append", default=[], help="extra values")
     parser.add_argument("--only", nargs="*", choices=names, default=names, help="the steps after the install")
@@ -348,7 +357,9 @@ def main() -> int:
         with release.step("install under a quota"):
             release.kubectl("create", "namespace", release.namespace)
             release.kubectl("create", "quota", "all", "--hard=requests.cpu=8,requests.memory=16Gi,limits.memory=100Gi")
-            release.apply()
+            release.apply(options.old_chart or CHART, image=options.old_image if options.old_chart else options.image)
+        if options.old_chart:
+            upgrade(release)
         for step in steps:
             if step.__name__ in options.only:
                 step(release)

@@ -3,6 +3,23 @@ use crate::{Pods, Spec, State, Status};
 
 const KUBECTL_SCALE: &str = "after kubectl scale, set the chart's value replicas too";
 
+pub(crate) const WITHOUT_AUTH: &str = "auth.secret is set, but authentication is off: if the job of the component auth has ended, delete it and upgrade again";
+
+pub(crate) fn used(generation: u64, last_order: u64) -> String {
+    format!(
+        "the order of generation {generation} is used up: it was carried out before, or the cluster has worked since. To replace the present state, set restore.generation={}; otherwise set it to 0",
+        last_order.saturating_add(1)
+    )
+}
+
+pub(crate) fn foreign(ordinal: u8, spec: &Spec, pods: &Pods) -> String {
+    let remedy = match pods.values().any(|pod| pod.running().is_some()) {
+        true => format!("delete the claim and the pod of ordinal {ordinal}"),
+        false => without_leader(spec, pods),
+    };
+    format!("this volume is a copy from another pod, whose cluster it must not reach: {remedy}")
+}
+
 /// `Some` if a pod below `count` has not responded.
 pub(crate) fn first_silent(count: u8, pods: &Pods) -> Option<String> {
     (0..count).find(|ordinal| !pods.contains_key(ordinal)).map(silent)
@@ -21,7 +38,9 @@ pub(crate) fn surplus(replicas: u8) -> String {
 }
 
 pub(crate) fn two_clusters(other: u8) -> String {
-    format!("pod {other} has another cluster: delete the claims and pods of the cluster that you do not want")
+    format!(
+        "pod {other} has another cluster, and only the younger cluster is ready: delete the claims and pods of the cluster that you do not want"
+    )
 }
 
 /// The steps that lose no data come first.
@@ -38,7 +57,7 @@ pub(crate) fn without_leader(spec: &Spec, pods: &Pods) -> String {
         return format!("the cluster has no leader, and {silent}");
     }
     if let Some((ordinal, pod)) =
-        pods.iter().find(|(_, pod)| matches!(pod.state, State::Seed | State::Starting))
+        pods.iter().find(|(_, pod)| matches!(pod.state, State::Seed | State::Starting | State::Stopped(_)))
     {
         return match &pod.waits_for {
             Some(reason) if pod.state == State::Seed => {
@@ -47,22 +66,26 @@ pub(crate) fn without_leader(spec: &Spec, pods: &Pods) -> String {
             _ => format!("pod {ordinal} is starting"),
         };
     }
-    // A learner knows no members until it has received data.
-    let with_data = pods.iter().filter(|(_, pod)| !pod.members().is_empty());
-    let ranked = with_data.filter_map(|(ordinal, pod)| Some((pod.generation, pod.running()?, *ordinal)));
-    let Some((generation, best, survivor)) =
-        ranked.clone().max_by_key(|(generation, running, _)| (*generation, running.revision))
+    let last_order = pods.values().map(Status::last_order).max().unwrap_or(0);
+    if let Some(source) =
+        spec.source_pod().filter(|source| spec.generation > last_order && *source < spec.replicas)
+    {
+        return format!("the cluster has no leader, and pod {source} has an order to restore: see its log");
+    }
+    let ranked = pods.iter().filter_map(|(ordinal, pod)| Some((pod.generation, pod.position()?, *ordinal)));
+    let Some((_, best, survivor)) =
+        ranked.clone().max_by_key(|(generation, position, _)| (*generation, position.revision))
     else {
         return "no pod has data: restore a backup, or delete all claims to start empty".to_owned();
     };
     // The revisions of two clusters say nothing about which data is newer.
-    if let Some((.., other)) = ranked.clone().find(|(_, running, _)| running.cluster != best.cluster) {
+    if let Some((.., other)) = ranked.clone().find(|(_, position, _)| position.cluster != best.cluster) {
         return format!("the cluster of pod {survivor} has no leader, and {}", two_clusters(other));
     }
     format!(
-        "the cluster has no leader. If a majority of the volumes is lost, set restore.generation={} and \
+        "the cluster has no leader. If a majority of the volumes is lost or copied, set restore.generation={} and \
          restore.survivor={survivor} to continue from revision {}, or restore a backup",
-        spec.generation.max(generation).saturating_add(1),
+        spec.generation.max(last_order).saturating_add(1),
         best.revision
     )
 }

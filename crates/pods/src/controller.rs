@@ -1,7 +1,6 @@
 //! One pod's decisions.
-use crate::{Member, Pods, Running, Spec, State, Status, advice, jobs, restore};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use crate::{Member, Origin, Pods, Running, Spec, State, Status, advice, jobs, order, volume::Retirement};
+use std::{cmp::Reverse, collections::BTreeMap};
 
 /// An announced size overrides the spec for so long. The kubelet takes up to two minutes to update the spec.
 const ANNOUNCED_SIZE_MS: u64 = 180_000;
@@ -24,11 +23,12 @@ pub enum Action {
         id: u64,
         cluster: u64,
         generation: u64,
+        origin: Origin,
     },
     /// Start on the pod's data.
     Start,
-    /// Stop, and become the seed of the spec's generation. The next start forces a new cluster.
-    Survive,
+    /// Delete the restored state, which has not served, and go on with the previous data.
+    CallOff,
     /// Stop, and move the data aside.
     Retire(Retirement),
     AddLearner {
@@ -38,14 +38,6 @@ pub enum Action {
     Promote(u64),
     Remove(u64),
     TransferLeadership(u64),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Retirement {
-    /// The cluster has removed the member, and has all its data.
-    Removed,
-    /// A restore or another cluster has taken the place of the data.
-    Replaced,
 }
 
 #[derive(Clone, Debug)]
@@ -96,10 +88,11 @@ impl Controller {
             (0..spec.replicas).all(|ordinal| pods.get(&ordinal).and_then(Status::candidate).is_some());
         let action = match &me.state {
             State::Empty { candidate, .. } => self.without_data(spec, pods, *candidate),
-            State::Seed => restore::as_seed(self.ordinal, spec, pods),
-            State::Starting | State::Unmanaged { .. } => Action::Start,
-            State::Running(running) => restore::as_member(self.ordinal, spec, pods)
-                .unwrap_or_else(|| self.as_member(spec, pods, running, now)),
+            State::Seed => order::as_seed(self.ordinal, spec, pods),
+            State::Starting | State::Stopped(_) | State::Unmanaged { .. } => Action::Start,
+            _ if order::is_replaced(me, spec, pods) => Action::Retire(Retirement::Replaced),
+            State::Foreign(_) => Action::Wait(advice::foreign(self.ordinal, spec, pods)),
+            State::Running(running) => self.as_member(spec, pods, running, now),
         };
         match action {
             Action::Wait(_) if self.ordinal >= spec.replicas && me.leading().is_none() => {
@@ -109,12 +102,36 @@ impl Controller {
         }
     }
 
+    /// The pod whose cluster is younger than this pod's, and so is the one that the operator has asked for last.
+    pub fn yields_to(&self, before: Option<u8>, spec: &Spec, pods: &Pods) -> Option<u8> {
+        let me = &pods[&self.ordinal];
+        // Among clusters of unknown age, the old claims are those that a scale-up has brought back.
+        let rank = |pod: &Status| {
+            let mut peers = pods.iter().filter(|(_, peer)| peer.is_peer_of(pod));
+            let has_leader = peers.clone().any(|(_, peer)| peer.leading().is_some());
+            (pod.origin.founded_at, has_leader, Reverse(peers.next().map(|(ordinal, _)| *ordinal)))
+        };
+        let is_rival = |pod: &Status| {
+            pod.running().and(pod.position()).is_some() && !pod.is_peer_of(me) && rank(pod) > rank(me)
+        };
+        let is_unknown = |other: &u8| {
+            *other < spec.replicas
+                && pods.get(other).is_none_or(|pod| pod.running().is_none() && pod.candidate().is_none())
+        };
+        pods.iter().find(|(_, pod)| is_rival(pod)).map(|(other, _)| *other).or(before.filter(is_unknown))
+    }
+
     fn without_data(&self, spec: &Spec, pods: &Pods, id: u64) -> Action {
         for pod in pods.values() {
             if let Some(running) =
                 pod.running().filter(|pod| pod.members.iter().any(|member| member.id == id))
             {
-                return Action::Join { id, cluster: running.cluster, generation: pod.generation };
+                return Action::Join {
+                    id,
+                    cluster: running.cluster,
+                    generation: pod.generation,
+                    origin: pod.origin,
+                };
             }
         }
         let find = |holds: fn(&State) -> bool| {
@@ -136,7 +153,8 @@ impl Controller {
                 "no pod has current data, but pod {pod} was a member: restore a backup, or delete all claims to start empty"
             )
         } else if self.ordinal > 0 {
-            "pod 0 has not founded the cluster yet".to_owned()
+            let reason = pods.get(&0).and_then(|pod| pod.waits_for.as_deref());
+            format!("pod 0 has not founded the cluster yet: {}", reason.unwrap_or("it is starting"))
         } else {
             return Action::Found;
         })
@@ -144,11 +162,10 @@ impl Controller {
 
     fn as_member(&mut self, spec: &Spec, pods: &Pods, me: &Running, now: u64) -> Action {
         let omitted_since = self.omitted_since.take().unwrap_or(now);
-        // A survivor keeps its cluster ID, so the generation is part of a cluster's identity.
-        let identity = (me.cluster, pods[&self.ordinal].generation);
+        let status = &pods[&self.ordinal];
         let leaders = pods.iter().filter_map(|(ordinal, pod)| Some((*ordinal, pod.leading()?)));
         let (own, foreign): (Vec<_>, Vec<_>) =
-            leaders.partition(|(ordinal, leader)| (leader.cluster, pods[ordinal].generation) == identity);
+            leaders.partition(|(ordinal, _)| pods[ordinal].is_peer_of(status));
         let is_listed = own.iter().flat_map(|(_, leader)| &leader.members).any(|member| member.id == me.id);
         // A learner has no election timer, so it names its last leader forever.
         let is_voter = me.members.iter().any(|member| member.id == me.id && !member.is_learner);
@@ -161,7 +178,10 @@ impl Controller {
             None => return Action::Wait(advice::without_leader(spec, pods)),
             Some((other, leader)) => {
                 // That cluster was founded with this pod in mind, so this pod's data may be the only true data.
-                if leader.members.iter().any(|member| member.ordinal == Some(self.ordinal)) {
+                let is_expected = leader.members.iter().any(|member| member.ordinal == Some(self.ordinal));
+                if is_expected
+                    || status.position().is_some() && pods[other].origin.founded_at < status.origin.founded_at
+                {
                     return Action::Wait(advice::two_clusters(*other));
                 }
                 Retirement::Replaced
@@ -229,5 +249,55 @@ impl Controller {
             Some((_, surplus)) => Action::Remove(surplus.id),
             None => Action::TransferLeadership(members[&0].id),
         }
+    }
+}
+
+/// Pods of earlier versions, which the simulation lacks.
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn voter(ordinal: u8) -> Member {
+        Member { id: u64::from(ordinal) + 1, ordinal: Some(ordinal), is_learner: false }
+    }
+
+    fn setup(states: [(State, u64); 2]) -> (Spec, Pods) {
+        let spec = serde_json::from_str(r#"{"peerURL":"http://e-{ordinal}:1","replicas":2}"#).unwrap();
+        (
+            spec,
+            (0..)
+                .zip(states.map(|(state, generation)| Status { state, generation, ..Status::default() }))
+                .collect(),
+        )
+    }
+
+    #[test]
+    fn the_former_cluster_of_a_survivor_with_its_id_yields() {
+        let leader = |me: Member| {
+            State::Running(Running {
+                id: me.id,
+                cluster: 1,
+                leader: Some(me.id),
+                revision: 1,
+                applied: 0,
+                members: vec![me],
+            })
+        };
+        let (spec, pods) = setup([(leader(voter(0)), 1), (leader(voter(1)), 0)]);
+        for (ordinal, yields_to) in [(0, None), (1, Some(0))] {
+            let mut controller = Controller::new(ordinal);
+            assert_eq!(controller.decide(&spec, &pods, 0), Action::Wait(advice::two_clusters(1 - ordinal)));
+            assert_eq!(controller.yields_to(None, &spec, &pods), yields_to);
+        }
+    }
+
+    #[test]
+    fn an_unmanaged_pod_prevents_founding_resizing_and_restoring() {
+        let empty = State::Empty { candidate: 9, has_retired_data: false };
+        let (spec, pods) = setup([(empty, 0), (State::Unmanaged { members: vec![voter(0), voter(1)] }, 0)]);
+        let action = Controller::new(0).decide(&spec, &pods, 0);
+        assert!(matches!(action, Action::Wait(reason) if reason.contains("does not manage")));
+        assert_eq!([1, 2, 3].map(|replicas| jobs::check_size(replicas, &pods).is_ok()), [false, true, false]);
+        assert!(order::await_pods(2, 1, &pods).is_err());
     }
 }

@@ -17,6 +17,7 @@ mod traits;
 pub mod wal_dir;
 
 pub use detcd_archive::Scratch;
+pub use fail_stop::FailStop;
 pub use files::{Files, temp_path_of};
 pub use force_new_cluster::{ForceMode, ForceNewCluster};
 pub use join::{JoinConfig, LATE_RESPONSE_WAIT};
@@ -25,7 +26,6 @@ pub use traits::{BootstrapRole, FileSystem, FileType, Host, Metadata, OpenFile, 
 
 use crate::{Disk, Level};
 use detcd_core::{ClusterId, Line, MemberId, checkpoint::snap};
-use fail_stop::FailStop;
 use std::{io, path::Path};
 use text::format_path_error;
 

@@ -35,7 +35,7 @@ tls:
   secret: ""
 
 auth:
-  # A Secret with the password of the user root. A job creates that user and enables authentication. Empty: no job.
+  # A Secret with the password of the user root. A job creates that user and enables authentication, without which no pod is ready.
   secret: ""
   # The Secret's entry.
   key: password
@@ -81,7 +81,7 @@ snapshots:
 
 # Replaces the cluster's data from one of snapshot, archive and survivor: see README.md.
 restore:
-  # A restore happens once, when this number exceeds that of every earlier restore. 0 turns the sources off.
+  # The number of an order to restore. It must exceed that of every earlier order, and is used once. 0 turns the sources off.
   generation: ""
   snapshot:
     # A path within the volume, such as 2026-12-21T06-00-00Z.db.
@@ -100,6 +100,10 @@ restore:
     chain: ""
   # After a lost majority: the ordinal of the pod whose data becomes the cluster.
   survivor: ""
+  # To take a restore back: the ordinal of the pod whose replaced data becomes the cluster.
+  replaced: ""
+  # Newer data that a restore or an empty start may give up, as a pod's log names it: CLUSTER@REVISION.
+  discard: ""
 
 jobs:
   # For all jobs and the test. Empty: requests of 10m and 32Mi, and the members' CPU and memory limits, with

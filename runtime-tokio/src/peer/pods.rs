@@ -16,27 +16,33 @@ use crate::{
 };
 use bytes::Bytes;
 use detcd_core::{ClusterId, MemberId};
-use http::{Method, Request, StatusCode};
+use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::service::service_fn;
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 pub(super) const PATH: &str = "/pods";
-pub const BODY_BYTES_MAX: usize = 2 << 20;
+const BODY_BYTES_MAX: usize = 2 << 20;
 
-/// Turns a request's body into a JSON response, or into the reason for a refusal.
-pub type Handler = Arc<dyn Fn(Bytes) -> BoxedFuture<Result<String, String>> + Send + Sync>;
+/// Turns a request's `Host` and body into a JSON response, or into the reason for a refusal.
+pub type Handler = Arc<dyn Fn(String, Bytes) -> BoxedFuture<Result<String, String>> + Send + Sync>;
 
 pub(super) async fn serve(handler: &Handler, request: Request<DrainOnDrop>) -> HttpResponse {
     if request.method() != Method::POST {
         return response::method_not_allowed("POST");
     }
+    let host = request
+        .headers()
+        .get(header::HOST)
+        .and_then(|host| host.to_str().ok())
+        .unwrap_or_default()
+        .to_owned();
     let Some(body) =
         BodyReader::new(request.into_body(), DEFAULT_IO_TIMEOUT).read_to_end(BODY_BYTES_MAX).await
     else {
         return text_line(StatusCode::BAD_REQUEST, "error reading the request");
     };
-    handler(body).await.map_or_else(|reason| text_line(StatusCode::CONFLICT, &reason), json)
+    handler(host, body).await.map_or_else(|reason| text_line(StatusCode::CONFLICT, &reason), json)
 }
 
 /// The response's body; `None` if the peer runs without `--pods-file`.
@@ -53,7 +59,10 @@ pub async fn call(
         let (head, body) = response.map_err(|error| error.to_string())?.into_parts();
         let body =
             Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(|error| error.to_string())?.to_bytes();
-        connection.return_to_pool();
+        // After a stale DNS record, the connection leads to another pod.
+        if head.status == StatusCode::OK {
+            connection.return_to_pool();
+        }
         match head.status {
             StatusCode::OK => Ok(Some(body)),
             StatusCode::NOT_FOUND => Ok(None),

@@ -2,7 +2,12 @@
 use detcd_testkit::property::Property;
 
 pub fn all() -> impl Iterator<Item = &'static Property> {
-    let crates = [detcd_driver_properties::ALL, detcd_archive_properties::ALL, detcd_core_properties::ALL];
+    let crates = [
+        detcd_driver_properties::ALL,
+        detcd_archive_properties::ALL,
+        detcd_core_properties::ALL,
+        detcd_pods_properties::ALL,
+    ];
     crates.into_iter().flatten().copied().flatten()
 }
 

@@ -1,26 +1,24 @@
 //! `pods`: the jobs of the Helm chart, for members with `--pods-file`. Not in etcdutl.
 use std::fs::File;
-use std::io::Read as _;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use detcd_archive::restore::Target;
 use detcd_core::checkpoint::Image;
-use detcd_pods::{Pods, Request, Status, UrlTemplate, jobs};
+use detcd_pods::{
+    Client, UrlTemplate,
+    jobs::{self, Job},
+};
 use detcd_runtime_tokio::peer::{self, Dialer};
 use detcd_runtime_tokio::transport::tls::{self, Tls};
 
 use super::archive::history::{ArchiveArgs, parse_time};
 use super::keys::{Source, target};
 use crate::cli::{Exit, error_line, write_out};
-use crate::client::pods::Client;
+use crate::client::pods::PeerNetwork;
 use crate::data_dir::files;
 use crate::go;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A new pod's network may need a moment, so the first silence proves nothing.
-const SILENCE: Duration = Duration::from_secs(5);
 
 /// Resizes or restores a cluster whose members have --pods-file; the Helm chart runs these commands
 #[derive(Debug, Subcommand)]
@@ -32,6 +30,9 @@ pub enum PodsCommand {
         /// How long to wait for the removals
         #[arg(long, value_name = "TIME", default_value = "2m", value_parser = go::parse_duration)]
         wait: Duration,
+        /// A name that always resolves. If no member responds, the command succeeds only if no surplus pod's name does
+        #[arg(long, value_name = "NAME", env = "ETCDUTL_KNOWN_HOST")]
+        known_host: Option<String>,
     },
     Restore(RestoreArgs),
 }
@@ -55,7 +56,7 @@ pub struct PodsArgs {
     key: String,
 }
 
-/// Replaces the cluster's state, unless a pod has this generation already
+/// Replaces the cluster's state, if the pods accept the order of this generation
 #[derive(Args, Debug)]
 pub struct RestoreArgs {
     /// A snapshot file, or an archive as given to `etcd --archive`
@@ -83,7 +84,9 @@ impl PodsCommand {
     pub fn run(self) -> Result<(), Exit> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let result = match self {
-            PodsCommand::Resize { pods, wait } => runtime.block_on(pods.resize(wait)),
+            PodsCommand::Resize { pods, wait, known_host } => {
+                runtime.block_on(async { pods.job(wait, known_host)?.resize().await.map_err(Exit::error) })
+            }
             PodsCommand::Restore(args) => runtime.block_on(args.run()),
         };
         // A DNS lookup may still be running.
@@ -93,7 +96,7 @@ impl PodsCommand {
 }
 
 impl PodsArgs {
-    fn client(&self) -> Result<Client, Exit> {
+    fn job(&self, wait: Duration, known_host: Option<String>) -> Result<Job<PeerNetwork>, Exit> {
         let (trusted_ca_file, cert_file, key_file) =
             (self.cacert.clone(), self.cert.clone(), self.key.clone());
         let settings = tls::Settings { trusted_ca_file, cert_file, key_file, ..Default::default() };
@@ -101,95 +104,37 @@ impl PodsArgs {
             .then(|| Tls::open(tls::PEER, settings))
             .transpose()
             .map_err(Exit::error)?;
-        Ok(Client {
+        let dialer = Dialer { tls, ..Dialer::from(peer::DEFAULT_IO_TIMEOUT) };
+        let client = Client {
             urls: self.peer_url.clone(),
-            dialer: Dialer { tls, ..Dialer::from(peer::DEFAULT_IO_TIMEOUT) },
-        })
-    }
-
-    /// Repeats the request until `judge` accepts the responses, and prints its reasons meanwhile.
-    async fn until<T>(
-        &self,
-        request: Request,
-        wait: Duration,
-        judge: impl Fn(&Pods) -> Result<T, String>,
-    ) -> Result<T, Exit> {
-        let (client, begun, mut shown) = (self.client()?, Instant::now(), String::new());
-        let mut count = jobs::pods_to_search(self.replicas);
-        loop {
-            let pods = client.poll(0..count, request).await;
-            count = pods.values().map(Status::extent).fold(count, u8::max);
-            match judge(&pods) {
-                Ok(result) => return Ok(result),
-                Err(reason) if begun.elapsed() >= wait => return Err(Exit::error(reason)),
-                Err(reason) if reason == shown => {}
-                Err(reason) => {
-                    error_line!("Waiting: {reason}");
-                    shown = reason;
-                }
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    async fn resize(&self, wait: Duration) -> Result<String, Exit> {
-        let (replicas, begun) = (self.replicas, Instant::now());
-        if let Err(reason) = self.client()?.call(0, Request::Status, &[], SILENCE).await {
-            error_line!("Warning: pod 0: {reason}");
-        }
-        let judge = |pods: &Pods| match pods.is_empty() {
-            true if begun.elapsed() < SILENCE.min(wait) => Err("no pod responds".to_owned()),
-            // The upgrade may be the repair.
-            true => Ok("No pod responds, so no member was removed.".to_owned()),
-            false => jobs::resize(replicas, pods)
-                .map(|()| format!("The cluster is ready for replicas={replicas}.")),
+            network: PeerNetwork { dialer, started: Instant::now(), known_host },
         };
-        self.until(Request::Resize { replicas }, wait, judge).await
+        Ok(Job::new(client, self.replicas, wait.as_millis() as u64, |reason| {
+            error_line!("Waiting: {reason}")
+        }))
     }
 }
 
 impl RestoreArgs {
     async fn run(&self) -> Result<String, Exit> {
-        let (generation, replicas) = (self.generation, self.pods.replicas);
-        let revision =
-            |pods: &Pods| pods.values().filter_map(|pod| Some(pod.running()?.revision)).max().unwrap_or(0);
-        let due = |pods: &Pods| Ok(jobs::restore(replicas, generation, pods)?.then(|| revision(pods)));
-        let Some(live_revision) = self.pods.until(Request::Status, self.wait, due).await? else {
+        let (generation, mut job) = (self.generation, self.pods.job(self.wait, None)?);
+        let Some(live_revision) = job.await_order(generation).await.map_err(Exit::error)? else {
             return Ok(format!(
                 "The cluster has generation {generation} or a later generation, so nothing was restored. A new restore needs a higher generation."
             ));
         };
-        let ((mut file, archived_revision), client) = (self.snapshot().await?, self.pods.client()?);
-        let failed = |reason| Exit::error(format!("pod 0: {reason}"));
-        let (mut chunk, mut offset) = (vec![0; peer::pods::BODY_BYTES_MAX / 2], 0);
-        while let length @ 1.. = file.read(&mut chunk)? {
-            client
-                .call(0, Request::Upload { generation, offset }, &chunk[..length], self.wait)
-                .await
-                .map_err(failed)?;
-            offset += length as u64;
-        }
-        let restore = Request::Restore { generation, revision_min: live_revision.max(archived_revision) };
-        client.call(0, restore, &[], self.wait).await.map_err(failed)?;
-        let joined = |pods: &Pods| {
-            let leader = pods.values().filter(|pod| pod.generation == generation).find_map(Status::leading);
-            let leader = leader.ok_or("the restored cluster is starting")?;
-            match leader.members.iter().filter(|member| !member.is_learner).count() {
-                voters if voters < replicas.into() => Err(format!("{voters} of {replicas} pods have joined")),
-                _ => Ok(format!("Restored generation {generation} as cluster {:x}.", leader.cluster)),
-            }
-        };
-        self.pods.until(Request::Status, self.wait, joined).await
+        let (file, source, archived_revision) = self.snapshot().await?;
+        job.restore(generation, file, source, live_revision.max(archived_revision)).await.map_err(Exit::error)
     }
 
-    /// The snapshot, and the revision that the clusters in an archive may have reached.
-    async fn snapshot(&self) -> Result<(File, i64), Exit> {
+    /// The snapshot, its kind, and a revision that its cluster has reached.
+    async fn snapshot(&self) -> Result<(File, detcd_pods::Source, i64), Exit> {
         match (Source::open(&self.source, &self.archive)?, target(self.time, self.revision)) {
             (Source::Snapshot(path), Target::Newest) => {
                 let file = files::check_content(&path)
                     .and_then(|()| files::check_digest(&path))
                     .and_then(|()| files::open(&path));
-                Ok((file.map_err(Exit::error)?, 0))
+                Ok((file.map_err(Exit::error)?, detcd_pods::Source::Backup, 0))
             }
             (Source::Snapshot(_), _) => Err(Exit::bad_args("--time and --revision need an archive")),
             (Source::Archive(history), target) => {
@@ -200,12 +145,13 @@ impl RestoreArgs {
                     state.point.revision,
                     go::format_time(state.point.time)
                 );
+                let source = jobs::archive_source(target, &state);
                 let path = std::env::temp_dir().join(format!("detcd-restore-{}.db", std::process::id()));
                 files::write_snapshot(&path, Image::new(state.view, &state.log_position))
                     .map_err(Exit::error)?;
                 let file = File::open(&path)?;
                 std::fs::remove_file(&path)?;
-                Ok((file, state.highest_revision))
+                Ok((file, source, state.end.revision))
             }
         }
     }

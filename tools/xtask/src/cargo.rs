@@ -34,6 +34,7 @@ const HOT: &[&str] = &[
     "detcd-archive-properties",
     "detcd-core-properties",
     "detcd-driver-properties",
+    "detcd-pods-properties",
     "detcd-testkit",
     "detcd-simtests",
     "madsim",

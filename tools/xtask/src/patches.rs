@@ -11,6 +11,7 @@ use crate::{Failure, cargo, mutants};
 
 pub const HELP: &str = "\
 A patch is a description, followed by the output of `git diff`. In its lines, SEEDED is true only while its bug is on.
+A line `Scenario: NAME` in the description aims the seeds at code that no plain cluster runs.
 Afterwards, `DETCD_PATCH=NAME target/patches/target/release/etcdsim` replays, shrinks and explains a failure.";
 
 const DIRECTORY: &str = "simtests/patches";
@@ -91,9 +92,12 @@ fn build(root: &Path, scratch: &Path, names: &[String]) -> Result<(), Failure> {
 
 fn first_failure(scratch: &Path, name: &str, seeds: u64) -> Result<Option<String>, Failure> {
     let mut etcdsim = Command::new(scratch.join("target/release/etcdsim"));
+    let patch = fs::read_to_string(scratch.join(format!("{DIRECTORY}/{name}.patch"))).unwrap_or_default();
+    let scenario = patch.lines().find_map(|line| line.strip_prefix("Scenario: "));
     let output = etcdsim
         .env("DETCD_PATCH", name)
         .args(["run", "--progress=none", &format!("--seeds={seeds}")])
+        .args(scenario.map(|name| format!("--scenario={name}")))
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     match text.lines().find(|line| line.starts_with("FAIL ")) {

@@ -92,10 +92,20 @@ const RULES: &[Rule] = &[
     Rule {
         package: "detcd-pods",
         all_features: true,
-        may_declare: Some(&["serde"]),
+        may_declare: Some(&[
+            "detcd-archive",
+            "detcd-core",
+            "detcd-driver",
+            "detcd-proto",
+            "bytes",
+            "futures-util",
+            "serde",
+            "serde_json",
+            "sha2",
+        ]),
         never_declares: &[],
-        never: &["hyper", "rand", "getrandom", "log", "tracing"],
-        never_in_tests: RUNTIMES,
+        never: NOT_IN_PURE_CRATES,
+        never_in_tests: REAL_IO,
     },
     Rule {
         package: "detcd-undo",

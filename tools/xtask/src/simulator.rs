@@ -159,6 +159,13 @@ pub fn fresh_seeds(root: &Path, scale: &Scale) -> Result<(), Failure> {
     Ok(())
 }
 
+/// A plain run gives the chart's pods only a few of its seeds.
+pub fn fresh_pods(root: &Path) -> Result<(), Failure> {
+    let (program, first) = (build(root, Optimisation::Release)?, commit_number(root)?);
+    let out = program.with_file_name("fresh-seeds").join("pods");
+    run_seeds(&program, &["--progress=plain", "--scenario=pods"], first..first + 20_000, 0, &out)
+}
+
 /// Compares the transcripts of the same seeds on one and two threads.
 pub fn same_transcript(root: &Path) -> Result<(), Failure> {
     let program = build(root, Optimisation::Some)?;

@@ -12,12 +12,15 @@ use super::{
 use crate::Level;
 use detcd_core::{
     Line, Member, MemoryBudget,
-    checkpoint::{Image, LoadedState, MemberFiles, import_etcd_member, is_v2_write, snap},
+    checkpoint::{
+        Image, LoadedState, MemberFiles, apply_entries, complete_etcd_state, import_etcd_member, is_v2_write,
+        snap,
+    },
     seeded,
     version::{PEER_VERSION_MIN, Version},
     wal::ReplayedWal,
 };
-use detcd_proto::raftpb;
+use detcd_proto::{etcdserverpb::Metadata, raftpb};
 use std::{
     io,
     path::{Path, PathBuf},
@@ -48,17 +51,7 @@ fn read_files(fs: Files, snap_dir: &Path, wal_dir: &Path) -> Result<StoppedMembe
             backend.display()
         )
     })?;
-    // A `.snap` file holds the complete membership and v2 store, so earlier entries are not needed.
-    let backend_index = if fs.has_independent_backend(snap_dir) {
-        fs.read_log_position(&backend).map_or(0, |located| located.index)
-    } else {
-        0
-    };
-    let from = newest_snapshot(Files { log: &|_, _| {}, ..fs }, snap_dir, backend_index)?
-        .map_or(0, |snapshot| snapshot.metadata.index);
-    let replayed = fs.replay_wal(wal_dir, from)?;
-    let loaded = newest_state(fs, snap_dir, &replayed)?;
-    let newest = newest_snapshot(fs, snap_dir, loaded.log_position.index)?;
+    let (loaded, replayed, newest) = read_parts(fs, snap_dir, wal_dir)?;
     let v2_store = newest.as_ref().and_then(|snapshot| snapshot.data.as_deref());
     let needs_conversion = replayed.entries.iter().any(is_v2_write);
     if v2_store.is_some_and(snap::has_v2_keys) || needs_conversion {
@@ -69,6 +62,37 @@ fn read_files(fs: Files, snap_dir: &Path, wal_dir: &Path) -> Result<StoppedMembe
     }
     let member_files = import_etcd_member(loaded, &replayed, newest.as_ref())?;
     Ok(StoppedMember { member_files, me: replayed.metadata.node_id, needs_conversion, lock })
+}
+
+fn read_parts(
+    fs: Files,
+    snap_dir: &Path,
+    wal_dir: &Path,
+) -> Result<(LoadedState, ReplayedWal, Option<raftpb::Snapshot>), String> {
+    // A `.snap` file holds the complete membership and v2 store, so earlier entries are not needed.
+    let backend_index = if fs.has_independent_backend(snap_dir) {
+        fs.read_log_position(&snap_dir.join(snap::BACKEND_FILE)).map_or(0, |located| located.index)
+    } else {
+        0
+    };
+    let from = newest_snapshot(Files { log: &|_, _| {}, ..fs }, snap_dir, backend_index)?
+        .map_or(0, |snapshot| snapshot.metadata.index);
+    let replayed = fs.replay_wal(wal_dir, from)?;
+    let loaded = newest_state(fs, snap_dir, &replayed)?;
+    let newest = newest_snapshot(fs, snap_dir, loaded.log_position.index)?;
+    Ok((loaded, replayed, newest))
+}
+
+/// The state after a stopped member's whole log, whose end may be acknowledged without the member knowing, and its IDs.
+pub fn last_state(fs: Files, snap_dir: &Path, wal_dir: &Path) -> Result<(LoadedState, Metadata), String> {
+    let (loaded, wal, newest) = read_parts(fs, snap_dir, wal_dir)?;
+    let rest = &wal.entries[wal.entries.partition_point(|entry| entry.index <= loaded.log_position.index)..];
+    if rest.first().is_some_and(|entry| entry.index > loaded.log_position.index + 1) {
+        return Err(format!("the WAL in {} does not continue the backend", wal_dir.display()));
+    }
+    let (mut state, mut log_position) = complete_etcd_state(loaded, &wal, newest.as_ref())?;
+    apply_entries(&mut state, &mut log_position, rest.iter())?;
+    Ok((LoadedState { view: state.view(), log_position, storage_version: None }, wal.metadata))
 }
 
 /// Locks a backend file as a running etcd does. The inner error means that the file system does not support locks.

@@ -57,8 +57,13 @@ securityContext: {{- include "etcd.security" . | nindent 2 }}
 - name: auth
   {{- include "etcd.clientContainer" . | nindent 2 }}
   command: [/usr/local/bin/etcdctl, auth, bootstrap, --password-file, /etc/etcd/auth/password]
+  {{- /* The Service has no endpoints until this container has succeeded. A quorum includes one of the first four pods. */}}
+  {{- $endpoints := list }}
+  {{- range until (int (min 4 .Values.replicas)) }}
+  {{- $endpoints = append $endpoints (include "etcd.url" (dict "root" $ "member" . "port" 2379)) }}
+  {{- end }}
   env:
-    - { name: ETCDCTL_ENDPOINTS, value: {{ include "etcd.serviceURL" . | quote }} }
+    - { name: ETCDCTL_ENDPOINTS, value: {{ join "," $endpoints | quote }} }
     {{- include "etcd.tlsEnv" . | nindent 4 }}
   volumeMounts:
     - { name: root-password, mountPath: /etc/etcd/auth, readOnly: true }

@@ -19,7 +19,7 @@
 {{ include "etcd.url" (dict "root" . "member" "{ordinal}" "port" 2380) }}
 {{- end }}
 
-{{/* The source of the restore: snapshot, archive, survivor, or empty. Fails if the values contradict each other. */}}
+{{/* The source of the restore: snapshot, archive, survivor, replaced, or empty. Fails if the values contradict each other. */}}
 {{- define "etcd.restoreSource" -}}
 {{- $restore := .Values.restore | default dict }}
 {{- $sources := list }}
@@ -27,16 +27,18 @@
 {{- if get $restore $source | default dict | values | compact }}{{ $sources = append $sources $source }}{{ end }}
 {{- end }}
 {{- /* Ordinal 0 would count as false. */}}
-{{- if regexMatch "^[0-9]" (toString $restore.survivor) }}
-{{- $sources = append $sources "survivor" }}
-{{- if and (int64 $restore.generation) (ge (int $restore.survivor) (int .Values.replicas)) }}
-{{- fail "restore.survivor must be less than replicas; if that restore is done, set restore.generation=0" }}
+{{- range $source := list "survivor" "replaced" }}
+{{- if regexMatch "^[0-9]" (toString (get $restore $source)) }}
+{{- $sources = append $sources $source }}
+{{- if and (int64 $restore.generation) (ge (int (get $restore $source)) (int $.Values.replicas)) }}
+{{- fail (printf "restore.%s must be less than replicas; if that restore is done, set restore.generation=0" $source) }}
+{{- end }}
 {{- end }}
 {{- end }}
 {{- if int64 $restore.generation }}
 {{- with include "etcd.unmanaged" . }}{{ fail (printf "restore needs managed membership, but %s" .) }}{{ end }}
 {{- if ne (len $sources) 1 }}
-{{- fail (printf "restore.generation needs exactly one of restore.snapshot, restore.archive and restore.survivor, but has %s" (join " and " $sources | default "none")) }}
+{{- fail (printf "restore.generation needs exactly one of restore.snapshot, restore.archive, restore.survivor and restore.replaced, but has %s" (join " and " $sources | default "none")) }}
 {{- end }}
 {{- first $sources }}
 {{- /* An explicit 0 turns the restore off, because --reuse-values ignores restore=null. */}}
@@ -52,6 +54,9 @@
     "replicas" (int .Values.replicas)
     "generation" (int64 (.Values.restore).generation)
     "survivor" nil }}
-{{- if eq (include "etcd.restoreSource" .) "survivor" }}{{ $_ := set $pods "survivor" (int .Values.restore.survivor) }}{{ end }}
+{{- $source := include "etcd.restoreSource" . }}
+{{- if has $source (list "survivor" "replaced") }}{{ $_ := set $pods $source (int (get .Values.restore $source)) }}{{ end }}
+{{- with (.Values.restore).discard }}{{ $_ := set $pods "discard" . }}{{ end }}
+{{- if (.Values.auth).secret }}{{ $_ := set $pods "auth" true }}{{ end }}
 {{- toJson $pods }}
 {{- end }}

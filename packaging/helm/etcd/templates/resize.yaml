@@ -32,8 +32,10 @@ spec:
           {{- include "etcd.clientContainer" . | nindent 10 }}
           command: [/usr/local/bin/etcdutl, pods, resize]
           args: ["--peer-url={{ include "etcd.peerURL" . }}", --replicas={{ int .Values.replicas }}]
+          env:
+            - { name: ETCDUTL_KNOWN_HOST, value: kubernetes.default.svc }
+            {{- include "etcd.tlsEnv" . | nindent 12 }}
           {{- if (.Values.tls).secret }}
-          env: {{- include "etcd.tlsEnv" . | nindent 12 }}
           volumeMounts: {{- include "etcd.tlsMount" . | nindent 12 }}
       volumes: {{- include "etcd.tlsVolume" . | nindent 8 }}
           {{- end }}

@@ -13,4 +13,5 @@ mod time_slice;
 
 pub use accept::serve;
 pub use access::AccessPolicy;
+pub use pages::ReadinessCheck;
 pub use serve::{ClientInfo, ClientListener, Handler, Limits, ListenerKind, Respond, TrafficKind};

@@ -17,6 +17,7 @@ use std::{collections::BTreeSet, time::SystemTime};
 pub async fn serve_client_page<B>(
     node: &Node<Tokio>,
     metrics: &Metrics,
+    pod: Option<&ReadinessCheck>,
     request: &Request<B>,
     has_certificate: bool,
 ) -> HttpResponse {
@@ -24,7 +25,7 @@ pub async fn serve_client_page<B>(
         "/version" | "/debug/vars" if request.method() != Method::GET => response::method_not_allowed("GET"),
         "/version" => version(node),
         "/debug/vars" => debug_vars(),
-        _ => serve_metrics_page(node, metrics, request, has_certificate).await,
+        _ => serve_metrics_page(node, metrics, pod, request, has_certificate).await,
     }
 }
 
@@ -32,6 +33,7 @@ pub async fn serve_client_page<B>(
 pub async fn serve_metrics_page<B>(
     node: &Node<Tokio>,
     metrics: &Metrics,
+    pod: Option<&ReadinessCheck>,
     request: &Request<B>,
     has_certificate: bool,
 ) -> HttpResponse {
@@ -66,6 +68,9 @@ pub async fn serve_metrics_page<B>(
     if !unknown.is_empty() {
         let names = unknown.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(",");
         crate::warn_throttled!("missing-health-checks" = names, "some health checks cannot be excluded");
+    }
+    if let Some(Err(reason)) = pod.filter(|_| path == "/readyz").map(|check| check()) {
+        return text_line(StatusCode::SERVICE_UNAVAILABLE, &format!("[-]pod failed: {reason}\n"));
     }
     let record_result = |name: &str, is_ok| metrics.health_check_result(page, name, is_ok);
     let checks = checks.iter().filter(|(name, _)| !exclude.iter().any(|excluded| excluded == name));
@@ -102,6 +107,9 @@ async fn health(node: &Node<Tokio>, query: &str) -> HttpResponse {
     let serializable = query_values(query, "serializable").next().is_some_and(|value| value == "true");
     response::health(node.health(&exclude, serializable).await)
 }
+
+/// The condition that `--pods-file` adds to `/readyz`.
+pub type ReadinessCheck = std::sync::Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
 type HealthCheck = (&'static str, HealthProbe);
 

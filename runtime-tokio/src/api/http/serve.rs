@@ -106,6 +106,7 @@ struct MemberHandler {
     metrics: Arc<Metrics>,
     kind: ListenerKind,
     v2: Option<Arc<v2::Api>>,
+    pod: Option<pages::ReadinessCheck>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,14 +185,21 @@ impl Handler {
         metrics: Arc<Metrics>,
         kind: ListenerKind,
     ) -> Handler {
-        Handler(Responder::Member(Arc::new(MemberHandler { services, access, metrics, kind, v2: None })))
+        Handler(Responder::Member(Arc::new(MemberHandler {
+            services,
+            access,
+            metrics,
+            kind,
+            v2: None,
+            pod: None,
+        })))
     }
 
-    /// Enables the etcd v2 API on this handler.
-    pub fn with_v2(self, v2: Option<Arc<v2::Api>>) -> Handler {
+    /// Enables the etcd v2 API and a pod's readiness check on this handler.
+    pub fn with_options(self, v2: Option<Arc<v2::Api>>, pod: Option<pages::ReadinessCheck>) -> Handler {
         Handler(match self.0 {
             Responder::Member(member) => {
-                Responder::Member(Arc::new(MemberHandler { v2, ..(*member).clone() }))
+                Responder::Member(Arc::new(MemberHandler { v2, pod, ..(*member).clone() }))
             }
             other => other,
         })
@@ -415,12 +423,15 @@ async fn respond_http(
     client: ClientInfo,
     mut request: Request<DrainOnDrop>,
 ) -> Response<Body> {
-    let MemberHandler { services, access, metrics, kind, v2 } = member;
+    let MemberHandler { services, access, metrics, kind, v2, pod } = member;
     let has_certificate = client.common_name.is_some();
     let ListenerKind::ClientListener(ClientListener { gateway, .. }) = *kind else {
         let response = match target::normalize_or_respond(&mut request, |_| false) {
             Some(response) => response,
-            None => pages::serve_metrics_page(services.node(), metrics, &request, has_certificate).await,
+            None => {
+                pages::serve_metrics_page(services.node(), metrics, pod.as_ref(), &request, has_certificate)
+                    .await
+            }
         };
         return pages::with_date_header(response).map(Body::new);
     };
@@ -463,7 +474,8 @@ async fn respond_http(
                 v2.respond(&connection, request, common_name.as_ref(), audit).await
             }
             None => pages::with_date_header(
-                pages::serve_client_page(services.node(), metrics, &request, has_certificate).await,
+                pages::serve_client_page(services.node(), metrics, pod.as_ref(), &request, has_certificate)
+                    .await,
             )
             .map(Body::new),
         },

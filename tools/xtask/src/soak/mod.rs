@@ -62,6 +62,7 @@ const STEPS: &[(&str, Run)] = &[
     }),
     ("minimum Rust", portability::minimum_rust),
     ("semver", semver),
+    ("pods", simulator::fresh_pods),
     ("chart", package::installed::chart),
     ("Debian package", package::installed::debian),
 ];

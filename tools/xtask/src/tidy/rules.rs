@@ -184,6 +184,7 @@ fn sim_words(tree: &Tree, report: Report) {
         "core/properties/",
         "driver/properties/",
         "crates/archive/properties/",
+        "crates/pods/properties/",
     ];
     for source in simulated.into_iter().flat_map(|directory| files(tree, directory)) {
         words(source, &source.shipped, &[("tokio", why), ("tonic", why)], report);
