@@ -215,7 +215,8 @@ impl Kubernetes {
         {
             self.log(&format!("m{}: {status:x?}", slot + 1));
         }
-        let birth = status.running().and_then(|member| self.ledger.births.remove(&member.cluster));
+        let voter = status.running().filter(|member| is_voter(member, member.id));
+        let birth = voter.and_then(|member| self.ledger.births.remove(&member.cluster));
         let first = birth.and_then(|birth| Some((birth, self.stage.node(slot)?.latest())));
         first.map_or(Ok(()), |(birth, state)| self.check_birth(&birth, status.generation, &state.view))
     }
@@ -339,12 +340,12 @@ impl Kubernetes {
         result: &Result<String, String>,
     ) -> Checked {
         let is_whole = self.has_one_cluster() && self.members().count() == self.pods(0).len();
-        let Some(leader) = self.leader(0).filter(|_| is_whole).and_then(|slot| self.running(slot)) else {
-            return Ok(());
-        };
+        let process = self.leader(0).filter(|_| is_whole).and_then(|slot| self.claims[slot].process.as_ref());
+        // The hook may have seen a removal since the last tick.
+        let Some(leader) = process.map(|process| process.pod.status()) else { return Ok(()) };
         let deleted = replicas..self.releases[0].size;
         let loses_voter = leader
-            .members
+            .members()
             .iter()
             .any(|it| !it.is_learner && it.ordinal.is_some_and(|it| deleted.contains(&it)));
         let is_healthy = !is_blind
