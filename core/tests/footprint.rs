@@ -147,11 +147,7 @@ fn check_estimates(shape: Shape, failures: &mut Vec<String>) -> i64 {
             failures.push(format!("{what} takes {percent} % of the estimate: {shape:?}"));
         }
     };
-    // The charge for a key's lease includes the copy that only a delete makes.
-    let copy_bytes = if shape.leases > 0 { 26 * u64::from(PUT_COUNT / shape.versions) } else { 0 };
-    // The estimate for a lease with a single key is generous.
-    let percent_min = if shape.leases == PUT_COUNT { 65 } else { 70 };
-    check_estimate("the state", idle_bytes, heap.index_bytes - copy_bytes, percent_min);
+    check_estimate("the state", idle_bytes, heap.index_bytes, 70);
     let peak_estimate = MemoryBudget::peak_state_bytes(heap);
     let load = |memory| {
         let image = files.last().unwrap();

@@ -28,9 +28,10 @@ const HOT_OVERHEAD_BYTES: u64 = 46;
 const THIN_ARC_BYTES: u64 = 24;
 /// The overhead of a run of folded versions: its allocation header, and the gaps that folding leaves in tree nodes.
 const RUN_OVERHEAD_BYTES: u64 = 64;
-/// Heap bytes for attaching a key to a lease, excluding the key itself. A third is the copy of the lease's tree
-/// that a delete makes.
-const LEASE_ATTACHMENT_BYTES: u64 = 80;
+/// Heap bytes for attaching a key to a lease, excluding the key itself.
+const LEASE_ATTACHMENT_BYTES: u64 = 54;
+/// An attached key's share of the copy that a delete makes of its lease's tree.
+const LEASE_DETACHMENT_BYTES: u64 = 26;
 /// The size of a [`Change`](super::Change) in a state update.
 const CHANGE_BYTES: u64 = 32;
 /// The plan of an [`Image`](crate::checkpoint::Image) takes up to this much for each leaf, with its list's spare capacity.
@@ -49,11 +50,12 @@ pub(super) struct Footprint {
     pub run_bytes: u64,
     /// The size of the rows, each up to a page: a larger row needs only one leaf.
     leaf_bytes: u64,
-    /// The total length of all live keys. The next two fields count the live keys that are shared or attached to a
+    /// The total length of all live keys. The next three fields count the live keys that are shared or attached to a
     /// lease.
     live_key_bytes: u64,
     shared_key_bytes: u64,
     lease_attachment_bytes: u64,
+    lease_detachment_bytes: u64,
 
     /// The index size estimate that decides NOSPACE when replaying recordings of layouts 3 to 5.
     pub legacy_index_bytes: u64,
@@ -154,6 +156,7 @@ impl Footprint {
         }
         if shape.meta.lease != 0 {
             update(&mut self.lease_attachment_bytes, LEASE_ATTACHMENT_BYTES + key);
+            update(&mut self.lease_detachment_bytes, LEASE_DETACHMENT_BYTES);
         }
     }
 
@@ -178,6 +181,7 @@ impl Footprint {
             // Count the history tree again: views keep its old copy alive until the delete finishes.
             delete_all_bytes: self.live_key_bytes
                 + keys as u64 * (TOMBSTONE_HEADER_BYTES + HISTORY_ENTRY_BYTES + CHANGE_BYTES)
+                + self.lease_detachment_bytes
                 + history,
         }
     }
@@ -237,11 +241,12 @@ impl HeapUsage {
 
     /// Adds the memory of `leases` leases, including the expiry deadlines that a leader tracks.
     pub fn with_leases(self, leases: usize) -> HeapUsage {
-        const LEASE_BYTES: u64 = 440;
+        const LEASE_BYTES: u64 = 350;
+        const REVOCATION_BYTES: u64 = 310;
         let leases = leases as u64;
         HeapUsage {
             index_bytes: self.index_bytes + leases * LEASE_BYTES,
-            delete_all_bytes: self.delete_all_bytes + leases * LEASE_BYTES / 2,
+            delete_all_bytes: self.delete_all_bytes + leases * REVOCATION_BYTES,
             ..self
         }
     }
