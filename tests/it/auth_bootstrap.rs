@@ -14,6 +14,19 @@ fn bootstrap(directory: &TempDir, member: &Member, content: &[u8]) -> Command {
 }
 
 #[test]
+fn a_cluster_outside_the_peer_domain_is_left_alone() {
+    let directory = TempDir::new("bootstrap");
+    let member = started(&directory, &[CHEAP_BCRYPT]);
+    let mut command = bootstrap(&directory, &member, b"secret");
+    let (_, error) =
+        error_of(command.arg("--wait=0s").env("DETCD_PEER_DOMAIN", "prod.svc").output().unwrap());
+    assert!(error.contains("no member has a peer URL in"), "{error}");
+    assert_eq!(stdout_of(member.etcdctl(&["user", "list"])), "");
+    let (_, domain) = member.client.rsplit_once(':').unwrap().0.split_once('.').unwrap();
+    stdout_of(command.env("DETCD_PEER_DOMAIN", domain).output().unwrap());
+}
+
+#[test]
 fn every_partial_state_is_completed() {
     let directory = TempDir::new("bootstrap");
     let member = started(&directory, &[CHEAP_BCRYPT]);

@@ -19,6 +19,8 @@ const ROOT: &str = "root";
 const PASSWORD_BYTES_MAX: usize = 72;
 /// Bounds the read of a wrong file.
 const FILE_BYTES_MAX: u64 = 4096;
+/// The chart sets a variable and no flag, because its values may name the image of an earlier release.
+const DOMAIN_VARIABLE: &str = "DETCD_PEER_DOMAIN";
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Creates the user and role root and enables authentication; safe to repeat
@@ -40,10 +42,14 @@ pub async fn run(context: &Context, args: BootstrapArgs) -> Result<(), Exit> {
     // No step needs a token: the login is open to all, and the other steps run while authentication is off.
     let settings = Settings { identity: Identity::Anonymous, ..context.options()?.settings };
     let mut addresses = settings.addresses()?;
-    let mut bootstrap = Bootstrap { password, timeout: settings.command_timeout, has_deleted_user: false };
+    let domain = std::env::var(DOMAIN_VARIABLE).ok().filter(|domain| !domain.is_empty());
+    // A check of one endpoint says nothing about the others.
+    let used = if domain.is_some() { addresses.len().min(1) } else { addresses.len() };
+    let mut bootstrap =
+        Bootstrap { password, domain, timeout: settings.command_timeout, has_deleted_user: false };
     let (start, mut reported) = (Instant::now(), String::new());
     loop {
-        let mut client = Client::open_at(&addresses, &settings, Timeout::Command).await?;
+        let mut client = Client::open_at(&addresses[..used], &settings, Timeout::Command).await?;
         let error = match bootstrap.attempt(&mut client).await {
             Ok(message) => return write_out(message.as_bytes()),
             Err(error) => error,
@@ -78,6 +84,8 @@ pub async fn run(context: &Context, args: BootstrapArgs) -> Result<(), Exit> {
 
 struct Bootstrap {
     password: String,
+    /// The DNS domain of a peer URL of the intended cluster. A stale DNS record can lead to another cluster.
+    domain: Option<String>,
     /// `--command-timeout`. It restarts before each call that runs bcrypt.
     timeout: Duration,
     /// A run deletes root at most once, so that concurrent runs cannot undo each other's work for ever.
@@ -90,6 +98,15 @@ impl Bootstrap {
         match self.log_in(client).await {
             Err(error) if error.is_auth_off() => {}
             result => return result.map(|()| "Authentication is already enabled\n"),
+        }
+        if let Some(domain) = &self.domain {
+            let (members, end) =
+                (client.member_list(Default::default()).await?.members, format!(".{domain}:"));
+            if !members.iter().flat_map(|member| &member.peer_urls).any(|url| url.contains(&end)) {
+                return Err(CallError::unavailable(format!(
+                    "no member has a peer URL in {DOMAIN_VARIABLE}={domain}"
+                )));
+            }
         }
         // An existing root is replaced: its password cannot be checked while authentication is off, and a password
         // change has no effect on a --no-password user. The server refuses the deletion once authentication is on.

@@ -64,6 +64,7 @@ securityContext: {{- include "etcd.security" . | nindent 2 }}
   {{- end }}
   env:
     - { name: ETCDCTL_ENDPOINTS, value: {{ join "," $endpoints | quote }} }
+    - { name: DETCD_PEER_DOMAIN, value: {{ printf "%s-members.%s.svc" (include "etcd.name" .) .Release.Namespace | quote }} }
     {{- include "etcd.tlsEnv" . | nindent 4 }}
   volumeMounts:
     - { name: root-password, mountPath: /etc/etcd/auth, readOnly: true }
