@@ -2,7 +2,6 @@
 
 use super::pages::add_page_checksums;
 use std::fs::File;
-use std::io::{self, Read as _};
 use std::path::Path;
 
 use detcd_core::checkpoint::{Image, ImagePlanner, LoadedState};
@@ -22,8 +21,6 @@ pub const FILES: Files = Files {
     memory_budget: &|| detcd_platform::memory_limit().map(MemoryBudget::from_limit),
 };
 
-/// Bytes per read.
-const PIECE_BYTES: usize = 1 << 20;
 /// Size of a snapshot's blocks, and of the digest after the last one, in bytes.
 const SECTOR: u64 = 512;
 const DIGEST: u64 = 32;
@@ -57,7 +54,7 @@ pub fn check_content(path: &Path) -> Result<(), String> {
 pub fn check_end(path: &Path) -> Result<(), String> {
     let why = match length(&open(path)?)? % SECTOR {
         0 => return Ok(()),
-        DIGEST if check_digest(path).is_ok() => return Ok(()),
+        DIGEST if FILES.check_digest(path).is_ok() => return Ok(()),
         DIGEST => "its contents do not match the SHA-256 at its end",
         _ => "its end is missing",
     };
@@ -66,34 +63,6 @@ pub fn check_end(path: &Path) -> Result<(), String> {
          restore --skip-hash-check` restores what this one has",
         path.display()
     ))
-}
-
-/// Checks the SHA-256 digest at the end of a snapshot.
-pub fn check_digest(path: &Path) -> Result<(), String> {
-    let mut file = open(path)?;
-    let len = length(&file)?;
-    if len % SECTOR != DIGEST {
-        return Err("snapshot missing hash but --skip-hash-check=false".to_string());
-    }
-    let read_error = |error: io::Error| format_path_error("read", path, &error);
-    let mut digest = Sha256::new();
-    let mut left = len - DIGEST;
-    let mut buffer = vec![0; PIECE_BYTES];
-    while left > 0 {
-        let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(buffer.len());
-        let piece = buffer.get_mut(..wanted).unwrap_or_default();
-        file.read_exact(piece).map_err(read_error)?;
-        digest.update(piece);
-        left -= wanted as u64;
-    }
-    let mut expected = [0; DIGEST as usize];
-    file.read_exact(&mut expected).map_err(read_error)?;
-    let got = digest.finalize();
-    if expected[..] == got[..] {
-        return Ok(());
-    }
-    let list = |bytes: &[u8]| bytes.iter().map(u8::to_string).collect::<Vec<_>>().join(" ");
-    Err(format!("expected sha256 [{}], got [{}]", list(&expected), list(&got)))
 }
 
 /// The error for a file that must not be rewritten, because its unknown data would be lost.

@@ -163,7 +163,7 @@ has '"survivor":null' --set $snapshot,restore.survivor=4,restore.generation=0
 lacks 'component: restore'
 refuses 'but has none' --set restore.generation=1
 has '"replaced":2' --set restore.generation=1,restore.replaced=2
-has '"discard":"1f@7"' --set restore.discard=1f@7
+has '"discard":"1f@7+2e@8"' --set restore.discard=1f@7+2e@8
 has '"auth":true' --set auth.secret=root
 refuses 'discard' --set restore.discard=all
 refuses 'but has snapshot and survivor' --set $snapshot,$survivor

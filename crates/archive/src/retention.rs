@@ -68,15 +68,11 @@ pub async fn expired(
         }
     });
     let mut removals = expired_of_owner(store, own, now, policy).await?;
-    for mut chain in foreign {
+    for chain in foreign {
         // The owner may have raised its period in a later chain. A chain without claims may be any owner's.
         let claimed = periods.iter().filter(|(other, _)| chain.owner().is_none() || *other == chain.owner());
         let policy = Policy { keep: claimed.map(|(_, keep)| *keep).fold(policy.keep, u64::max), ..policy };
-        if let Some(limit) = policy.oldest_kept(&times, now)
-            && ends_before(store, &mut chain, limit).await?
-        {
-            removals.push(Removal::of_chain(store, chain).await?);
-        }
+        removals.extend(abandoned(store, chain, policy.oldest_kept(&times, now)).await?);
     }
     Ok(removals)
 }
@@ -99,12 +95,8 @@ pub async fn expired_before(
     for cluster in former {
         let chains = all_chains(store, Some(cluster)).await?;
         let policy = Policy { keep: chains.iter().map(Chain::keep).fold(policy.keep, u64::max), ..policy };
-        for mut chain in chains {
-            if let Some(limit) = policy.oldest_kept(&times, now)
-                && ends_before(store, &mut chain, limit).await?
-            {
-                removals.push(Removal::of_chain(store, chain).await?);
-            }
+        for chain in chains {
+            removals.extend(abandoned(store, chain, policy.oldest_kept(&times, now)).await?);
         }
     }
     Ok(removals)
@@ -131,6 +123,20 @@ pub async fn expired_of_owner(
     }
     removals.retain(|removal| removal.names().next().is_some());
     Ok(removals)
+}
+
+/// The removal of a whole chain, if it ends before `limit`.
+async fn abandoned(
+    store: &dyn Store,
+    mut chain: Chain,
+    limit: Option<u64>,
+) -> Result<Option<Removal>, Error> {
+    match limit {
+        Some(limit) if ends_before(store, &mut chain, limit).await? => {
+            Removal::of_chain(store, chain).await.map(Some)
+        }
+        _ => Ok(None),
+    }
 }
 
 async fn ends_before(store: &dyn Store, chain: &mut Chain, limit: u64) -> Result<bool, Error> {

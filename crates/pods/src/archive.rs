@@ -8,8 +8,11 @@ use detcd_archive::{
 use detcd_core::{ClusterId, SeededBugs};
 use detcd_driver::ArchiveSettings;
 use futures_util::FutureExt as _;
+use std::sync::Arc;
 
 const READ_TIMEOUT_MS: u64 = 30_000;
+/// A read that hangs keeps its thread.
+const READS_MAX: usize = 8;
 const CHECK_MS: u64 = 500;
 const RETRY_MS: u64 = 10_000;
 const EXPIRY_PERIOD_MS: u64 = 3_600_000;
@@ -35,9 +38,7 @@ async fn expire(
     current: Entry,
     now: u64,
 ) -> Result<(), String> {
-    let Some(keep) = settings.keep else { return Ok(()) };
-    let (keep, copy_interval) = (keep.as_millis(), settings.copy_period().as_millis());
-    let policy = retention::Policy { keep, copy_interval, bugs: SeededBugs::NONE };
+    let Some(policy) = settings.retention(SeededBugs::NONE) else { return Ok(()) };
     let mut first_error = None;
     for mut removal in
         retention::expired_before(store, current, now, policy).await.map_err(|error| error.to_string())?
@@ -51,8 +52,14 @@ async fn expire(
 impl<H: Host> Pod<H> {
     pub(crate) async fn archived(&self) -> Result<Archived, String> {
         let Some((store, _)) = self.settings.archive.clone() else { return Ok(Archived::default()) };
-        let release = self.client.urls.release();
-        let work = async move { read(&*store, release).await.map_err(|error| error.to_string()) };
+        if Arc::strong_count(&self.archive_reads) > READS_MAX {
+            return Err("earlier reads still hang".to_owned());
+        }
+        let (release, count) = (self.client.urls.release(), self.archive_reads.clone());
+        let work = async move {
+            let _count = count;
+            read(&*store, release).await.map_err(|error| error.to_string())
+        };
         within(self.host(), READ_TIMEOUT_MS, self.host().offload(work.boxed())).await
     }
 

@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn an_unmanaged_pod_prevents_founding_resizing_and_restoring() {
-        let empty = State::Empty { candidate: 9, has_retired_data: false };
+        let empty = State::Empty { candidate: 9, has_retired_data: false, replaced_by: 0 };
         let (spec, pods) = setup([(empty, 0), (State::Unmanaged { members: vec![voter(0), voter(1)] }, 0)]);
         let action = Controller::new(0).decide(&spec, &pods, 0);
         assert!(matches!(action, Action::Wait(reason) if reason.contains("does not manage")));

@@ -1,5 +1,5 @@
 //! The chart's jobs.
-use crate::{Client, Network, Pods, Request, Source, State, Status, advice, order};
+use crate::{Client, Network, Pods, Request, Source, State, Status, order};
 use detcd_archive::restore::{Notice, Restored, Target};
 use std::io::Read;
 
@@ -120,7 +120,7 @@ impl<N: Network> Job<N> {
             let reason = if restored.any(|pod| matches!(pod.state, State::Seed | State::Starting)) {
                 "the restored cluster is starting".to_owned()
             } else {
-                check_unused(generation, pods.values().map(Status::last_order))?;
+                order::check_unused(generation, pods.values().map(Status::last_order))?;
                 match order::await_pods(self.replicas, generation, &pods) {
                     Ok(()) => {
                         return Ok(Some(
@@ -180,17 +180,13 @@ impl<N: Network> Job<N> {
                         }
                     },
                     None => {
-                        check_unused(generation, pods.values().map(|pod| pod.origin.spent))?;
+                        order::check_unused(generation, pods.values().map(|pod| pod.origin.spent))?;
                         "the restored cluster is starting".to_owned()
                     }
                 };
             self.wait(begun, reason).await?;
         }
     }
-}
-
-fn check_unused(generation: u64, used: impl Iterator<Item = u64>) -> Result<(), String> {
-    used.max().filter(|last| *last >= generation).map_or(Ok(()), |last| Err(advice::used(generation, last)))
 }
 
 /// The leader of the youngest cluster. A deposed leader may not know the newest members.

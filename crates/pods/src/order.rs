@@ -3,7 +3,7 @@
 //! An order that arrives while a quorum works is a *rollback*, and may replace that cluster for a limited time. Any other
 //! order is a *recovery*. A working quorum *spends* all orders but a current rollback, for good.
 use crate::{Pods, Position, Source, Spec, State, Status, advice, archive::Archived, controller::Action};
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 /// The time for a job to start, read a large backup and upload it.
 pub const ROLLBACK_WINDOW_MS: u64 = 3_600_000;
@@ -83,11 +83,21 @@ pub(crate) fn is_replaced(me: &Status, spec: &Spec, pods: &Pods) -> bool {
     pods.values().any(|pod| replaces(pod, me, spec) && !(pod.state == State::Seed && may_spend()))
 }
 
+pub(crate) fn check_unused(generation: u64, used: impl IntoIterator<Item = u64>) -> Result<(), String> {
+    used.into_iter()
+        .max()
+        .filter(|last| *last >= generation)
+        .map_or(Ok(()), |last| Err(advice::used(generation, last)))
+}
+
+fn check_responding(replicas: u8, pods: &Pods) -> Result<(), String> {
+    advice::first_silent(replicas, pods)
+        .map_or(Ok(()), |silent| Err(format!("a restore needs all pods, and {silent}")))
+}
+
 /// Fails until all pods have read the order, and have told what they hold.
 pub(crate) fn await_pods(replicas: u8, generation: u64, pods: &Pods) -> Result<(), String> {
-    if let Some(silent) = advice::first_silent(replicas, pods) {
-        return Err(format!("a restore needs all pods, and {silent}"));
-    }
+    check_responding(replicas, pods)?;
     pods.range(..replicas).try_for_each(|(ordinal, pod)| match pod.state {
         State::Starting => Err(format!("pod {ordinal} is starting")),
         _ if pod.wanted_generation == generation => Ok(()),
@@ -97,10 +107,7 @@ pub(crate) fn await_pods(replicas: u8, generation: u64, pods: &Pods) -> Result<(
 
 /// The part of [`check`] that needs no archive. Returns whether the order is a rollback.
 pub(crate) fn check_pods(spec: &Spec, pods: &Pods) -> Result<bool, String> {
-    let last_order = pods.values().map(Status::last_order).max().unwrap_or(0);
-    if spec.generation <= last_order {
-        return Err(advice::used(spec.generation, last_order));
-    }
+    check_unused(spec.generation, pods.values().map(Status::last_order))?;
     await_pods(spec.replicas, spec.generation, pods)?;
     let is_rollback = |pod: &Status| pod.rollback_ms > 0 && pod.wanted_generation == spec.generation;
     match spec.survivor.is_none() && pods.values().any(is_rollback) {
@@ -127,6 +134,10 @@ pub(crate) fn check(
     candidate: &Candidate,
 ) -> Result<(), String> {
     let (is_rollback, &Candidate { source, revision, .. }) = (check_pods(spec, pods)?, candidate);
+    check_unused(spec.generation, archived.iter().map(|archived| archived.last_order))?;
+    if source == Source::Moment || source == Source::Backup && is_rollback {
+        return Ok(());
+    }
     let in_pods = pods.iter().filter_map(|(ordinal, pod)| {
         // A higher revision of another cluster says nothing.
         let is_unrelated =
@@ -139,26 +150,25 @@ pub(crate) fn check(
     let in_archive = archived
         .iter()
         .filter_map(|it| Some((it.last.filter(|it| it.revision > revision)?, "the archive".to_owned())));
-    let newer = in_archive.chain(in_pods).max_by_key(|(position, _)| position.revision);
+    let mut losses = Vec::from_iter(in_archive.chain(in_pods).map(|(position, holder)| {
+        (position, format!(
+            "{holder} has writes up to revision {} that the source, at revision {revision}, lacks: restore from there, or name a revision in the archive",
+            position.revision
+        ))
+    }));
     // This stands for an unreadable archive, and is void for later orders.
     let unknown = Position { cluster: 0, revision: spec.generation.cast_signed() };
-    let named = newer.as_ref().map_or(unknown, |(position, _)| *position);
-    match (archived, newer) {
-        (Ok(archived), _) if spec.generation <= archived.last_order => {
-            Err(advice::used(spec.generation, archived.last_order))
-        }
-        _ if spec.discards(named) || source == Source::Moment || source == Source::Backup && is_rollback => {
-            Ok(())
-        }
-        (_, Some((_, holder))) => Err(format!(
-            "{holder} has writes up to revision {} that the source, at revision {revision}, lacks: restore from there, name a revision in the archive, or give them up with restore.discard={named}",
-            named.revision
-        )),
-        (Err(reason), None) => Err(format!(
-            "the archive may have newer data, and cannot be read ({reason}): repair it, or go on with restore.discard={named}"
-        )),
-        (Ok(_), None) => Ok(()),
+    losses.extend(archived.as_ref().err().map(|reason| {
+        (unknown, format!("the archive may have newer data, and cannot be read ({reason}): repair it"))
+    }));
+    if losses.iter().all(|(position, _)| spec.discards(*position)) {
+        return Ok(());
     }
+    losses.sort_by_key(|(position, _)| position.revision);
+    let newest: BTreeMap<_, _> =
+        losses.into_iter().map(|(it, why)| (it.cluster, (it.to_string(), why))).collect();
+    let (names, reasons): (Vec<_>, Vec<_>) = newest.into_values().unzip();
+    Err(format!("{}. To give that data up, set restore.discard={}", reasons.join("; "), names.join("+")))
 }
 
 /// Whether a new, empty cluster would hide no data in the archive.
@@ -184,16 +194,51 @@ pub(crate) fn as_seed(ordinal: u8, spec: &Spec, pods: &Pods) -> Action {
         _ => false,
     };
     // Only a pod that has retired for this state obliges it to start without its order.
-    let has_retired =
-        |(_, pod): (_, &Status)| matches!(pod.state, State::Empty { has_retired_data: true, .. });
+    let has_retired = |(_, pod): (_, &Status)| matches!(pod.state, State::Empty { replaced_by, .. } if replaced_by == me.generation);
     if others.clone().any(prevails) || me.generation != spec.generation && !others.clone().any(has_retired) {
         return Action::CallOff;
     }
-    if let Some(silent) = advice::first_silent(spec.replicas, pods) {
-        return Action::Wait(format!("a restore needs all pods, and {silent}"));
+    if let Err(reason) = check_responding(spec.replicas, pods) {
+        return Action::Wait(reason);
     }
     match others.clone().find(|(_, pod)| !matches!(pod.state, State::Empty { .. } | State::Foreign(_))) {
         Some((other, _)) => Action::Wait(format!("pod {other} still has the state before the restore")),
         None => Action::Start,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spec(generation: u64, discard: &str) -> Spec {
+        let spec = serde_json::json!({"peerURL": "http://e-{ordinal}:1", "replicas": 2, "generation": generation, "discard": discard});
+        serde_json::from_value(spec).unwrap()
+    }
+
+    #[test]
+    fn a_discard_must_name_each_loss() {
+        let pod = |cluster, revision| Status {
+            state: State::Stopped(Position { cluster, revision }),
+            wanted_generation: 3,
+            ..Status::default()
+        };
+        let pods = Pods::from([(0, pod(0xa, 20)), (1, pod(0xb, 10))]);
+        let candidate = Candidate { source: Source::Backup, revision: 5, members: Vec::new() };
+        let check = |discard| check(&spec(3, discard), &pods, &Err("down".to_owned()), &candidate);
+        for discard in ["", "a@20", "a@20+b@10", "0@2+a@20+b@10", "0@3+a@20+b@9"] {
+            assert!(check(discard).unwrap_err().ends_with("restore.discard=0@3+a@20+b@10"), "{discard}");
+        }
+        assert_eq!(check("0@3+a@20+b@10"), Ok(()));
+    }
+
+    #[test]
+    fn a_withdrawn_order_starts_only_if_a_pod_has_retired_for_it() {
+        for (replaced_by, expected) in [(1, Action::CallOff), (2, Action::Start)] {
+            let seed = Status { state: State::Seed, generation: 2, ..Status::default() };
+            let state = State::Empty { candidate: 1, has_retired_data: true, replaced_by };
+            let pods = Pods::from([(0, seed), (1, Status { state, ..Status::default() })]);
+            assert_eq!(as_seed(0, &spec(0, ""), &pods), expected);
+        }
     }
 }

@@ -7,6 +7,7 @@ use crate::{
     controller::{Action, Controller},
     host::{race, within},
     order::{self, Orders},
+    restore::Data,
     volume::{Pending, Record, Retirement, Volume},
 };
 use bytes::Bytes;
@@ -51,6 +52,8 @@ pub struct Pod<H: Host> {
     pub(crate) client: Client<H>,
     /// Held during file operations, on blocking threads only.
     volume: Mutex<()>,
+    /// Each read of the archive holds a clone, also after its caller has timed out.
+    pub(crate) archive_reads: Arc<()>,
     shared: Mutex<Shared<H>>,
 }
 
@@ -61,6 +64,8 @@ pub(crate) struct Shared<H: Host> {
     pub must_reopen: bool,
     /// The last costly refusal, its spec, and the time of the next attempt.
     pub refusal: Option<(String, Spec, u64)>,
+    /// The last generation that was logged as used up.
+    pub reported_order: u64,
     controller: Controller,
     orders: Orders,
     /// The state while there is no `node`.
@@ -81,12 +86,19 @@ impl<H: Host> Pod<H> {
             record: Record::default(),
             must_reopen: false,
             refusal: None,
+            reported_order: 0,
             state: State::Starting,
             node: None,
             has_polled_as_member: false,
             wait: None,
         };
-        Arc::new(Pod { settings, client, volume: Mutex::new(()), shared: Mutex::new(shared) })
+        Arc::new(Pod {
+            settings,
+            client,
+            volume: Mutex::new(()),
+            archive_reads: Arc::new(()),
+            shared: Mutex::new(shared),
+        })
     }
 
     /// The first step of a process. Returns whether the pod must [respond](Pod::respond) before its member starts.
@@ -94,12 +106,9 @@ impl<H: Host> Pod<H> {
         // A pod that was deleted by force may still run on this volume.
         let _lock = self.host().lock_volume().await?;
         self.with_volume(|pod, volume| {
-            let (state, record) = volume.open(&pod.client.urls, pod.settings.ordinal)?.unwrap_or_else(|| {
-                (
-                    State::Empty { candidate: pod.random_id(), has_retired_data: volume.has_retired_data() },
-                    Record::default(),
-                )
-            });
+            let (state, record) = volume
+                .open(&pod.client.urls, pod.settings.ordinal)?
+                .unwrap_or_else(|| (volume.empty_state(pod.random_id()), Record::default()));
             let mut shared = pod.shared();
             (shared.state, shared.record, shared.must_reopen) = (state, record, false);
             Ok(shared.state != State::Starting)
@@ -188,7 +197,7 @@ impl<H: Host> Pod<H> {
     async fn reconcile(self: &Arc<Self>, node: &Node<H::Runtime>) -> Result<(), String> {
         let (mut saved, mut has_settled) = (self.shared().record.clone(), false);
         let url = Some(self.client.urls.url(self.settings.ordinal));
-        self.shared().record = Record { url, pending: None, ..saved.clone() };
+        self.shared().record = Record { url, pending: None, replaced_by: 0, ..saved.clone() };
         loop {
             let action = self.decide().await;
             if self.shared().must_reopen {
@@ -295,7 +304,7 @@ impl<H: Host> Pod<H> {
             }
             Request::Restore { generation, revision_min, source } => {
                 self.expect_upload(generation)?;
-                self.restore(generation, None, source, revision_min).await?;
+                self.restore(generation, Data::Upload(source), revision_min).await?;
             }
         }
         Ok(serde_json::to_string(&self.status()).expect("a status has plain fields"))
@@ -372,7 +381,8 @@ impl<H: Host> Pod<H> {
 
     /// Records what the next start does with the data.
     pub(crate) async fn leave(self: &Arc<Self>, pending: Pending) -> Result<(), String> {
-        let record = Record { pending: Some(pending), ..self.shared().record.clone() };
+        let replaced_by = self.shared().spec.generation;
+        let record = Record { pending: Some(pending), replaced_by, ..self.shared().record.clone() };
         self.save(record).await.map(|()| self.shared().must_reopen = true)
     }
 

@@ -18,9 +18,9 @@ pub struct Spec {
     pub survivor: Option<u8>,
     /// The pod whose `member.replaced` is that restore's source.
     pub replaced: Option<u8>,
-    /// The newest state that a restore, or a new empty cluster, may give up.
-    #[serde(default, deserialize_with = "parse_position")]
-    pub discard: Option<Position>,
+    /// For each cluster, the newest state that a restore, or a new empty cluster, may give up.
+    #[serde(default, deserialize_with = "parse_positions")]
+    pub discard: Vec<Position>,
     /// Whether a pod is ready only while authentication is enabled.
     #[serde(default)]
     pub auth: bool,
@@ -108,6 +108,9 @@ pub enum State {
     Empty {
         candidate: u64,
         has_retired_data: bool,
+        /// The generation for which the pod has last moved its data aside.
+        #[serde(default)]
+        replaced_by: u64,
     },
     /// The pod has a restored state, and waits for the previous generation to stop.
     Seed,
@@ -150,7 +153,7 @@ impl Spec {
     }
 
     pub(crate) fn discards(&self, state: Position) -> bool {
-        self.discard.is_some_and(|named| named.cluster == state.cluster && named.revision >= state.revision)
+        self.discard.iter().any(|named| named.cluster == state.cluster && named.revision >= state.revision)
     }
 }
 
@@ -174,10 +177,10 @@ impl FromStr for Position {
     }
 }
 
-fn parse_position<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Option<Position>, D::Error> {
-    Option::<String>::deserialize(field)?
-        .map(|text| text.parse().map_err(serde::de::Error::custom))
-        .transpose()
+/// A comma would end a value of `helm --set`, so `+` separates the states.
+fn parse_positions<'de, D: serde::Deserializer<'de>>(field: D) -> Result<Vec<Position>, D::Error> {
+    let text = Option::<String>::deserialize(field)?.unwrap_or_default();
+    text.split_terminator('+').map(|text| text.parse().map_err(serde::de::Error::custom)).collect()
 }
 
 impl Status {

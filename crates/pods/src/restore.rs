@@ -22,6 +22,14 @@ fn first_revision(known: i64, wall_ms: u64) -> i64 {
     if known < clock { clock } else { known.saturating_add(REVISION_BUMP) }
 }
 
+/// The files from which a restore reads.
+#[derive(Clone, Copy)]
+pub(crate) enum Data {
+    Upload(Source),
+    Survivor,
+    Replaced,
+}
+
 impl<H: Host> Pod<H> {
     /// Only the operator's spec permits a job's restore; a request alone does not.
     pub(crate) fn expect_upload(&self, generation: u64) -> Result<(), String> {
@@ -37,18 +45,25 @@ impl<H: Host> Pod<H> {
     pub(crate) async fn restore_own_data(self: &Arc<Self>, spec: &Spec, pods: &Pods) -> Result<(), String> {
         let me = &pods[&self.settings.ordinal];
         if spec.source_pod() != Some(self.settings.ordinal)
-            || pods.values().any(|pod| pod.last_order() >= spec.generation)
+            || pods.values().any(|pod| pod.generation >= spec.generation)
         {
+            return Ok(());
+        }
+        // Such values may stay for good, so they are no reason to wait.
+        if let Err(reason) = order::check_unused(spec.generation, pods.values().map(Status::last_order)) {
+            if std::mem::replace(&mut self.shared().reported_order, spec.generation) != spec.generation {
+                self.warn("the restore is refused", &reason);
+            }
             return Ok(());
         }
         order::check_pods(spec, pods)?;
         let restore = async {
             if spec.survivor.is_none() {
-                return self.restore(spec.generation, Some(REPLACED.into()), Source::Backup, 0).await;
+                return self.restore(spec.generation, Data::Replaced, 0).await;
             }
             let revision = me.position().ok_or("the survivor has no data: name another source")?.revision;
             if me.running().is_none() {
-                return self.restore(spec.generation, Some(MEMBER.into()), Source::Latest, 0).await;
+                return self.restore(spec.generation, Data::Survivor, 0).await;
             }
             let candidate = Candidate {
                 source: Source::Latest,
@@ -79,19 +94,18 @@ impl<H: Host> Pod<H> {
         result
     }
 
-    /// The source is a member's `directory`, or else the upload.
     pub(crate) async fn restore(
         self: &Arc<Self>,
         generation: u64,
-        directory: Option<String>,
-        source: Source,
+        data: Data,
         revision_min: i64,
     ) -> Result<(), String> {
         let steps = async {
-            let name = directory.clone();
-            let state = self
-                .with_volume(move |_, volume| {
-                    name.map_or_else(|| volume.load_upload(), |name| Ok(volume.load(&name)?.0))
+            let (state, source) = self
+                .with_volume(move |_, volume| match data {
+                    Data::Upload(source) => Ok((volume.load_upload()?, source)),
+                    Data::Survivor => Ok((volume.load(MEMBER)?.0, Source::Latest)),
+                    Data::Replaced => Ok((volume.load(REPLACED)?.0, Source::Backup)),
                 })
                 .await?;
             let members = state
@@ -103,7 +117,7 @@ impl<H: Host> Pod<H> {
                 .map(|id| id.0)
                 .collect();
             let candidate = Candidate { source, revision: state.view.keyspace.revision(), members };
-            if directory.is_some() && state.view.members.is_empty() {
+            if !matches!(data, Data::Upload(_)) && state.view.members.is_empty() {
                 return Err("the source has no data: name another source".to_owned());
             }
             let (pods, known) = self.check_present(generation, &candidate).await?;
@@ -133,7 +147,10 @@ impl<H: Host> Pod<H> {
     async fn check_present(&self, generation: u64, candidate: &Candidate) -> Result<(Pods, i64), String> {
         let archived = self.archived().await;
         let (spec, pods) = self.poll().await?;
-        order::check(&Spec { generation, ..spec }, &pods, &archived, candidate)?;
+        if spec.generation != generation {
+            return Err(format!("the order of generation {generation} was withdrawn"));
+        }
+        order::check(&spec, &pods, &archived, candidate)?;
         let positions =
             pods.values().filter_map(Status::position).chain(archived.ok().and_then(|it| it.last));
         let known = positions.map(|position| position.revision).fold(candidate.revision, i64::max);

@@ -12,9 +12,8 @@ use detcd_driver::{
 };
 use detcd_proto::etcdserverpb::Metadata;
 use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
 use std::{
-    io::{self, ErrorKind},
+    io::ErrorKind,
     path::{Path, PathBuf},
 };
 
@@ -39,6 +38,9 @@ pub struct Record {
     pub url: Option<String>,
     /// A pod that has a younger cluster. It counts while it is silent, too.
     pub yields_to: Option<u8>,
+    /// The generation in the spec when the data was given up.
+    #[serde(default)]
+    pub replaced_by: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -203,8 +205,13 @@ impl Volume<'_> {
         Ok(())
     }
 
-    pub fn has_retired_data(&self) -> bool {
-        [REMOVED, REPLACED].into_iter().any(|name| self.fs.exists(self.path(name)))
+    pub fn empty_state(&self, candidate: u64) -> State {
+        State::Empty {
+            candidate,
+            has_retired_data: [REMOVED, REPLACED].into_iter().any(|name| self.fs.exists(self.path(name))),
+            // Damage in former data must not keep the pod from joining.
+            replaced_by: self.read(REPLACED).ok().flatten().map_or(0, |record| record.replaced_by),
+        }
     }
 
     /// For a pod that is a voter again, and so has newer data of the same cluster.
@@ -225,26 +232,11 @@ impl Volume<'_> {
             .map_err(|error| format_path_error("write", &self.path(UPLOAD), &error))
     }
 
-    /// A snapshot ends with the SHA-256 of the rest.
-    fn is_upload_whole(&self) -> io::Result<bool> {
-        let file = self.fs.open(&self.path(UPLOAD), OpenMode::Read)?;
-        let (mut digest, mut expected) = (Sha256::new(), [0; 32]);
-        let len = file.stat()?.len.saturating_sub(expected.len() as u64);
-        let mut buffer = vec![0; 64 << 10];
-        for offset in (0..len).step_by(buffer.len()) {
-            let read = file.read_at(&mut buffer, offset)?;
-            digest.update(&buffer[..(len - offset).min(read as u64) as usize]);
-        }
-        file.read_at(&mut expected, len)?;
-        Ok(digest.finalize()[..] == expected)
-    }
-
     pub fn load_upload(&self) -> Result<LoadedState, String> {
-        match self.is_upload_whole() {
-            Ok(true) => self.fs.load(&self.path(UPLOAD)),
-            Ok(false) => Err("the uploaded snapshot does not match its checksum".to_owned()),
-            Err(error) => Err(format_path_error("read", &self.path(UPLOAD), &error)),
-        }
+        self.fs
+            .check_digest(&self.path(UPLOAD))
+            .map_err(|reason| format!("the uploaded snapshot does not match its checksum: {reason}"))?;
+        self.fs.load(&self.path(UPLOAD))
     }
 
     /// The state in a member's directory, and its IDs.
@@ -311,8 +303,16 @@ mod tests {
     fn a_record_of_the_second_format_opens() {
         let json = r#"{"generation":2,"pending":"Survive","origin":{"founded_at":5,"spent":3},"url":"http://e-1:1","yields_to":0}"#;
         let (origin, url) = (Origin { founded_at: 5, spent: 3 }, Some("http://e-1:1".to_owned()));
-        let record =
-            Record { generation: 2, pending: Some(Pending::Survive), origin, url, yields_to: Some(0) };
+        let record = Record {
+            generation: 2,
+            pending: Some(Pending::Survive),
+            origin,
+            url,
+            yields_to: Some(0),
+            replaced_by: 0,
+        };
         assert_eq!(serde_json::from_str::<Record>(json).unwrap(), record);
+        let json = json.replace(r#""url""#, r#""replaced_by":4,"url""#);
+        assert_eq!(serde_json::from_str::<Record>(&json).unwrap(), Record { replaced_by: 4, ..record });
     }
 }

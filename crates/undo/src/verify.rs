@@ -44,14 +44,14 @@ async fn gone(
     cluster::get_each(cluster, &keys, |nth, live| {
         let (at, record) = (checked[nth], &plan.writes[checked[nth]].record);
         let stays = live.is_some_and(|live| {
-            match kubernetes::metadata(record.value()).zip(kubernetes::metadata(&live.value)) {
-                _ if !plan.is_object(record) => true,
-                Some((restored, live)) => live.is_alive_with(&restored.uid),
-                None => {
-                    progress.outcomes[at] == Outcome::Written
-                        && Some(live.create_revision) <= progress.revision_of(at)
+            !plan.is_object(record)
+                || match kubernetes::metadata(record.value()).zip(kubernetes::metadata(&live.value)) {
+                    Some((restored, live)) => live.is_alive_with(&restored.uid),
+                    None => {
+                        progress.outcomes[at] == Outcome::Written
+                            && Some(live.create_revision) <= progress.revision_of(at)
+                    }
                 }
-            }
         });
         gone.extend((!stays).then_some(at));
     })

@@ -1,6 +1,6 @@
 //! The object store and the settings that a runtime supplies for the archive.
-use detcd_archive::Store;
-use detcd_core::Span;
+use detcd_archive::{Store, retention::Policy};
+use detcd_core::{SeededBugs, Span};
 use std::sync::Arc;
 
 /// The object store that a member archives to, and its archive settings.
@@ -44,6 +44,11 @@ impl ArchiveSettings {
     /// unexpired copy.
     pub fn copy_period(&self) -> Span {
         self.keep.map_or(self.copy_interval, |keep| self.copy_interval.min(Span(keep.0 / 2)))
+    }
+
+    /// `None` if everything is kept.
+    pub fn retention(&self, bugs: SeededBugs) -> Option<Policy> {
+        Some(Policy { keep: self.keep?.as_millis(), copy_interval: self.copy_period().as_millis(), bugs })
     }
 
     /// The time between audits. A long upload interval does not delay them.

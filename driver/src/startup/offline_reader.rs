@@ -16,6 +16,7 @@ use futures_util::{
     FutureExt,
     future::{BoxFuture, ready},
 };
+use sha2::{Digest as _, Sha256};
 use std::{
     ffi::OsString,
     io,
@@ -34,6 +35,26 @@ impl Files<'_> {
     pub fn load(self, path: &Path) -> Result<LoadedState, String> {
         self.verify_pages(path)?;
         self.load_unverified(path)
+    }
+
+    /// Checks the SHA-256 that follows the last whole sector of a snapshot.
+    pub fn check_digest(self, path: &Path) -> Result<(), String> {
+        let ((file, len), mut expected) = (self.open_with_len(path)?, [0; 32]);
+        if len % 512 != expected.len() as u64 {
+            return Err("snapshot missing hash but --skip-hash-check=false".to_owned());
+        }
+        let read = |into: &mut [u8], at| {
+            file.read_at(into, at).map_err(|error| format_path_error("read", path, &error))
+        };
+        let (mut digest, mut buffer, end) = (Sha256::new(), vec![0; 64 << 10], len - expected.len() as u64);
+        for offset in (0..end).step_by(buffer.len()) {
+            let count = (end - offset).min(read(&mut buffer, offset)? as u64);
+            digest.update(&buffer[..count as usize]);
+        }
+        read(&mut expected, end)?;
+        let [expected, got] =
+            [&expected[..], &digest.finalize()[..]].map(|it| format!("{it:?}").replace(',', ""));
+        if got == expected { Ok(()) } else { Err(format!("expected sha256 {expected}, got {got}")) }
     }
 
     /// Verifies the pages of a backend that a member has written. Other files have no checksums in them.

@@ -132,7 +132,7 @@ impl RestoreArgs {
         match (Source::open(&self.source, &self.archive)?, target(self.time, self.revision)) {
             (Source::Snapshot(path), Target::Newest) => {
                 let file = files::check_content(&path)
-                    .and_then(|()| files::check_digest(&path))
+                    .and_then(|()| files::FILES.check_digest(&path))
                     .and_then(|()| files::open(&path));
                 Ok((file.map_err(Exit::error)?, detcd_pods::Source::Backup, 0))
             }

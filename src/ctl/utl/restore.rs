@@ -99,7 +99,7 @@ impl RestoreArgs {
         log("info", "restoring snapshot", &fields);
         files::check_content(file)?;
         if !self.skip_hash_check {
-            files::check_digest(file)?;
+            files::FILES.check_digest(file)?;
         }
         let loaded = FILES.load(file)?;
         let cluster = ClusterId::from_members(members.iter().map(|member| member.id)).to_string();

@@ -251,10 +251,10 @@ impl<'a, R: Runtime> Upkeep<'a, R> {
                 }
             }
             let tenure = self.shared().tenure;
-            next_at = match tenure.zip(self.settings.keep) {
+            next_at = match tenure.zip(self.settings.retention(self.node.config().bugs)) {
                 None => None,
                 Some((tenure, _)) if self.rt().now() < tenure.expires_from => Some(tenure.expires_from),
-                Some((tenure, keep)) => Some(match self.expire(tenure, keep).await {
+                Some((tenure, policy)) => Some(match self.expire(tenure, policy).await {
                     Ok(()) => self.after_periods(SLOW_PERIODS),
                     Err(error) => {
                         self.record_failure(
@@ -268,9 +268,7 @@ impl<'a, R: Runtime> Upkeep<'a, R> {
         }
     }
 
-    async fn expire(&self, tenure: Tenure, keep: Span) -> Result<(), detcd_archive::Error> {
-        let (keep, copy_interval) = (keep.as_millis(), self.settings.copy_period().as_millis());
-        let policy = retention::Policy { keep, copy_interval, bugs: self.node.config().bugs };
+    async fn expire(&self, tenure: Tenure, policy: retention::Policy) -> Result<(), detcd_archive::Error> {
         let (mut left, mut first_error) = (0, None);
         for mut removal in
             retention::expired(self.store, (tenure.chain, tenure.owner), wall_ms(self.rt()), policy).await?

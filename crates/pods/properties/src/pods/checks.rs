@@ -77,12 +77,11 @@ impl Ledger {
 
 impl Order {
     /// Whether the operator has given up this write. `wall_ms` is the wall clock at time 0.
-    fn names(&self, write: &Write, birth: &Birth, wall_ms: u64) -> bool {
+    fn names(&self, write: &Write, wall_ms: u64) -> bool {
         let Values { spec, backup } = &self.values;
         let is_timely = write.time < self.given_at + ROLLBACK_WINDOW_MS + 2 * REFRESH_MS + REACTION_MS;
         let is_rollback = self.has_met_quorum && is_timely;
-        let is_present = |cluster| birth.available.iter().any(|(available, _)| *available == cluster);
-        spec.discard.is_some_and(|named| is_present(named.cluster) && named.revision >= write.revision)
+        spec.discard.iter().any(|named| named.cluster == write.cluster && named.revision >= write.revision)
             || match backup {
                 Some(Backup::Archive(request)) => match request.target {
                     Target::Time(time) => is_timely && wall_ms + write.time + REACTION_MS > time,
@@ -215,6 +214,12 @@ impl Kubernetes {
         {
             self.log(&format!("m{}: {status:x?}", slot + 1));
         }
+        if let Some((old, new)) = before.leading().zip(status.leading()).filter(|_| place(slot).0 == 0) {
+            ensure!(
+                !self.has_quorum(old) || self.has_quorum(new) || !self.is_calm_for(REACTION_MS),
+                "a change of members has cost the quorum"
+            );
+        }
         let voter = status.running().filter(|member| is_voter(member, member.id));
         let birth = voter.and_then(|member| self.ledger.births.remove(&member.cluster));
         let first = birth.and_then(|birth| Some((birth, self.stage.node(slot)?.latest())));
@@ -306,7 +311,7 @@ impl Kubernetes {
                 .available
                 .iter()
                 .any(|(cluster, revision)| cluster == last && write.revision <= *revision);
-            let is_named = || orders.clone().any(|order| order.names(write, birth, self.wall_at_zero()));
+            let is_named = || orders.clone().any(|order| order.names(write, self.wall_at_zero()));
             ensure!(
                 !is_available || view.keyspace.current(&write.key).is_some() || is_named(),
                 "generation {generation} has lost {write:?}"

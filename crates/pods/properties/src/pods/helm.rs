@@ -60,7 +60,7 @@ impl Release {
             generation: 0,
             survivor: None,
             replaced: None,
-            discard: None,
+            discard: Vec::new(),
             auth: false,
         };
         let values = Values { spec, backup: None };

@@ -1,6 +1,5 @@
 //! The second phase of a run: no more faults, and an operator who does what the messages say.
 use super::{Kubernetes, REFRESH_MS, SLOTS, helm::Backup};
-use detcd_pods::Position;
 use detcd_testkit::property::Checked;
 use std::str::FromStr;
 
@@ -12,13 +11,13 @@ const STABLE_MS: u64 = REFRESH_MS + 5_000;
 const INTERVENTIONS_MAX: usize = 9;
 
 /// The most specific advice comes first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Advice {
     Resize(u8),
     /// Make the value `replicas` equal to the StatefulSet's size.
     MatchReplicas,
     ChooseCluster,
-    Discard(u64, i64),
+    Discard(String),
     RaiseGeneration(u64),
     Survive {
         generation: u64,
@@ -46,7 +45,7 @@ fn parse(message: &str) -> Option<Advice> {
     survivor
         .map(|(generation, pod)| Advice::Survive { generation, pod })
         .or(generation.map(Advice::RaiseGeneration))
-        .or(value(message, "restore.discard=").map(|it: Position| Advice::Discard(it.cluster, it.revision)))
+        .or(value(message, "restore.discard=").map(Advice::Discard))
         .or(value(message, "set replicas=").map(Advice::Resize))
         .or(phrases.into_iter().find(|(phrase, _)| message.contains(phrase)).map(|(_, advice)| advice))
 }
@@ -110,9 +109,9 @@ impl Kubernetes {
             Advice::Survive { generation, pod } => {
                 values.with_order(generation, None).with(|spec| spec.survivor = Some(pod))
             }
-            Advice::Discard(cluster, revision) => {
+            Advice::Discard(states) => {
                 self.stage.count("pods: discard followed");
-                values.with(|spec| spec.discard = Some(Position { cluster, revision }))
+                values.with(|spec| spec.discard = states.split('+').flat_map(str::parse).collect())
             }
             Advice::Restore => match self.ledger.snapshots.last().cloned() {
                 Some(snapshot) => values.with_order(self.next_generation(), Some(Backup::Snapshot(snapshot))),
