@@ -1,7 +1,8 @@
 //! The streams that this member dials. They carry the peer's messages to this member.
 use super::{
-    headers::{CLUSTER_ID, RAFT_TO, SERVER_VERSION, hex},
+    headers::{CLUSTER_ID, RAFT_TO, SERVER_VERSION, hex, text_of},
     links::Net,
+    post::read_text,
 };
 use bytes::Bytes;
 use detcd_driver::transport::{ConnectionId, Failure, Stream};
@@ -39,8 +40,13 @@ async fn read(net: &Net, id: ConnectionId, url: &str, stream: Stream) -> Result<
         StatusCode::GONE => return Err(Failure::Removed),
         StatusCode::NOT_FOUND => return Err(failure("the peer does not know this member")),
         other => {
-            let header = |name| response.headers().get(name).and_then(|v| v.to_str().ok()).unwrap_or("?");
-            let (version, cluster) = (header(SERVER_VERSION), header(CLUSTER_ID));
+            let (head, body) = response.into_parts();
+            identity.log_refused_stream(
+                id.peer,
+                &head.headers,
+                &read_text(net, body).await.unwrap_or_default(),
+            );
+            let [version, cluster] = [SERVER_VERSION, CLUSTER_ID].map(|name| text_of(&head.headers, &name));
             return Err(failure(format!(
                 "answered {other}; its version is {version}, its cluster {cluster}"
             )));

@@ -13,6 +13,14 @@ pub const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 pub const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 pub const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 
+const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
+const VERSION_MISMATCH: &str = "incompatible version";
+
+/// A header for the log. No valid ID or version is long.
+pub fn text_of<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).filter(|text| text.len() <= 64).unwrap_or("?")
+}
+
 /// This member, as it identifies itself to peers.
 #[derive(Clone, Debug)]
 pub struct Identity {
@@ -50,14 +58,66 @@ impl Identity {
             major_minor(text.unwrap_or("2.0.0"))
         };
         let (Some(server), Some(min)) = (version(SERVER_VERSION), version(MIN_CLUSTER_VERSION)) else {
-            return Some("incompatible version");
+            return Some(VERSION_MISMATCH);
         };
         if server < (CLUSTER_VERSION_MIN.major, CLUSTER_VERSION_MIN.minor)
             || min > (version::SERVER_VERSION.major, version::SERVER_VERSION.minor)
         {
-            return Some("incompatible version");
+            return Some(VERSION_MISMATCH);
         }
-        (peer_headers.get(CLUSTER_ID) != Some(&hex(self.cluster.0))).then_some("cluster ID mismatch")
+        (peer_headers.get(CLUSTER_ID) != Some(&hex(self.cluster.0))).then_some(CLUSTER_MISMATCH)
+    }
+
+    /// Like [`Identity::mismatch_error`], and logs the refusal as etcd does.
+    pub fn refuse_request(&self, headers: &HeaderMap) -> Option<&'static str> {
+        let reason = self.mismatch_error(headers)?;
+        crate::warn_throttled!(
+            "local-member-id" = %self.member,
+            "local-member-cluster-id" = %self.cluster,
+            "local-member-server-version" = %version::SERVER_VERSION,
+            "local-member-server-minimum-cluster-version" = %CLUSTER_VERSION_MIN,
+            "remote-peer-server-name" = text_of(headers, &SERVER_FROM),
+            "remote-peer-server-version" = text_of(headers, &SERVER_VERSION),
+            "remote-peer-server-minimum-cluster-version" = text_of(headers, &MIN_CLUSTER_VERSION),
+            "remote-peer-cluster-id" = text_of(headers, &CLUSTER_ID),
+            "{}",
+            if reason == CLUSTER_MISMATCH { "request cluster ID mismatch" } else { "failed version compatibility check" }
+        );
+        Some(reason)
+    }
+
+    /// Logs etcd's line for a message that a peer has refused with `reason`. Supervisors match it.
+    pub fn log_refused_post(&self, peer: MemberId, headers: &HeaderMap, reason: &str) {
+        match reason {
+            CLUSTER_MISMATCH => crate::warn_throttled!(
+                as error:
+                "remote-peer-id" = %peer,
+                "remote-peer-cluster-id" = text_of(headers, &CLUSTER_ID),
+                "local-member-cluster-id" = %self.cluster,
+                "request sent was ignored due to cluster ID mismatch"
+            ),
+            VERSION_MISMATCH => {
+                crate::warn_throttled!(as error: "remote-peer-id" = %peer, "request sent was ignored by peer")
+            }
+            _ => {}
+        }
+    }
+
+    /// The same for a refused stream.
+    pub fn log_refused_stream(&self, peer: MemberId, headers: &HeaderMap, reason: &str) {
+        let cause = match reason {
+            CLUSTER_MISMATCH => reason,
+            VERSION_MISMATCH => "server version incompatibility",
+            _ => return,
+        };
+        crate::warn_throttled!(
+            "remote-peer-id" = %peer,
+            "remote-peer-cluster-id" = text_of(headers, &CLUSTER_ID),
+            "local-member-id" = %self.member,
+            "local-member-cluster-id" = %self.cluster,
+            error = reason,
+            "request sent was ignored by remote peer due to {cause}"
+        );
     }
 }
 

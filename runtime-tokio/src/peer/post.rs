@@ -3,7 +3,7 @@ use super::{call::PROTOBUF_HEADERS, client::Connection, dial::failure, links::Ne
 use crate::warn_throttled;
 use bytes::Bytes;
 use detcd_driver::transport::{ConnectionId, Failure};
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, response::Parts};
 use http_body_util::{BodyExt as _, Limited};
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -57,21 +57,25 @@ async fn request(
         .request(net.identity(), Method::POST, "/raft", &PROTOBUF_HEADERS, body, post_timeout)
         .await
         .map_err(failure)?;
-    let status = response.status();
     // The connection is reusable once the response is read.
-    let text = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect();
-    let text = timeout(net.read_timeout(), text).await.map_err(failure)?.map_err(failure)?.to_bytes();
+    let (Parts { status, headers, .. }, body) = response.into_parts();
+    let text = read_text(net, body).await?;
     if status == StatusCode::NO_CONTENT {
         return Ok(connection);
     }
-    let text = String::from_utf8_lossy(&text);
-    let error = text.trim_end();
+    let error = &text[..];
+    net.identity().log_refused_post(id.peer, &headers, error);
     warn_throttled!("remote-peer-id" = %id.peer, status = status.as_str(), error, "the peer rejected a message");
     Err(if status == StatusCode::FORBIDDEN && error.contains(REMOVED_SENDER_ERROR) {
         Failure::Removed
     } else {
         failure(error)
     })
+}
+
+pub async fn read_text(net: &Net, body: hyper::body::Incoming) -> Result<String, Failure> {
+    let text = timeout(net.read_timeout(), Limited::new(body, RESPONSE_BYTES_MAX).collect()).await;
+    Ok(String::from_utf8_lossy(&text.map_err(failure)?.map_err(failure)?.to_bytes()).trim_end().to_owned())
 }
 
 /// Allows one `timeout` per chunk, so that a large message on a slow link gets as much time as it would on a stream.

@@ -169,7 +169,7 @@ fn accept_stream(
         return Err(Box::new(error));
     }
     let reject = |status, reason| Err(Box::new(text_line(status, reason)));
-    if let Some(reason) = net.identity().mismatch_error(request.headers()) {
+    if let Some(reason) = net.identity().refuse_request(request.headers()) {
         return reject(StatusCode::PRECONDITION_FAILED, reason);
     }
     let not_found = |reason| reject(StatusCode::NOT_FOUND, reason);
@@ -197,7 +197,7 @@ async fn serve_raft_post(net: &Net, request: Request<DrainOnDrop>) -> HttpRespon
     if request.method() != Method::POST {
         return response::method_not_allowed("POST");
     }
-    if let Some(reason) = net.identity().mismatch_error(request.headers()) {
+    if let Some(reason) = net.identity().refuse_request(request.headers()) {
         return text_line(StatusCode::PRECONDITION_FAILED, reason);
     }
     let sender = sender(request.headers());
@@ -301,7 +301,7 @@ async fn partial_snapshot(
     if let Some(error) = reject_unless_get(request) {
         return error;
     }
-    if let Some(reason) = net.identity().mismatch_error(request.headers()) {
+    if let Some(reason) = net.identity().refuse_request(request.headers()) {
         return text_line(StatusCode::PRECONDITION_FAILED, reason);
     }
     let position =

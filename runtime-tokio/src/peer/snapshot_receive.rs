@@ -30,7 +30,7 @@ pub async fn receive(net: &Net, skipped: ImagePrefix, request: Request<DrainOnDr
     if request.method() != Method::POST {
         return response::method_not_allowed("POST");
     }
-    if let Some(reason) = net.identity().mismatch_error(request.headers()) {
+    if let Some(reason) = net.identity().refuse_request(request.headers()) {
         return text_line(StatusCode::PRECONDITION_FAILED, reason);
     }
     let mut body = BodyReader::new(request.into_body(), net.read_timeout());

@@ -10,17 +10,18 @@ const BURST_LINES: u32 = 100;
 const REFILL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Like `tracing::warn!`, with a [`Throttle`](crate::process::log::Throttle) for each call site. The first line after a gap has
-/// the number of omitted lines in the field `suppressed`.
+/// the number of omitted lines in the field `suppressed`. `as error:` sets another level.
 #[macro_export]
 macro_rules! warn_throttled {
-    ($($event:tt)+) => {{
+    (as $level:ident: $($event:tt)+) => {{
         static THROTTLE: $crate::process::log::Throttle = $crate::process::log::Throttle::new();
         match THROTTLE.admit(::std::time::Instant::now()) {
             None => {}
-            Some(0) => ::tracing::warn!($($event)+),
-            Some(suppressed) => ::tracing::warn!(suppressed, $($event)+),
+            Some(0) => ::tracing::$level!($($event)+),
+            Some(suppressed) => ::tracing::$level!(suppressed, $($event)+),
         }
     }};
+    ($($event:tt)+) => { $crate::warn_throttled!(as warn: $($event)+) };
 }
 
 /// A token bucket for log lines.
