@@ -42,6 +42,8 @@ pub struct Config {
     /// A follower campaigns after one to two election timeouts without a leader.
     pub election_timeout: Span,
     pub pre_vote: bool,
+    /// Elect a leader on evidence that the old one is gone, and continue pending requests with it (ADR 22).
+    pub fast_failover: bool,
     /// The first election does not wait for a whole timeout once several peers are connected.
     pub advance_first_election: bool,
     /// The largest encoded request that is proposed, in bytes.
@@ -135,7 +137,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// Uses etcd's defaults, except for `advance_first_election`.
+    /// Uses etcd's defaults, except for `advance_first_election`. `fast_failover` is off, so that simulated applications
+    /// meet etcd's errors.
     pub fn new(me: Member, cluster_id: ClusterId, bootstrap: Vec<Member>) -> Config {
         Config {
             me,
@@ -144,6 +147,7 @@ impl Config {
             heartbeat_interval: Span::millis(100),
             election_timeout: Span::millis(1000),
             pre_vote: true,
+            fast_failover: false,
             // Disabled so that the seeds of simulated applications keep producing the same elections.
             advance_first_election: false,
             max_request_bytes: 1_572_864,

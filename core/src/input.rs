@@ -1,6 +1,6 @@
 //! The core's inputs: client requests, peer messages, and the results of effects.
 use crate::{MemberId, Ticket, view::RestoredState};
-use alloc::{boxed::Box, string::String, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeSet, string::String, vec::Vec};
 use detcd_proto::{etcdserverpb::InternalRaftRequest, raftpb};
 
 #[derive(Debug)]
@@ -47,6 +47,14 @@ pub enum Input {
     /// The last connection to this peer broke; messages in flight may be lost.
     Lost {
         peer: MemberId,
+    },
+    /// All connections with this peer have closed, and a new one has failed. Its process is probably gone.
+    Gone {
+        peer: MemberId,
+    },
+    /// The callers of these [unsent proposals](crate::Replica::unsent_tickets) have left.
+    Withdraw {
+        tickets: BTreeSet<Ticket>,
     },
     /// A peer rejects this member because it was removed from the cluster.
     Expelled {

@@ -34,6 +34,10 @@ pub enum Note {
         leader: Option<MemberId>,
         term: u64,
     },
+    /// A follower has evidence that the process of its leader is gone.
+    LeaderGone {
+        leader: MemberId,
+    },
     /// The leader steps down because it has not heard from a quorum.
     QuorumLost {
         term: u64,
@@ -184,6 +188,10 @@ impl Note {
             Note::BecameLeader { term } => Line::new("became leader").with("term", *term),
             Note::LeaderChanged { leader, term } => {
                 Line::new("leader changed").with("leader", id(leader)).with("term", *term)
+            }
+            Note::LeaderGone { leader } => {
+                Line::new("the leader has closed all connections, and accepts no new one")
+                    .with("leader", *leader)
             }
             Note::QuorumLost { term } => Line::new("quorum lost, stepping down").with("term", *term),
             Note::DiskStuck { term } => Line::new("disk stuck, stepping down").with("term", *term),

@@ -44,7 +44,7 @@ pub use node::admission::MemoryReservation;
 pub use node::archiver::{ArchiveFeed, ArchiveMeters, ArchiveStatus, FeedWriter, UploadBacklog};
 pub use node::credentials::{AuthSettings, Caller, TokenProvider, TokenSigner};
 pub use node::{Node, QueueLengths};
-pub use peer::incarnations::{OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
+pub use peer::incarnations::{KEEP_BOTH_COPIES, LOGS_DIFFER, OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
 pub use peer::snapshot_transfer;
 pub use runtime::archiving::{ArchiveSettings, ArchiveTarget};
 pub use runtime::{

@@ -111,6 +111,8 @@ fn message() {
             context: Some("x".into()),
             vote: 9,
             room: None,
+            accepts_bound: None,
+            mark: None,
             responses: vec![],
         },
         "08 03 10 02 18 01 20 03 28 04 30 05 3a 06 08 00 10 03 18 06 40 07 \

@@ -56,6 +56,7 @@ async fn chatter(sim: Sim) -> Result<(), detcd_driver::Fault> {
                 PeerEvent::Lost(peer) => {
                     listener.log(Level::Info, Line::formatted(format_args!("lost {peer}")))
                 }
+                PeerEvent::Gone(_) => {}
                 PeerEvent::Expelled(by) => {
                     listener.log(Level::Info, Line::formatted(format_args!("expelled by {by}")))
                 }

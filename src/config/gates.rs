@@ -20,9 +20,10 @@ const GATES: [(&str, &str, bool); 11] = [
 ];
 
 /// Gates that etcd lacks. The metric has them only if they are set.
-const OWN_GATES: [(&str, &str, bool); 6] = [
+const OWN_GATES: [(&str, &str, bool); 7] = [
     ("DiskBudget", BETA, true),
     ("FairSharing", BETA, true),
+    ("FastFailover", BETA, true),
     ("LearnerReads", ALPHA, false),
     ("ResponseMemoryBudget", BETA, true),
     ("StateMemoryBudget", BETA, true),

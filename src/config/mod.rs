@@ -334,6 +334,7 @@ impl Settings {
             snapshot_catchup_entries: given(self.snapshot_catchup_entries)
                 .unwrap_or(usual.snapshot_catchup_entries),
             promote_learners: self.promote_learners,
+            fast_failover: self.gates.is_on("FastFailover"),
             learner_reads: self.gates.is_on("LearnerReads"),
             force_new_cluster: self.force_new_cluster,
             watch_progress_interval: span(self.watch_progress_interval)

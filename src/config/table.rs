@@ -43,7 +43,7 @@ pub const FLAGS: &[Flag] = flags! {
     "downgrade-check-time" Duration "5s" "interval at which the leader checks whether a downgrade is complete; 0 disables the check";
     "corrupt-check-time" Duration "10m" "interval at which the leader compares the members' keyspace hashes; 0 disables the check";
     "compact-hash-check-time" Duration "1m" "interval at which the leader compares the members' compaction hashes";
-    "feature-gates" Gates "" "comma-separated name=bool pairs: etcd's gates, LearnerReads, FairSharing, DiskBudget, and State-, Write- and ResponseMemoryBudget; repeated flags add up";
+    "feature-gates" Gates "" "comma-separated name=bool pairs: etcd's gates, LearnerReads, FairSharing, FastFailover, DiskBudget, and State-, Write- and ResponseMemoryBudget; repeated flags add up";
     "strict-reconfig-check" Switch "true" "reject membership changes that would cause quorum loss";
     "max-learners" Signed "1" "maximum number of learners";
     "initial-advertise-peer-urls" Urls "http://localhost:2380" "peer URLs to advertise to the cluster";

@@ -95,6 +95,13 @@ impl Raft {
         kind: MessageType,
     ) {
         let is_pre_vote = kind == MessageType::MsgPreVoteResp;
+        if is_pre_vote
+            && !m.reject
+            && m.term == self.ballot.term + 1
+            && let Some(grants) = self.suspicion_mut().and_then(|suspicion| suspicion.grants.as_mut())
+        {
+            grants.insert(from);
+        }
         let is_for_this_campaign = match &self.role {
             // A granted pre-vote carries the proposed term, whereas a rejection carries the voter's current term.
             Role::PreCandidate(_) => {

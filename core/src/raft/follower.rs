@@ -1,6 +1,6 @@
 //! The follower role: `handle_append` accepts entries and advances the commit index, and `flush_follower` acknowledges
 //! only durable entries. Raft paper §5.3.
-use super::{Ballot, Raft, Role, message, trace::TracePoint};
+use super::{Ballot, Raft, Role, evidence::Suspicion, message, trace::TracePoint};
 use crate::{MemberId, Moment, Note, seeded};
 use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
@@ -21,6 +21,8 @@ pub struct Follower {
     pending_ack: Option<u64>,
     /// Proposals queued for forwarding to the leader.
     pub proposals_to_forward: Vec<Entry>,
+    pub leader_accepts_bound: bool,
+    pub suspicion: Option<Suspicion>,
 }
 
 impl Raft {
@@ -50,8 +52,9 @@ impl Raft {
         }
     }
 
-    /// Accepts `leader` as the leader of the current term. Returns false if this member is itself the leader.
-    pub(super) fn accept_leader(&mut self, now: Moment, leader: MemberId) -> bool {
+    /// Accepts the sender as the leader of the current term. Returns false if this member is itself the leader.
+    pub(super) fn accept_leader(&mut self, now: Moment, m: &Message) -> bool {
+        let leader = MemberId(m.from);
         match &self.role {
             Role::Leader(_) => return false,
             Role::Follower(_) => {
@@ -69,6 +72,10 @@ impl Raft {
             Role::PreCandidate(_) | Role::Candidate(_) => {
                 self.become_follower(now, self.ballot.term, Some(leader));
             }
+        }
+        if let Role::Follower(follower) = &mut self.role {
+            follower.leader_accepts_bound |= m.accepts_bound();
+            follower.suspicion = None;
         }
         true
     }
@@ -180,7 +187,15 @@ impl Raft {
             self.send(Message { index, ..message::to(MessageType::MsgAppResp, leader) });
         }
         if !proposals_to_forward.is_empty() {
-            self.send(Message { entries: proposals_to_forward, ..message::to(MessageType::MsgProp, leader) });
+            let kind = self.proposal_term().map_or(MessageType::MsgProp, |_| MessageType::MsgBoundProp);
+            self.send(Message { entries: proposals_to_forward, ..message::to(kind, leader) });
+        }
+    }
+
+    /// Any other receiver drops them, so their sender may propose them again in a later term.
+    pub(super) fn handle_bound_proposals(&mut self, from: MemberId, m: Box<Message>) {
+        if self.is_leader() && m.term == self.ballot.term {
+            self.handle_proposals(from, m);
         }
     }
 
@@ -230,4 +245,4 @@ fn are_consecutive(entries: &[Entry], index: u64, log_term: u64, term: u64) -> b
     before.1 <= term
 }
 
-crate::saved::saved!(struct Follower { matched, acked_index, pending_ack, proposals_to_forward });
+crate::saved::saved!(struct Follower { matched, acked_index, pending_ack, proposals_to_forward } since 10 { leader_accepts_bound, suspicion });

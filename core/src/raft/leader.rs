@@ -160,8 +160,13 @@ impl Raft {
             // Cap the commit index: beyond its acked index, the peer's log may differ from the leader's.
             let matching = seeded!(progress.highest_acked, self.bugs, CommitNotClamped = u64::MAX);
             let commit = self.commit.min(matching);
-            let context = context.clone();
-            self.send(Message { commit, context, ..message::to(MessageType::MsgHeartbeat, *member) });
+            let (context, accepts_bound) = (context.clone(), self.binds_proposals.then_some(true));
+            self.send(Message {
+                commit,
+                context,
+                accepts_bound,
+                ..message::to(MessageType::MsgHeartbeat, *member)
+            });
         }
     }
 
@@ -260,11 +265,14 @@ impl Raft {
     fn replicate(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         let (term, from, outbox_start) = (self.ballot.term, self.id.0, self.outbox.len());
+        let accepts_bound = self.binds_proposals.then_some(true);
         for (member, progress) in leader.progress.iter_mut() {
             let next = loop {
                 match progress.next_append(member, &self.log, self.commit, self.settings.limits) {
                     // A leader's term and vote are durable, so its messages are never held back.
-                    Ok(Some(m)) => self.outbox.push_back(Box::new(Message { from, term, ..m })),
+                    Ok(Some(m)) => {
+                        self.outbox.push_back(Box::new(Message { from, term, accepts_bound, ..m }))
+                    }
                     Ok(None) => break None,
                     Err(next) => break Some(next),
                 }

@@ -8,6 +8,7 @@
 //! | MsgAppResp | member → leader | `index`: the last durable match; or `reject`, the rejected `index`, `reject_hint` and `log_term`: where to retry |
 //! | MsgHeartbeat, its Resp | leader ↔ member | `commit`, capped at the member's acked index; `context`: the ReadIndex round, echoed |
 //! | MsgProp | member → leader | `entries` to append; term 0 |
+//! | MsgBoundProp | member → a leader that has set `accepts_bound` | `entries` to append in `term`, or never |
 //! | MsgReadIndex, its Resp | member ↔ leader | `entries[0].data`: the request's context; `index`: the read index; the request has term 0 |
 //! | MsgTransferLeader | member → leader | `from`: the member that wants to lead |
 //! | MsgTimeoutNow | leader → transfer target | the order to campaign immediately |
@@ -22,6 +23,9 @@ pub const TERM_MAX: u64 = u64::MAX / 2;
 /// Marks the vote requests of a leadership transfer: voters respond even if they have a live leader.
 pub const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
+/// Marks a pre-vote request that rests on evidence, and not on a timeout.
+pub const LEADER_GONE: &[u8] = b"LeaderGone";
+
 pub fn to(kind: MessageType, to: MemberId) -> Message {
     Message { r#type: kind as i32, to: to.0, ..Message::default() }
 }
@@ -31,6 +35,7 @@ pub fn is_for_peers(kind: MessageType) -> bool {
     use MessageType as T;
     match kind {
         T::MsgProp
+        | T::MsgBoundProp
         | T::MsgApp
         | T::MsgAppResp
         | T::MsgVote

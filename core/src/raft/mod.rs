@@ -8,6 +8,7 @@
 //! |---|---|
 //! | granting a vote | `vote`: `handle_vote_request` |
 //! | campaigns, counting votes | `candidate` |
+//! | an election on evidence that the leader is gone | `evidence` |
 //! | advancing a leader's commit index | `leader`: `advance_commit` |
 //! | appending and replicating as leader | `leader`, `peers`, `progress` |
 //! | accepting and acking entries as follower | `follower`: `handle_append`, `flush_follower` |
@@ -29,6 +30,7 @@ mod conf_change;
 mod durability;
 mod evict;
 mod evicted;
+mod evidence;
 mod follower;
 mod leader;
 mod log;
@@ -162,6 +164,8 @@ pub struct Raft {
     traced_steps: Option<Vec<trace::Step>>,
     /// False only in the replay of an older recording, which must repeat its transfer targets and lease renewals.
     pub(crate) decides_as_layout_7: bool,
+    /// Whether forwarded proposals are bound to a term, where leader and follower both agree.
+    pub(crate) binds_proposals: bool,
 }
 
 impl Raft {
@@ -207,6 +211,7 @@ impl Raft {
             notes: Vec::new(),
             traced_steps: None,
             decides_as_layout_7: true,
+            binds_proposals: false,
             log,
         };
         raft.detect_lost_tail(hard_state.commit);
@@ -229,7 +234,9 @@ impl Raft {
         match &self.role {
             Role::Leader(leader) => leader.deadline(),
             Role::Follower(_) if self.may_campaign_as_sole_voter() => Moment(0),
-            _ if self.may_campaign() => self.election_due,
+            _ if self.may_campaign() => {
+                self.early_election_due().map_or(self.election_due, |due| due.min(self.election_due))
+            }
             _ => Moment(u64::MAX),
         }
     }
@@ -249,6 +256,8 @@ impl Raft {
         if self.is_leader() {
             self.give_up_hung_read(now);
             self.tick_leader(now);
+        } else if self.early_election_due().is_some_and(|due| due <= now) {
+            self.campaign_on_evidence(now);
         } else if self.may_campaign() && (self.election_due <= now || self.may_campaign_as_sole_voter()) {
             self.campaign_by_timer(now);
         }
@@ -271,8 +280,9 @@ impl Raft {
             return self.refuse_message(from, "its type is not for peers");
         }
         match kind {
-            // Proposals and read requests have no term: another member may forward them.
+            // Proposals and read requests never change the term, and another member may forward them.
             MessageType::MsgProp => return self.handle_proposals(from, m),
+            MessageType::MsgBoundProp => return self.handle_bound_proposals(from, m),
             MessageType::MsgReadIndex => return self.handle_read_index(from, m),
             _ => {}
         }
@@ -343,11 +353,12 @@ impl Raft {
     fn step_in_term(&mut self, now: Moment, from: MemberId, m: Box<Message>, kind: MessageType) {
         use MessageType as T;
         match kind {
+            T::MsgPreVote if self.outranks(&m) => {}
             T::MsgVote | T::MsgPreVote => self.handle_vote_request(now, &m, kind),
             T::MsgVoteResp | T::MsgPreVoteResp => self.handle_vote_response(now, from, &m, kind),
-            T::MsgApp if self.accept_leader(now, from) => self.handle_append(from, m),
-            T::MsgHeartbeat if self.accept_leader(now, from) => self.handle_heartbeat(from, m),
-            T::MsgSnap if self.accept_leader(now, from) => self.handle_snapshot(from, m),
+            T::MsgApp if self.accept_leader(now, &m) => self.handle_append(from, m),
+            T::MsgHeartbeat if self.accept_leader(now, &m) => self.handle_heartbeat(from, m),
+            T::MsgSnap if self.accept_leader(now, &m) => self.handle_snapshot(from, m),
             T::MsgApp | T::MsgHeartbeat | T::MsgSnap => {
                 self.refuse_message(from, "it claims to lead the term this member leads");
             }
@@ -358,6 +369,7 @@ impl Raft {
             T::MsgTimeoutNow => self.handle_timeout_now(now),
             // `handle_message` has already dispatched or rejected these message types.
             T::MsgProp
+            | T::MsgBoundProp
             | T::MsgReadIndex
             | T::MsgHup
             | T::MsgBeat
@@ -382,12 +394,21 @@ impl Raft {
         self.needs_flush = true;
         match &mut self.role {
             Role::Leader(_) => self.propose_as_leader(entry),
-            Role::Follower(follower) if self.leader.is_some() => {
+            Role::Follower(follower) if self.leader.is_some() && follower.suspicion.is_none() => {
                 follower.proposals_to_forward.push(entry);
                 Ok(())
             }
             _ => Err(ClientError::NoLeader),
         }
+    }
+
+    /// The only term in which a proposal of this moment can enter a log. `None` if any later leader may append it.
+    pub fn proposal_term(&self) -> Option<u64> {
+        let is_bound = matches!(
+            self.role,
+            Role::Leader(_) | Role::Follower(Follower { leader_accepts_bound: true, .. })
+        );
+        (is_bound && self.binds_proposals).then_some(self.ballot.term)
     }
 
     /// Reports that the connection to `peer` broke, so messages in flight are probably lost.

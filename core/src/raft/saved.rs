@@ -14,4 +14,4 @@ saved!(struct Raft {
     id, settings, bugs, rng, ballot, log, commit, lost_tail_index, lost_commit_index, applying_index, is_applying_conf_change, durability,
     membership, role, leader, election_timer_started_at, election_due, flushed_at, needs_flush, newest_snapshot, received_snapshot, outbox, read_states;
     notes, traced_steps
-} since 7 { decides_as_layout_7 } since 8 { wal_read });
+} since 7 { decides_as_layout_7 } since 8 { wal_read } since 10 { binds_proposals });

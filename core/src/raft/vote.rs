@@ -54,6 +54,8 @@ impl Raft {
                 assert_eq!(m.term, self.ballot.term, "voted outside the current term");
                 self.set_ballot(Ballot { term: m.term, vote: Some(candidate) });
                 self.restart_election_timer(now);
+            } else if let Some(suspicion) = self.suspicion_mut() {
+                suspicion.grants = None;
             }
             // A granted pre-vote carries the requested term, not the local term.
             let term = seeded!(m.term, self.bugs, PrevoteLocalTerm = self.ballot.term.max(1));
@@ -74,7 +76,7 @@ impl Raft {
     /// Whether this member is the leader or has heard from it within an election timeout. If so, it ignores vote
     /// requests, so that a partitioned member cannot disrupt a live leader (Ongaro's thesis §4.2.3 and §6.2).
     pub(super) fn has_live_leader(&self, now: Moment) -> bool {
-        self.leader.is_some()
+        self.reachable_leader().is_some()
             && (self.is_leader() || now - self.election_timer_started_at < self.settings.election_timeout)
     }
 

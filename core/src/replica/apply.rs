@@ -116,7 +116,9 @@ impl Replica {
         }
         assert!(entry.index <= self.raft.commit(), "applied before it was committed");
         self.applied = entry.index;
-        self.applied_term = entry.term;
+        if core::mem::replace(&mut self.applied_term, entry.term) < entry.term {
+            self.proposals.requeue_lost(entry.term);
+        }
         self.is_dirty = true;
         if let Some(ticket) = self.reconfig.changes.resolve(request_id) {
             self.handle_event(now, request_id, event, effects);

@@ -217,8 +217,10 @@ impl Replica {
             bugs: config.bugs,
             rng: Rng::from_seed(rng.u64()),
         };
+        let mut raft = Raft::new(setup, now);
+        raft.binds_proposals = config.fast_failover;
         let mut replica = Replica {
-            raft: Raft::new(setup, now),
+            raft,
             state: boot_state.state,
             wal_writes,
             checkpoints: boot_state.checkpoints,

@@ -161,7 +161,7 @@ impl Replica {
             self.elected_at = Some(now);
         }
         seeded!(
-            self.abandon_reads(),
+            self.abandon_reads(now),
             self.config.bugs,
             ReadVsLeaderChange = self.reads.merge_queued_into_round()
         );

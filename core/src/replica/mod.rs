@@ -48,8 +48,8 @@ mod wal_writes;
 
 pub use crate::view::RestoredState;
 use crate::{
-    Config, Effects, Input, MemberId, Moment, Note, Outcome, Pace, RaftStatus, Span, StateUpdate, Ticket,
-    View,
+    ClientError, Config, Effects, Input, MemberId, Moment, Note, Outcome, Pace, RaftStatus, Span,
+    StateUpdate, Ticket, View,
     checkpoint::LogPosition,
     lease::Deadlines,
     raft::{Raft, trace::Step},
@@ -199,6 +199,9 @@ impl Replica {
             }
             Input::Linked { peer } => {
                 self.peers_connected_since.entry(peer).or_insert(now);
+                if self.raft.leader() == Some(peer) {
+                    self.raft.drop_suspicion();
+                }
                 // The first election timeout is shortened once two peers are connected, as in etcd.
                 if self.peers_connected_since.len() > 1
                     && let Some(until) = self.fast_election_until.take()
@@ -210,6 +213,20 @@ impl Replica {
             Input::Lost { peer } => {
                 self.peers_connected_since.remove(&peer);
                 self.raft.report_unreachable(peer);
+                if !self.is_connected_to_quorum() {
+                    self.raft.drop_suspicion();
+                }
+            }
+            // A member that has lost most of its peers has evidence about the network, and not about the leader.
+            Input::Gone { peer } => {
+                if self.raft.leader() == Some(peer) && self.is_connected_to_quorum() {
+                    self.raft.suspect_leader(now);
+                }
+            }
+            Input::Withdraw { tickets } => {
+                for ticket in self.proposals.withdraw(&tickets) {
+                    self.reply(ticket, Err(ClientError::DeadlineExceeded));
+                }
             }
             Input::Expelled { by } => self.on_self_removed(Some(by)),
             Input::Persisted { upto } => {
@@ -261,6 +278,10 @@ impl Replica {
         }
     }
 
+    fn is_connected_to_quorum(&self) -> bool {
+        self.raft.is_quorum_with(|peer| self.peers_connected_since.contains_key(&peer))
+    }
+
     fn fire_timers(&mut self, now: Moment) {
         // Expire requests even while the bootstrap WAL write is pending. Otherwise their deadline would stay in the
         // past and the driver would spin.
@@ -297,6 +318,7 @@ impl Replica {
             wake_at(self.alarm_clear_due());
             wake_at(self.compactor.next_check_at());
             wake_at((self.has_apply_backlog || self.can_propose_throttled()).then_some(now));
+            wake_at(self.can_propose_again().then_some(now));
             // Wake immediately to start a ReadIndex round for the reads and renewals still queued. Reads that arrive in
             // the next turn share that round.
             let begins_round =
@@ -385,6 +407,10 @@ impl Replica {
                 tally: self.state.tally.clone(),
             }),
         }
+    }
+
+    pub fn revision(&self) -> i64 {
+        self.state.revision()
     }
 
     pub fn view(&self) -> View {

@@ -3,7 +3,10 @@ use crate::{
     Moment, Ticket,
     saved::{Reader, Saved, SavedStateError, Writer},
 };
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    vec::Vec,
+};
 use bytes::Bytes;
 
 /// The originator of a proposal, which is notified when the proposal is applied or fails.
@@ -33,8 +36,16 @@ pub enum Waiter {
 pub struct PendingProposal {
     pub waiter: Waiter,
     pub arrived_at: Moment,
-    /// Whether the request is still queued for lack of a leader, and so cannot be in any log.
+    /// Whether the request is still queued for lack of a leader, and so cannot be committed.
     pub is_unsent: bool,
+    bound: Option<Bound>,
+}
+
+/// A proposed request that can become an entry of `term` only.
+#[derive(Clone, Debug)]
+struct Bound {
+    term: u64,
+    data: Bytes,
 }
 
 /// The pending proposals. All have the same timeout, so they expire in arrival order.
@@ -42,8 +53,7 @@ pub struct PendingProposal {
 pub struct Proposals {
     waiting: BTreeMap<u64, PendingProposal>,
     arrivals: VecDeque<(Moment, u64)>,
-    /// Requests queued until there is a leader. A proposed request is never retried, because it may already be in a
-    /// log.
+    /// Requests queued until there is a leader. A proposed request returns here only if it is provably lost.
     unsent: VecDeque<(u64, Bytes)>,
     /// Large requests that are not proposed yet, because the next WAL write is already full.
     throttled: VecDeque<(u64, Bytes)>,
@@ -61,7 +71,7 @@ impl Proposals {
     }
 
     pub fn register_waiter(&mut self, id: u64, waiter: Waiter, now: Moment) {
-        self.waiting.insert(id, PendingProposal { waiter, arrived_at: now, is_unsent: false });
+        self.waiting.insert(id, PendingProposal { waiter, arrived_at: now, is_unsent: false, bound: None });
         self.arrivals.push_back((now, id));
     }
 
@@ -69,6 +79,49 @@ impl Proposals {
     pub fn queue(&mut self, id: u64, data: Bytes) {
         self.mark_unsent(id);
         self.unsent.push_back((id, data));
+    }
+
+    /// Records that a request was proposed for `term`. A leader's own decisions must not reach its successor.
+    pub fn bind(&mut self, id: u64, term: Option<u64>, data: Bytes) {
+        if let Some(term) = term
+            && let Some(waiting @ PendingProposal { waiter: Waiter::Client(_) | Waiter::Publish, .. }) =
+                self.waiting.get_mut(&id)
+        {
+            waiting.bound = Some(Bound { term, data });
+        }
+    }
+
+    /// Queues the requests of earlier terms again. Terms never fall along a log, so all their entries are applied.
+    pub fn requeue_lost(&mut self, applied_term: u64) {
+        for (id, waiting) in self.waiting.iter_mut().rev() {
+            if let Some(bound) = waiting.bound.take_if(|bound| bound.term < applied_term) {
+                waiting.is_unsent = true;
+                self.unsent.push_front((*id, bound.data));
+            }
+        }
+    }
+
+    /// Leaves the outcome of all proposed requests unknown, because a snapshot may contain them.
+    pub fn unbind_all(&mut self) {
+        self.waiting.values_mut().for_each(|waiting| waiting.bound = None);
+    }
+
+    pub fn unsent(&self) -> impl Iterator<Item = Waiter> {
+        self.unsent.iter().filter_map(|(id, _)| Some(self.waiting.get(id)?.waiter))
+    }
+
+    /// Removes those of the requests that are unsent, and returns them.
+    pub fn withdraw(&mut self, tickets: &BTreeSet<Ticket>) -> Vec<Ticket> {
+        let mut withdrawn = Vec::new();
+        self.unsent.retain(|(id, _)| match self.waiting.get(id).map(|waiting| waiting.waiter) {
+            Some(Waiter::Client(ticket)) if tickets.contains(&ticket) => {
+                self.waiting.remove(id);
+                withdrawn.push(ticket);
+                false
+            }
+            waiter => waiter.is_some(),
+        });
+        withdrawn
     }
 
     /// Dequeues the oldest unsent request that still has a waiter.
@@ -173,7 +226,17 @@ crate::saved::saved!(enum Waiter {
     5 LeaseCheckpoint {}
     6 LeaseRenewal { ticket: ticket, lease: lease }
 });
-crate::saved::saved!(struct PendingProposal { waiter, arrived_at, is_unsent });
+crate::saved::saved!(struct PendingProposal { waiter, arrived_at, is_unsent } since 10 { bound });
+
+impl Saved for Bound {
+    fn save(&self, to: &mut Writer<'_>) {
+        self.term.save(to);
+        to.write_request(&self.data);
+    }
+    fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        Ok(Bound { term: Saved::load(from)?, data: Saved::load(from)? })
+    }
+}
 
 impl Saved for Proposals {
     fn save(&self, to: &mut Writer<'_>) {
@@ -204,7 +267,6 @@ impl Saved for Proposals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec::Vec;
 
     #[test]
     fn a_request_is_resolved_once_and_the_oldest_expire_first() {

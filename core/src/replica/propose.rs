@@ -88,8 +88,24 @@ impl Replica {
         self.proposals.register_waiter(id, waiter, now);
         if sent.is_err() {
             self.proposals.queue(id, data);
+        } else {
+            self.proposals.bind(id, self.raft.proposal_term(), data);
         }
         Ok(id)
+    }
+
+    /// The clients' proposals that wait for a leader, for the first time or again.
+    pub fn unsent_tickets(&self) -> impl Iterator<Item = Ticket> {
+        self.proposals
+            .unsent()
+            .filter_map(|waiter| if let Waiter::Client(ticket) = waiter { Some(ticket) } else { None })
+    }
+
+    /// Lost proposals wait for the next turn, so that the driver can withdraw those whose callers have left.
+    pub(super) fn can_propose_again(&self) -> bool {
+        self.config.fast_failover
+            && self.raft.reachable_leader().is_some()
+            && self.proposals.unsent().next().is_some()
     }
 
     /// Whether a large request must wait for a later WAL write. This keeps large requests from causing head-of-line
@@ -145,7 +161,7 @@ impl Replica {
     /// Proposes a request taken from a queue. Returns false if there is no leader.
     fn propose_dequeued(&mut self, now: Moment, id: u64, data: &Bytes) -> bool {
         match self.propose_to_raft(EntryType::EntryNormal, data.clone()) {
-            Ok(()) => {}
+            Ok(()) => self.proposals.bind(id, self.raft.proposal_term(), data.clone()),
             Err(ClientError::NoLeader) => return false,
             Err(error) => {
                 if let Some(waiter) = self.proposals.resolve(id) {

@@ -58,11 +58,11 @@ impl Replica {
         }
     }
 
-    /// Fails the reads of the ReadIndex round in flight after a leader change, because the old leader may never
+    /// Fails or repeats the reads of the ReadIndex round in flight after a leader change, because the old leader may never
     /// respond.
-    pub(super) fn abandon_reads(&mut self) {
+    pub(super) fn abandon_reads(&mut self, now: Moment) {
         let mut abandoned = Vec::new();
-        self.reads.abandon_round(&mut abandoned);
+        self.reads.abandon_round(self.config.fast_failover, &mut abandoned);
         for reader in abandoned {
             let error = match reader {
                 ReadWaiter::Linearizable(_) => ClientError::LeaderChanged,
@@ -70,6 +70,7 @@ impl Replica {
             };
             self.reply(reader.ticket(), Err(error));
         }
+        self.retry_read_round(now);
     }
 
     pub(super) fn expire_reads(&mut self, now: Moment) {

@@ -159,12 +159,17 @@ impl Reads {
         self.confirmed_rounds.iter_mut().for_each(|confirmed| confirmed.is_scanned_for_renewals = false);
     }
 
-    /// Cancels the ReadIndex round in flight after a leader change, and moves its reads to `out`.
-    pub fn abandon_round(&mut self, out: &mut Vec<ReadWaiter>) {
-        if let Some(round) = self.round.take() {
-            self.pending_count -= round.readers.len();
-            out.extend(round.readers.into_iter().map(|waiting| waiting.reader));
-        }
+    /// Moves the reads of the ReadIndex round in flight to `out` after a leader change. Any leader can confirm a
+    /// linearizable read, so those may stay.
+    pub fn abandon_round(&mut self, keeps_linearizable: bool, out: &mut Vec<ReadWaiter>) {
+        let Some(round) = &mut self.round else { return };
+        round.readers.retain(|waiting| {
+            let stays = keeps_linearizable && matches!(waiting.reader, ReadWaiter::Linearizable(_));
+            out.extend((!stays).then_some(waiting.reader));
+            self.pending_count -= usize::from(!stays);
+            stays
+        });
+        self.round.take_if(|round| round.readers.is_empty());
     }
 
     /// For `SeededBug::ReadVsLeaderChange`: wrongly adds newly arrived reads to the round in flight.
@@ -292,7 +297,7 @@ mod tests {
         reads.start_round(100, Moment(0));
         reads.enqueue(linearizable_read(2), Moment(1));
         let mut out = Vec::new();
-        reads.abandon_round(&mut out);
+        reads.abandon_round(false, &mut out);
         reads.confirm(100, 1);
         assert_eq!((out, reads.len()), (alloc::vec![linearizable_read(1)], 1));
         assert!(take_ready(&mut reads, 9).is_empty());

@@ -157,6 +157,7 @@ impl Replica {
         (self.is_dirty, self.is_state_replaced) = (true, true);
         self.checkpoints.on_snapshot_restored(index, bytes, self.wal_writes.bytes_written());
         self.memory.on_snapshot_restored();
+        self.proposals.unbind_all();
         self.checkpoints.storage_version = StorageVersion::from_checkpoint(&self.state);
         effects.push(self.peers_effect());
         if self.state.members.is_removed(self.config.me.id) {

@@ -141,6 +141,14 @@ impl Saved for Input {
                 kind(22);
                 entries.save(to);
             }
+            Input::Gone { peer } => {
+                kind(23);
+                peer.save(to);
+            }
+            Input::Withdraw { tickets } => {
+                kind(24);
+                tickets.save(to);
+            }
             Input::Pace(pace) => {
                 kind(19);
                 pace.save(to);
@@ -195,6 +203,8 @@ impl Saved for Input {
             20 => Input::Pressure(Saved::load(from)?),
             21 => Input::CheckpointTooLarge { draft: Saved::load(from)?, revision: Saved::load(from)? },
             22 => Input::WalRead { entries: Saved::load(from)? },
+            23 => Input::Gone { peer: Saved::load(from)? },
+            24 => Input::Withdraw { tickets: Saved::load(from)? },
             _ => return Err(SavedStateError),
         })
     }

@@ -34,7 +34,7 @@ saved!(struct Config {
     initial_corrupt_check, corrupt_check_interval, compact_hash_check_interval, downgrade_check_interval,
     compaction_batch, compaction_pause, relocation_batch, slow_apply, limits, bugs
 } since 2 { advance_first_election } since 3 { upkeep_pause, cold_from_bytes, memory, learner_reads }
-since 6 { disk } since 8 { decides_as_layout_8 } since 9 { has_live_backend });
+since 6 { disk } since 8 { decides_as_layout_8 } since 9 { has_live_backend } since 10 { fast_failover });
 
 /// Every limit is saved with its name, so adding or removing a limit, or changing a default, needs no new layout.
 impl Saved for Limits {

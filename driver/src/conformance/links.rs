@@ -121,7 +121,7 @@ impl Arrivals {
     pub(super) fn messages(&self) -> Vec<raftpb::Message> {
         let message = |arrival: &PeerEvent| match arrival {
             PeerEvent::Message(message) => Some((**message).clone()),
-            PeerEvent::Linked(_) | PeerEvent::Lost(_) | PeerEvent::Expelled(_) => None,
+            PeerEvent::Linked(_) | PeerEvent::Lost(_) | PeerEvent::Gone(_) | PeerEvent::Expelled(_) => None,
         };
         self.lock().iter().filter_map(message).collect()
     }
@@ -131,9 +131,11 @@ impl Arrivals {
         let link_state = |arrival: &PeerEvent| match arrival {
             PeerEvent::Linked(id) if *id == peer => Some(true),
             PeerEvent::Lost(id) if *id == peer => Some(false),
-            PeerEvent::Linked(_) | PeerEvent::Lost(_) | PeerEvent::Expelled(_) | PeerEvent::Message(_) => {
-                None
-            }
+            PeerEvent::Linked(_)
+            | PeerEvent::Lost(_)
+            | PeerEvent::Gone(_)
+            | PeerEvent::Expelled(_)
+            | PeerEvent::Message(_) => None,
         };
         self.lock().iter().rev().find_map(link_state) == Some(true)
     }

@@ -68,10 +68,15 @@ impl<R: Runtime> Node<R> {
         if self.config().learner_reads { Ok(()) } else { self.require_non_learner() }
     }
 
-    /// Fails if this member knows no leader. Clients request this check with the gRPC metadata `hasleader`.
+    /// Fails if this member knows no leader, and expects none within moments. Clients request this check with the gRPC metadata `hasleader`.
     pub fn require_leader(&self) -> Result<(), ClientError> {
         match self.latest().raft_status.leader {
             Some(_) => Ok(()),
+            None if self.inner.rt.now().0
+                < self.inner.electing_until.load(std::sync::atomic::Ordering::Relaxed) =>
+            {
+                Ok(())
+            }
             None => Err(ClientError::NoLeader),
         }
     }

@@ -77,9 +77,13 @@ impl<R: Runtime> EffectExecutor<R> {
                 if let Some(archive_feeder) = &mut self.archive_feeder {
                     archive_feeder.publish(rt, &update, self.turn.started_at);
                 }
+                if raft_status.leader.is_none() {
+                    node.note_election(raft_status.term);
+                }
                 let before = node
                     .latest_state
                     .publish(update.clone(), |update| node.watch_hubs.publish(update, &mut self.wakers));
+                logging::announce_former_leader(rt, me, before.raft_status.leader, &raft_status);
                 self.retired_states.add(rt, before, &update);
                 // Wake the version task only after publishing: it runs on another thread, and must see that this member
                 // is the leader.

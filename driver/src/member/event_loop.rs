@@ -8,6 +8,7 @@ use crate::{
 };
 use detcd_core::{AdminRequest, ClientError, Effect, Effects, Input, Moment, Pacer, Replica};
 use std::{
+    collections::BTreeSet,
     mem,
     task::{Context, Poll},
 };
@@ -62,11 +63,20 @@ impl<R: Runtime> EventLoop<R> {
         if !self.batch.is_empty() {
             self.idle_from = now + self.replica.config().election_timeout.times(2);
         }
+        self.batch.retain_mut(|input| match input {
+            Input::Receive { message, .. } => {
+                self.executor.node.incarnations.check_log(&self.replica, message)
+            }
+            _ => true,
+        });
         let (relocated_records, publishes) = self.committer.before_turn(now, &mut self.replica, &self.batch);
         let (demand, backend) = (self.replica.resource_demand(), self.committer.load());
         let voters = self.replica.voters().map(|voter| voter.id);
         self.governor.before_turn(now, demand, backend, voters, &mut self.batch, &mut self.effects);
-        if self.replica.raft().leader().is_none() {
+        if self.replica.config().fast_failover {
+            self.withdraw_abandoned();
+        }
+        if self.replica.raft().reachable_leader().is_none() {
             self.return_member_changes(now);
         }
         let mut pace = self.pacer.before_turn(now, &self.replica);
@@ -97,6 +107,9 @@ impl<R: Runtime> EventLoop<R> {
         for mut effect in self.effects.drain() {
             if let Effect::Send { message, .. } = &mut effect {
                 self.governor.room.stamp(message);
+                if !self.executor.node.incarnations.mark_log(&self.replica, message) {
+                    continue;
+                }
             }
             match effect {
                 Effect::WriteCheckpoint { .. } => self.committer.start(now, &mut self.replica, true),
@@ -109,6 +122,19 @@ impl<R: Runtime> EventLoop<R> {
         }
         self.executor.node.rt.wake_batch(&mut self.executor.wakers);
         self.executor.retired_states.free_unused();
+    }
+
+    /// A write that was proposed after its caller has left could overwrite that caller's next write.
+    fn withdraw_abandoned(&mut self) {
+        let may_bring_leader = |input: &Input| {
+            matches!(input, Input::Receive { .. } | Input::Persisted { .. } | Input::Linked { .. })
+        };
+        if self.replica.raft().reachable_leader().is_some() || self.batch.iter().any(may_bring_leader) {
+            let pending = &self.executor.node.pending_requests;
+            let tickets =
+                BTreeSet::from_iter(self.replica.unsent_tickets().filter(|it| pending.is_abandoned(*it)));
+            self.batch.extend((!tickets.is_empty()).then_some(Input::Withdraw { tickets }));
+        }
     }
 
     /// Returns permitted membership changes to their callers, which wait for a leader. The core would queue such a

@@ -185,6 +185,7 @@ async fn assemble<R: Runtime>(
         pool: WorkerPool::new(&limits, rt.cpus()),
         renewals: Renewals::default(),
         load: Default::default(),
+        electing_until: Default::default(),
     });
     let node = Node { inner, caller: Caller::default() };
     let executor = EffectExecutor {

@@ -2,7 +2,7 @@
 //!
 //! To the core this looks like a slow network. Heartbeats, votes, reads and deletes from this member's clients are
 //! never held.
-use detcd_core::{ClientError, Config, Effects, Input, Moment, Span, quota};
+use detcd_core::{ClientError, Config, Effects, Input, MemberId, Moment, Span, quota};
 use detcd_proto::raftpb::MessageType;
 use std::{collections::VecDeque, mem};
 
@@ -33,7 +33,10 @@ fn cost(input: &Input) -> Option<u64> {
             cost.filter(|cost| *cost > 0).map(i64::unsigned_abs)
         }
         Input::Receive { message, .. }
-            if matches!(message.r#type(), MessageType::MsgApp | MessageType::MsgProp) =>
+            if matches!(
+                message.r#type(),
+                MessageType::MsgApp | MessageType::MsgProp | MessageType::MsgBoundProp
+            ) =>
         {
             let lens =
                 message.entries.iter().map(|entry| entry.data.as_ref().map_or(0, |data| data.len() as u64));
@@ -91,6 +94,9 @@ impl InputThrottle {
             }
         }
         for input in arrived {
+            if let Input::Gone { peer } = input {
+                self.drop_appends_of(peer);
+            }
             match cost(&input) {
                 Some(cost) if bytes_left == 0 || !self.held_inputs.is_empty() => self.hold(now, cost, input),
                 cost => {
@@ -101,11 +107,11 @@ impl InputThrottle {
         }
     }
 
-    /// Moves held proposals to `batch`: peers' `MsgProp` messages if `forwarded`, otherwise local clients' proposals.
+    /// Moves held proposals to `batch`: those of peers if `forwarded`, otherwise local clients' proposals.
     pub fn release_proposals(&mut self, forwarded: bool, batch: &mut Vec<Input>) {
         for (since, cost, input) in mem::take(&mut self.held_inputs) {
             match &input {
-                Input::Receive { message, .. } if forwarded && message.r#type() == MessageType::MsgProp => {
+                Input::Receive { message, .. } if forwarded && message.r#type() != MessageType::MsgApp => {
                     self.message_bytes -= cost
                 }
                 Input::Propose { .. } if !forwarded => {}
@@ -116,6 +122,15 @@ impl InputThrottle {
             }
             batch.push(input);
         }
+    }
+
+    /// A late append would refute the evidence that its sender is gone.
+    fn drop_appends_of(&mut self, peer: MemberId) {
+        self.held_inputs.retain(|(_, cost, input)| {
+            let is_dropped = matches!(input, Input::Receive { from, message } if *from == peer && message.r#type() == MessageType::MsgApp);
+            self.message_bytes -= if is_dropped { *cost } else { 0 };
+            !is_dropped
+        });
     }
 
     fn hold(&mut self, now: Moment, cost: u64, input: Input) {

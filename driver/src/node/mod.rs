@@ -25,7 +25,10 @@ use detcd_core::{
 use detcd_proto::etcdserverpb as pb;
 use pool::WorkerPool;
 use renewals::Renewals;
-use std::sync::{Arc, OnceLock, atomic::Ordering::Relaxed};
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 /// How long a removed member keeps running (at least two election timeouts), unless its peers confirm the removal
 /// sooner. They may still need its vote.
@@ -62,6 +65,18 @@ pub(crate) struct NodeInner<R: Runtime> {
     pub pool: WorkerPool,
     pub renewals: Renewals,
     pub load: OnceLock<Arc<Load>>,
+    /// Until this [`Moment`], an election is expected to bring a leader.
+    pub electing_until: AtomicU64,
+}
+
+impl<R: Runtime> NodeInner<R> {
+    /// Call before publishing a state without a leader. With PreVote, a higher term shows that a quorum is voting.
+    pub fn note_election(&self, term: u64) {
+        let (before, config) = (self.latest_state.inspect(|update| update.raft_status), &self.config);
+        if config.fast_failover && config.pre_vote && before.leader.is_some() && before.term < term {
+            self.electing_until.store((self.rt.now() + config.heartbeat_interval.times(3)).0, Relaxed);
+        }
+    }
 }
 
 /// The lengths of a member's queues.
@@ -354,8 +369,23 @@ impl<R: Runtime> Node<R> {
         );
         if !may_be_stale && !is_current() {
             self.wait_for_read_index().await?;
+            if self.inner.latest_state.inspect(|update| self.is_diverged(update)) {
+                return Err(ClientError::Corrupt);
+            }
         }
         self.principal().await
+    }
+
+    /// Whether a CORRUPT alarm says that this member's data may differ from that of the members that serve reads. If
+    /// it names no member, only the leader serves them.
+    fn is_diverged(&self, update: &StateUpdate) -> bool {
+        let me = self.config().me.id;
+        let corrupt = update.view.alarms.iter().filter(|it| it.alarm() == pb::AlarmType::Corrupt);
+        let mut named = corrupt.map(|alarm| alarm.member_id);
+        match named.clone().max() {
+            Some(0) => update.raft_status.leader != Some(me),
+            _ => named.any(|id| id == me.0) && update.view.members.len() > 1,
+        }
     }
 
     /// The header for a response that is served directly from `update`.

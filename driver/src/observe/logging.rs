@@ -1,6 +1,6 @@
 //! Logs the core's `Note` events, and updates the metrics that derive from them.
 use crate::{Level, Runtime, observe::meters::Meters};
-use detcd_core::{Line, MemberId, Note, Span, View, version::SERVER_VERSION};
+use detcd_core::{Line, MemberId, Note, RaftStatus, Span, View, version::SERVER_VERSION};
 
 pub fn log_note<R: Runtime>(rt: &R, meters: &Meters, note: &Note) {
     if let Note::LeaderChanged { leader: Some(_), .. } = note {
@@ -18,7 +18,19 @@ pub fn log_note<R: Runtime>(rt: &R, meters: &Meters, note: &Note) {
 
 /// Logs a new leader with the exact message of etcd's Raft library, because scripts wait for it.
 pub fn announce_leader<R: Runtime>(rt: &R, me: MemberId, leader: MemberId, term: u64) {
+    if leader == me {
+        rt.announce(Line::formatted(format_args!("{me} became leader at term {term}")));
+    }
     rt.announce(Line::formatted(format_args!("raft.node: {me} elected leader {leader} at term {term}")));
+}
+
+/// Like [`announce_leader`], for the end of a leadership.
+pub fn announce_former_leader<R: Runtime>(rt: &R, me: MemberId, before: Option<MemberId>, now: &RaftStatus) {
+    let Some(old) = before.filter(|_| before != now.leader) else { return };
+    let change = now
+        .leader
+        .map_or_else(|| format!("lost leader {old}"), |new| format!("changed leader from {old} to {new}"));
+    rt.announce(Line::formatted(format_args!("raft.node: {me} {change} at term {}", now.term)));
 }
 
 /// Logs a cluster version change with etcd's exact messages, because scripts wait for them. `view` is the state before
@@ -43,6 +55,16 @@ pub fn warn_of_slow_apply<R: Runtime>(rt: &R, took: Span, expected: Span) {
         Level::Warn,
         line.with("took", format_millis(took)).with("expected-duration", format_millis(expected)),
     );
+}
+
+/// Logs a slow fsync of the WAL with etcd's message and threshold.
+pub fn warn_if_slow_fsync<R: Runtime>(rt: &R, took: Span) {
+    if took > Span::secs(1) {
+        rt.log(
+            Level::Warn,
+            Line::new("slow fdatasync").with("took", format_millis(took)).with("expected-duration", "1s"),
+        );
+    }
 }
 
 /// Statistics of the previous turn, used to explain a late heartbeat.
@@ -110,6 +132,7 @@ fn log_level(note: &Note) -> Level {
         | Note::CompactionCompleted { .. }
         | Note::ClusterVersion { .. } => Level::Info,
         Note::QuorumLost { .. }
+        | Note::LeaderGone { .. }
         | Note::Expelled { .. }
         | Note::DiskStuck { .. }
         | Note::TransferAborted { .. }

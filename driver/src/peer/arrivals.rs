@@ -23,6 +23,7 @@ pub fn deliver(inbox: &Mailbox<Input>, arrival: PeerEvent) {
         // Link changes are rare and must not be lost.
         PeerEvent::Linked(peer) => inbox.push_completion(Input::Linked { peer }),
         PeerEvent::Expelled(by) => inbox.push_completion(Input::Expelled { by }),
+        PeerEvent::Gone(peer) => inbox.push_completion(Input::Gone { peer }),
         PeerEvent::Lost(peer) => inbox.push_completion(Input::Lost { peer }),
     }
 }

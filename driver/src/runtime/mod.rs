@@ -292,6 +292,8 @@ pub enum PeerEvent {
     Message(Box<raftpb::Message>),
     Linked(MemberId),
     Lost(MemberId),
+    /// All streams in both directions have closed, and a dial has failed. Comes once after each `Linked`, at most.
+    Gone(MemberId),
     /// The peer refuses this member, because this member was removed from the cluster.
     Expelled(MemberId),
 }

@@ -139,7 +139,9 @@ impl<R: Runtime> WalWriter<R> {
                     }
                 );
                 *length += write.bytes.len() as u64;
-                meters.wal_fsync.observe(rt.now() - written);
+                let took = rt.now() - written;
+                meters.wal_fsync.observe(took);
+                crate::observe::logging::warn_if_slow_fsync(rt, took);
             }
             _ => {
                 // Check that the current segment still exists. Otherwise a new segment would recreate a deleted data

@@ -121,6 +121,10 @@ impl PendingRequests {
         }
     }
 
+    pub fn is_abandoned(&self, ticket: Ticket) -> bool {
+        lock(&self.slots).find(ticket).is_none()
+    }
+
     /// Delivers a reply that the core made in this turn.
     pub fn resolve(&self, ticket: Ticket, outcome: Outcome, turn: TurnTimes) -> ReplyDelivery {
         let mut slots = lock(&self.slots);

@@ -128,7 +128,7 @@ impl Encoder {
             && !message.reject
             && message.reject_hint == 0
             && message.responses.is_empty()
-            && message.room.is_none()
+            && message.room.is_none() && message.accepts_bound.is_none() && message.mark.is_none()
     }
 }
 

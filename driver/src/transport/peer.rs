@@ -27,6 +27,16 @@ pub struct Peer {
     post_queue: VecDeque<Box<Message>>,
     /// The earliest moment for the next report of lost messages.
     next_loss_report: Moment,
+    presence: Presence,
+}
+
+/// What this member's dials say about the peer's process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Presence {
+    Accepted,
+    Refused,
+    /// It has never accepted a stream, or was reported as gone.
+    Absent,
 }
 
 /// A POST request in flight. It is never retried: the peer may have the message, and a repeated `MsgProp` is proposed
@@ -53,6 +63,7 @@ impl Peer {
             posts: Vec::new(),
             post_queue: VecDeque::new(),
             next_loss_report: Moment(0),
+            presence: Presence::Absent,
         };
         local.wire.note(id, Note::Added { urls, is_learned, meters: &peer.meters });
         peer.dial(local);
@@ -198,6 +209,7 @@ impl Peer {
         let was_linked = self.is_linked();
         let Some(reader) = self.readers.iter_mut().find(|reader| reader.id() == Some(id)) else { return };
         reader.open(local);
+        self.presence = Presence::Accepted;
         if !was_linked {
             local.wire.note(self.id, Note::Active);
             local.wire.deliver(PeerEvent::Linked(self.id));
@@ -237,6 +249,12 @@ impl Peer {
         } else {
             self.fail_reader(local, id, reason, false);
         }
+        // The streams that the peer has dialled outlive a proxy in front of its port.
+        let has_stream = self.is_linked() || self.writers.iter().any(Option::is_some);
+        if self.presence == Presence::Refused && !has_stream {
+            self.presence = Presence::Absent;
+            local.wire.deliver(PeerEvent::Gone(self.id));
+        }
     }
 
     fn fail_reader<W: Wire>(
@@ -259,6 +277,8 @@ impl Peer {
                 local.wire.note(self.id, Note::Inactive);
                 local.wire.deliver(PeerEvent::Lost(self.id));
             }
+        } else if self.presence == Presence::Accepted {
+            self.presence = Presence::Refused;
         }
         self.dial(local);
     }

@@ -50,6 +50,7 @@ impl Wire for MockWire {
             PeerEvent::Message(message) => format!("message {}", message.index),
             PeerEvent::Linked(_) => "linked".into(),
             PeerEvent::Lost(_) => "lost".into(),
+            PeerEvent::Gone(_) => "gone".into(),
             PeerEvent::Expelled(_) => "expelled".into(),
         });
     }

@@ -82,6 +82,29 @@ pub struct Message {
     /// only if set; etcd skips this field
     #[prost(message, optional, boxed, tag = "100")]
     pub room: ::core::option::Option<::prost::alloc::boxed::Box<Room>>,
+    /// only if set: this leader takes MsgBoundProp
+    #[prost(bool, optional, tag = "101")]
+    pub accepts_bound: ::core::option::Option<bool>,
+    /// only if set
+    #[prost(message, optional, boxed, tag = "102")]
+    pub mark: ::core::option::Option<::prost::alloc::boxed::Box<LogMark>>,
+}
+/// Identifies an entry that the sender has committed.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogMark {
+    #[prost(uint64, required, tag = "1")]
+    pub index: u64,
+    #[prost(uint64, required, tag = "2")]
+    pub term: u64,
+    /// 0 if unknown
+    #[prost(fixed32, required, tag = "3")]
+    pub checksum: u32,
+    /// the sender's newest revision, for reports
+    #[prost(int64, required, tag = "4")]
+    pub revision: i64,
+    /// the sender has seen the receiver with another entry at this index
+    #[prost(bool, required, tag = "5")]
+    pub is_disputed: bool,
 }
 /// In a response, a follower's own shortage. In a heartbeat, that of the best quorum, and the size of the leader's state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -222,6 +245,8 @@ pub enum MessageType {
     MsgStorageApply = 21,
     MsgStorageApplyResp = 22,
     MsgForgetLeader = 23,
+    /// a MsgProp that only the leader of `term` may append; etcd ignores this type
+    MsgBoundProp = 100,
 }
 impl MessageType {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -254,6 +279,7 @@ impl MessageType {
             Self::MsgStorageApply => "MsgStorageApply",
             Self::MsgStorageApplyResp => "MsgStorageApplyResp",
             Self::MsgForgetLeader => "MsgForgetLeader",
+            Self::MsgBoundProp => "MsgBoundProp",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -283,6 +309,7 @@ impl MessageType {
             "MsgStorageApply" => Some(Self::MsgStorageApply),
             "MsgStorageApplyResp" => Some(Self::MsgStorageApplyResp),
             "MsgForgetLeader" => Some(Self::MsgForgetLeader),
+            "MsgBoundProp" => Some(Self::MsgBoundProp),
             _ => None,
         }
     }

@@ -40,6 +40,7 @@ pub(crate) struct Endpoint {
     pub arrivals: VecDeque<PeerEvent>,
     /// The peers whose last news to the member was `Linked`.
     pub linked: BTreeSet<MemberId>,
+    gone: BTreeSet<MemberId>,
     /// The number of requests for a tick. Only the last request counts.
     wakes: u64,
 }
@@ -82,6 +83,7 @@ impl Endpoint {
             packets: Mailbox::default(),
             arrivals: VecDeque::new(),
             linked: BTreeSet::new(),
+            gone: BTreeSet::new(),
             wakes: 0,
         }
     }
@@ -148,11 +150,14 @@ impl World {
     }
 
     pub(super) fn tell(&mut self, member: Slot, arrival: PeerEvent) {
+        if let PeerEvent::Gone(peer) = arrival {
+            self.check_evidence(member, peer);
+        }
         let endpoint = self.endpoint(member);
         let change = match arrival {
             PeerEvent::Linked(peer) => endpoint.linked.insert(peer).then_some((peer, true)),
             PeerEvent::Lost(peer) => endpoint.linked.remove(&peer).then_some((peer, false)),
-            PeerEvent::Message(_) | PeerEvent::Expelled(_) => None,
+            PeerEvent::Message(_) | PeerEvent::Gone(_) | PeerEvent::Expelled(_) => None,
         };
         endpoint.arrivals.push_back(arrival);
         endpoint.packets.wake();
@@ -161,6 +166,29 @@ impl World {
         {
             self.record(&Event::Link { from: member, to, up });
         }
+    }
+
+    /// Judges by the machine's sockets, and not by the transport's bookkeeping.
+    fn check_evidence(&mut self, member: Slot, peer: MemberId) {
+        let is_alive = self.slot_of(peer).is_some_and(|peer| self.is_up(peer));
+        self.count(if is_alive { "net: false evidence of a death" } else { "net: evidence of a death" });
+        let endpoint = self.endpoint(member);
+        endpoint.gone.insert(peer);
+        if endpoint
+            .sockets
+            .iter()
+            .any(|(id, it)| id.peer == peer && !matches!(it.state, State::Requesting { .. }))
+        {
+            self.report_violation(
+                "wire",
+                format!("m{} takes a peer for gone, and has a stream with it", member + 1),
+            );
+        }
+    }
+
+    /// Whether all of a member's streams with `peer` have closed at some time in its present life.
+    pub fn has_had_evidence(&self, member: Slot, peer: MemberId) -> bool {
+        self.members[member].endpoint.gone.contains(&peer)
     }
 
     /// The next arrival for a member. A dead member waits for ever.

@@ -178,6 +178,27 @@ impl World {
         self.reset_where(noticing, other, |_, _| true);
     }
 
+    /// Resets both ends of the connections that `member` has dialled to `remote`, as the end of a proxy does.
+    pub fn reset_dialled(&mut self, member: Slot, remote: Slot) {
+        self.reset_where(member, remote, |_, state| !matches!(state, State::Writing(_)));
+        self.reset_where(remote, member, |_, state| matches!(state, State::Writing(_)));
+    }
+
+    /// Kills a member, and closes its connections at once, as its kernel does.
+    pub fn kill_process(&mut self, member: Slot) {
+        self.crash(member);
+        (0..self.len()).for_each(|peer| self.reset_where(peer, member, World::is_dead));
+    }
+
+    /// Makes both directions reject all connections at once, until `heal_links`.
+    pub fn reject_between(&mut self, one: Slot, other: Slot) {
+        for (from, to) in [(one, other), (other, one)] {
+            self.links.cut(from, to);
+            self.links.of_mut(from, to).rejects = true;
+            self.reset_dialled(from, to);
+        }
+    }
+
     /// Delays the message that is being delivered. Only for observers of a delivery.
     pub fn delay_delivery(&mut self, ns: u64) {
         self.delay_ns = Some(ns);

@@ -124,7 +124,7 @@ impl World {
 }
 
 fn is_proposal(frame: &Frame) -> bool {
-    frame.message.r#type == MessageType::MsgProp as i32
+    matches!(frame.message.r#type(), MessageType::MsgProp | MessageType::MsgBoundProp)
 }
 
 /// Covers every field, without the cost of encoding the message.
@@ -145,6 +145,8 @@ fn checksum(message: &Message) -> u64 {
         context,
         responses,
         room,
+        accepts_bound,
+        mark,
     } = message;
     let mut hash = StableHasher::default();
     let bytes = |hash: &mut StableHasher, bytes: Option<&[u8]>| match bytes {
@@ -172,6 +174,11 @@ fn checksum(message: &Message) -> u64 {
         bytes(&mut hash, data.as_deref());
     }
     room.iter().for_each(|room| hash.write(&room.encode_to_vec()));
+    accepts_bound.iter().for_each(|accepts| hash.write_u64(u64::from(*accepts)));
+    let marked = mark
+        .iter()
+        .flat_map(|it| [it.index, it.term, it.checksum.into(), it.revision as u64, it.is_disputed.into()]);
+    marked.for_each(|number| hash.write_u64(number));
     responses.iter().for_each(|response| hash.write_u64(checksum(response)));
     hash.finish()
 }

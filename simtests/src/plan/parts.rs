@@ -64,6 +64,7 @@ pub const SETTINGS: &[Setting] = &[
     setting("small messages", |plan| plan.settings.max_message_bytes = 512 * 1024),
     setting("few messages in flight", |plan| plan.settings.max_inflight_messages = 512),
     setting("pre-vote off", |plan| plan.settings.pre_vote = true),
+    setting("fast failover", |plan| plan.settings.fast_failover = false),
     setting("an early first election", |plan| plan.settings.advance_first_election = false),
     setting("small batches to apply", |plan| plan.settings.max_apply_bytes = 16 << 20),
     setting("a limit for uncommitted entries", |plan| {

@@ -55,7 +55,7 @@ impl Profile {
     /// The versions whose plans can be drawn. Tokens name one of them.
     pub const fn versions(self) -> RangeInclusive<u32> {
         match self {
-            Profile::All => 9..=16,
+            Profile::All => 9..=17,
             Profile::Archive | Profile::Learners => 9..=10,
             Profile::Heavy => 10..=10,
             _ => 7..=7,

@@ -65,6 +65,8 @@ pub struct Settings {
     #[serde(default)]
     pub learner_reads: bool,
     #[serde(default)]
+    pub fast_failover: bool,
+    #[serde(default)]
     pub promotes_learners: bool,
     #[serde(default)]
     pub memory: Memory,
@@ -166,6 +168,9 @@ impl fmt::Display for Settings {
         if self.auto_compaction != AutoCompaction::None || self.quota_bytes > 0 {
             write!(f, ", {}, in {} bytes", self.auto_compaction, self.quota_bytes)?;
         }
+        if self.fast_failover {
+            write!(f, ", with fast failover")?;
+        }
         if self.advance_first_election {
             write!(f, ", the first election comes early")?;
         }
@@ -240,6 +245,7 @@ impl Settings {
             heartbeat_interval: self.heartbeat,
             election_timeout: self.election,
             pre_vote: self.pre_vote,
+            fast_failover: self.fast_failover,
             advance_first_election: self.advance_first_election,
             segment_bytes: self.segment_bytes,
             snapshot_count: self.snapshot_count,

@@ -303,6 +303,8 @@ impl Events {
                 | Input::Leases { ticket }
                 | Input::Admin { ticket, .. } => self.ask(at, member, *ticket, input),
                 Input::Expelled { .. }
+                | Input::Gone { .. }
+                | Input::Withdraw { .. }
                 | Input::DiskFull
                 | Input::Spilled { .. }
                 | Input::MemoryTight { .. }

@@ -60,6 +60,8 @@ pub fn input(input: &Input) -> String {
         Input::Receive { from, message: received } => format!("from {from}: {}", message(received)),
         Input::Linked { peer } => format!("connected to {peer}"),
         Input::Lost { peer } => format!("lost the connection to {peer}"),
+        Input::Gone { peer } => format!("{peer} has closed all connections, and accepts no new one"),
+        Input::Withdraw { tickets } => format!("the callers of {} unsent requests have left", tickets.len()),
         Input::Expelled { by } => format!("{by} says that this member was removed"),
         Input::Persisted { upto } => format!("write {upto} is durable"),
         Input::Spilled { cold: Some(cold) } => format!("a spill file has {} records", cold),

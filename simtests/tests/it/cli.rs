@@ -285,7 +285,7 @@ fn a_corpus_can_be_extended_run_and_pruned() {
     );
     let tale = fs::read_to_string(folder.file("corpus/tale.txt")).unwrap();
     let wanted =
-        format!("# Once upon a time\n# there was a bug.\n7-all-m16\n2-quick-m7\n# A bird.\n{name}\n");
+        format!("# Once upon a time\n# there was a bug.\n7-all-m17\n2-quick-m7\n# A bird.\n{name}\n");
     assert_eq!(tale, wanted);
 
     let run = corpus(&["run", "--jobs", "1"]);

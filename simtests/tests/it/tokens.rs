@@ -34,6 +34,7 @@ const DIGESTS: &[(&str, &str)] = &[
     ("all-m14", "4b976ea6211a364c"),
     ("all-m15", "da718bb8c38c6629"),
     ("all-m16", "8eab1452254901b7"),
+    ("all-m17", "6893634bd1f890cc"),
 ];
 
 /// Removes the fields that are zero, false, null or empty, so that a new field with such a default changes no digest.

@@ -130,7 +130,8 @@ fn the_verdict_names_the_most_important_finding_and_its_command() {
 fn only_an_outvoted_member_is_to_be_replaced() {
     let unclear = "unhealthy: members hold different data, and it is not clear which is right \
                    (alarm CORRUPT); try: etcdctl endpoint hashkv --cluster";
-    let outvoted = "unhealthy: m2 holds other data than a majority (alarm CORRUPT); try: \
+    let outvoted = "unhealthy: m2 holds other data than a majority (alarm CORRUPT), and may have the only copy of some \
+                    writes, so save a snapshot of it first; try: \
                     etcdctl member replace a2 http://HOST:2380 --remove-first";
     // The hash of each member, and the alarm's member.
     for (hashes, blamed, verdict) in [

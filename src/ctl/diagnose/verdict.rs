@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use detcd_core::ClientError;
-use detcd_driver::{DISK_FULL, OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
+use detcd_driver::{DISK_FULL, KEEP_BOTH_COPIES, LOGS_DIFFER, OLD_DATA_ELSEWHERE, PEER_LOST_DATA};
 use serde::Serialize;
 
 use super::facts::{Facts, Member, Metrics, Quantiles};
@@ -164,6 +164,13 @@ fn histories(facts: &Facts, found: &mut Findings) -> bool {
         let errors = facts.members.iter().filter_map(Member::own_status).flat_map(|status| &status.errors);
         errors.filter_map(|error| error.strip_prefix(prefix)).collect()
     };
+    if let Some(fork) = named(LOGS_DIFFER).first() {
+        let text = format!(
+            "members have committed different writes, as after a rollback of disks: {fork}. {KEEP_BOTH_COPIES}. Then replace the members without a leader"
+        );
+        found.problem(text, "etcdctl endpoint status --cluster");
+        return true;
+    }
     let holders: Vec<_> = named(OLD_DATA_ELSEWHERE).into_iter().map(|id| facts.member(id)).collect();
     if let Some(holder) = holders.first() {
         let steps = if found.is_chart() {
@@ -270,7 +277,7 @@ fn alarms(facts: &Facts, found: &mut Findings) {
             }
             "CORRUPT" if facts.is_outvoted(&alarm.member) => found.replace(
                 facts,
-                &format!("{name} holds other data than a majority (alarm CORRUPT){disarm}"),
+                &format!("{name} holds other data than a majority (alarm CORRUPT), and may have the only copy of some writes, so save a snapshot of it first{disarm}"),
                 &facts.member(&alarm.member),
                 &format!(
                     "etcdctl member replace {} {} --remove-first",
@@ -344,7 +351,9 @@ fn answers(facts: &Facts, member: &Member, found: &mut Findings) {
     }
     if let Some(status) = &member.status {
         let is_reported = |error: &str| {
-            [DISK_FULL, OLD_DATA_ELSEWHERE, PEER_LOST_DATA].iter().any(|text| error.starts_with(text))
+            [DISK_FULL, LOGS_DIFFER, OLD_DATA_ELSEWHERE, PEER_LOST_DATA]
+                .iter()
+                .any(|text| error.starts_with(text))
         };
         let others = status.errors.iter().filter(|error| !is_reported(error));
         for error in others.filter(|_| has_quorum(facts)) {

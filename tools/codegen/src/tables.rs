@@ -99,6 +99,7 @@ pub const RUST_NAMES: &[(&str, &str)] = &[("peerURLs", "peer_urls"), ("clientURL
 /// Rare fields, boxed to keep the structs of frequent messages (put, txn, append) small.
 pub const BOXED: &[&str] = &[
     ".raftpb.Message.room",
+    ".raftpb.Message.mark",
     ".etcdserverpb.InternalRaftRequest.v2",
     ".etcdserverpb.InternalRaftRequest.auth_enable",
     ".etcdserverpb.InternalRaftRequest.auth_disable",

@@ -20,8 +20,9 @@ fn descriptors() -> FileDescriptorSet {
     protox::compile(SOURCES, [root.join("proto/proto")]).expect("the .proto files compile")
 }
 
-/// proto2 scalars that are pointers in etcd and can be absent.
-const POINTERS: &[&str] = &["etcdserverpb.Request.PrevExist", "etcdserverpb.Request.Refresh"];
+/// proto2 scalars that can be absent: pointers in etcd, and an extension.
+const POINTERS: &[&str] =
+    &["etcdserverpb.Request.PrevExist", "etcdserverpb.Request.Refresh", "raftpb.Message.accepts_bound"];
 
 /// proto2 messages that are values in etcd and always present.
 const VALUES: &[&str] = &["raftpb.SnapshotMetadata.conf_state", "raftpb.Snapshot.metadata"];

@@ -144,10 +144,11 @@ async fn check_start(
     rig.enter(|world| {
         world.crash(me);
         if is_other_down {
-            world.fail_permanently(other);
+            world.crash(other);
+            world.keep_down(other, true);
         }
     });
-    rig.start(&Config { initial_corrupt_check: true, ..config });
+    rig.start(&Config { initial_corrupt_check: true, ..config.clone() });
     if rng.permille(400) {
         // Peers that catch up soon must not change the verdict.
         *is_lagging.lock() = true;
@@ -177,7 +178,32 @@ async fn check_start(
         rig.count("divergence: a start is refused");
         return rig.ensure_logged(me, "Halt");
     }
-    rig.within(1_000, rig.ready(me)).await.ok_or("a member does not serve after its initial check")?.map(drop)
+    // After a mismatch, the alarm comes first.
+    let differs = verdict.contains("inconsistency");
+    let ready =
+        rig.within(if differs { config.request_timeout().as_millis() } else { 1_000 }, rig.ready(me)).await;
+    let node = ready.ok_or("a member does not serve after its initial check")??;
+    ensure_eq("an alarm when the member serves", !node.latest().view.alarms.is_empty(), differs)?;
+    if is_other_down && !differs {
+        rig.enter(|world| world.keep_down(other, false));
+        rig.boot(other, &config).await?;
+        rig.sleep_ms(config.election_timeout.times(5).as_millis()).await;
+        ensure_eq("an alarm on contact", !node.latest().view.alarms.is_empty(), data[other] != data[me])?;
+    }
+    let mut served = Vec::new();
+    for (slot, node) in (0..MEMBERS).filter_map(|slot| Some((slot, rig.node(slot)?))) {
+        let read = node.range(pb::RangeRequest { key: "k".into(), ..Default::default() }).await;
+        served.extend(read.ok().map(|_| data[slot]));
+    }
+    served.dedup();
+    ensure_eq("the states that serve linearizable reads", served.len(), 1)?;
+    if data[me] == data[leader] && data[me] != data[other] {
+        rig.enter(|world| world.crash(other));
+        rig.sleep_ms(6_000).await;
+        node.member_remove(pb::MemberRemoveRequest { id: founder(other).id.0 }).await?;
+        rig.until("the alarm clears with its cause", || node.latest().view.alarms.is_empty()).await?;
+    }
+    Ok(())
 }
 
 /// During the checks, one member misses a write and perhaps a compaction, briefly or for good. Lag is never corruption.

@@ -4,6 +4,8 @@ mod calls;
 mod candidates;
 mod departures;
 mod divergence;
+mod failover;
+mod forks;
 mod forwarding;
 mod health;
 mod jobs;
@@ -28,6 +30,8 @@ pub const PROPERTIES: &[Property] = &[
     candidates::PROPERTY,
     departures::PROPERTY,
     divergence::PROPERTY,
+    failover::PROPERTY,
+    forks::PROPERTY,
     forwarding::PROPERTY,
     health::PROPERTY,
     jobs::PROPERTY,

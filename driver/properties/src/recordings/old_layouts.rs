@@ -15,8 +15,16 @@ macro_rules! fixtures {
 
 /// A new layout does not compile without its fixture.
 const FIXTURES: [&[u8]; LAYOUT_VERSION as usize] = fixtures!(
-    "format-1", "layout-2", "layout-3", "layout-4", "layout-5", "layout-6", "layout-7", "layout-8",
-    "layout-9"
+    "format-1",
+    "layout-2",
+    "layout-3",
+    "layout-4",
+    "layout-5",
+    "layout-6",
+    "layout-7",
+    "layout-8",
+    "layout-9",
+    "layout-10"
 );
 
 pub fn play(context: &mut Context) -> Result<(), String> {

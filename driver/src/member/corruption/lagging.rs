@@ -69,7 +69,7 @@ pub async fn check_peer_ahead<R: Runtime>(node: &Node<R>, theirs: &HashKvRespons
 }
 
 /// Fetches the peer's newest revision and its keyspace hash at that revision.
-async fn fetch_newest_hash<R: Runtime>(node: &Node<R>, peer: MemberId) -> Option<(i64, HashKvResponse)> {
+pub async fn fetch_newest_hash<R: Runtime>(node: &Node<R>, peer: MemberId) -> Option<(i64, HashKvResponse)> {
     let response = node.inner.rt.net().call(peer, PeerCall::HashKv { revision: 0 }).await;
     let Ok(PeerResponse::HashKv(theirs)) = response else { return None };
     let revision = theirs.header.map_or(0, |header| header.revision);

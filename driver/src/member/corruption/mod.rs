@@ -3,9 +3,13 @@
 //!
 //! A compaction check costs one request per peer, because every member hashes while it compacts. A full check makes
 //! every member scan its keyspace, so full checks are limited to 1 % of the time.
+mod contact;
 mod lagging;
 
-use crate::{CallFailed, Fault, Level, Net, Node, PeerCall, PeerResponse, Runtime};
+use crate::{
+    CallFailed, Fault, KEEP_BOTH_COPIES, Level, Net, Node, PeerCall, PeerResponse, Runtime,
+    runtime::with_timeout,
+};
 use detcd_core::{
     ClientError, Config, Line, MemberId, Moment, StateUpdate,
     corruption::{CorruptionVerdict, PeerState, find_corrupt},
@@ -43,11 +47,19 @@ async fn check_while_leading<R: Runtime>(node: &Node<R>) {
             stopping.run_until_open(clock.sleep_until(until)).await;
             trusted.open();
         });
-        if let Err(fault) = run_initial_check(node).await {
-            return rt.halt(fault).await;
+        match run_initial_check(node).await {
+            Ok(open) if open.is_empty() => {}
+            Ok(open) => {
+                let node = node.clone();
+                rt.spawn("corruption-contact", async move {
+                    node.inner.stopping.run_until_open(contact::check(&node, open)).await;
+                });
+            }
+            Err(fault) => return rt.halt(fault).await,
         }
+    } else {
+        node.inner.initial_check_done.open();
     }
-    node.inner.initial_check_done.open();
     let compaction_check_interval = node.config().compact_hash_check_interval;
     let full_check_interval = node.config().corrupt_check_interval;
     let mut compaction_check_due = compaction_check_interval.map(|interval| rt.now() + interval);
@@ -75,51 +87,50 @@ async fn check_while_leading<R: Runtime>(node: &Node<R>) {
     }
 }
 
-/// Runs the initial corruption check. On an error, this member must not serve clients.
-async fn run_initial_check<R: Runtime>(node: &Node<R>) -> Result<(), Fault> {
-    let (rt, name) = (&node.inner.rt, &node.config().me.name);
+/// Runs the initial corruption check, and returns the peers that are not known to agree. On an error, this member must
+/// not serve clients. After any other mismatch, it serves once [`contact`] has raised the alarm.
+async fn run_initial_check<R: Runtime>(node: &Node<R>) -> Result<Vec<MemberId>, Fault> {
+    let (rt, name, me) = (&node.inner.rt, &node.config().me.name, node.config().me.id);
     rt.log(Level::Info, Line::new("starting initial corruption check"));
-    let finding = match compare_keyspaces(node, &node.latest()).await {
-        Ok(finding) => finding,
+    let pass = |level, line| {
+        rt.log(level, line);
+        node.inner.initial_check_done.open();
+    };
+    let states = match compare_with_peers(node, &node.latest()).await {
+        Ok(states) => states,
         Err(error) => {
-            rt.log(Level::Warn, Line::new("initial corruption check failed").with_text("error", error));
-            return Ok(());
+            pass(Level::Warn, Line::new("initial corruption check failed").with_text("error", error));
+            return Ok(peers(node, &node.latest()));
         }
     };
-    let me = node.config().me.id;
-    match finding {
+    match find_corrupt(me, &states) {
         CorruptionVerdict::Equal => {
-            rt.log(Level::Info, Line::new("initial corruption checking passed; no corruption"));
-            Ok(())
+            pass(Level::Info, Line::new("initial corruption checking passed; no corruption"))
         }
-        CorruptionVerdict::NoMismatchYet => {
-            rt.log(
-                Level::Info,
-                Line::new("initial corruption checking found nothing; not all members answered"),
-            );
-            Ok(())
-        }
-        // This member's data may be the correct copy, so let it serve. The leader repeats the check.
+        CorruptionVerdict::NoMismatchYet => pass(
+            Level::Info,
+            Line::new("initial corruption checking found nothing; not all members answered"),
+        ),
+        // This member's data may be the correct copy.
         CorruptionVerdict::Inconclusive => {
             let line = "found data inconsistency with a peer, and not all members answered";
             rt.log(Level::Warn, Line::new(line));
-            Ok(())
         }
-        // Only peers have diverged. The leader's check will find them and raise the alarm.
         CorruptionVerdict::Corrupt(members) if !members.contains(&me) => {
             let line =
                 Line::new("found data inconsistency of peers").with("members", format_member_ids(&members));
             rt.log(Level::Warn, line);
-            Ok(())
         }
         CorruptionVerdict::Corrupt(_) | CorruptionVerdict::NoMajority => {
             let url = node.config().me.peer_urls.join(",");
-            Err(Fault(format!(
-                "{name} found data inconsistency with peers: what this member holds differs from what they hold. {}",
+            return Err(Fault(format!(
+                "{name} found data inconsistency with peers: what this member holds differs from what they hold (revisions: {}). {}",
+                format_revisions(node).await,
                 repair_advice(me, &url)
-            )))
+            )));
         }
     }
+    Ok(states.into_iter().filter(|(_, state)| *state != PeerState::Same).map(|(peer, _)| peer).collect())
 }
 
 /// Compares the newest compaction that all members have hashed, unless it was compared before.
@@ -154,7 +165,7 @@ async fn compare_compactions<R: Runtime>(node: &Node<R>, verified_revision: &mut
         match find_corrupt(node.config().me.id, &states) {
             CorruptionVerdict::NoMismatchYet => continue,
             CorruptionVerdict::Equal => *verified_revision = hash.hash_revision,
-            finding => raise_corrupt_alarms(node, finding).await,
+            finding => _ = raise_corrupt_alarms(node, finding).await,
         }
         break;
     }
@@ -167,8 +178,8 @@ async fn compare_compactions<R: Runtime>(node: &Node<R>, verified_revision: &mut
 async fn run_periodic_check<R: Runtime>(node: &Node<R>) {
     let rt = &node.inner.rt;
     rt.log(Level::Info, Line::new("starting periodic corruption check"));
-    match compare_keyspaces(node, &node.latest()).await {
-        Ok(finding) => raise_corrupt_alarms(node, finding).await,
+    match compare_with_peers(node, &node.latest()).await {
+        Ok(states) => _ = raise_corrupt_alarms(node, find_corrupt(node.config().me.id, &states)).await,
         Err(error) => {
             rt.log(Level::Warn, Line::new("periodic corruption check failed").with_text("error", error));
         }
@@ -177,13 +188,13 @@ async fn run_periodic_check<R: Runtime>(node: &Node<R>) {
 }
 
 /// Compares the hash of the whole keyspace of `update` with every peer.
-async fn compare_keyspaces<R: Runtime>(
+async fn compare_with_peers<R: Runtime>(
     node: &Node<R>,
     update: &StateUpdate,
-) -> Result<CorruptionVerdict, ClientError> {
+) -> Result<Vec<(MemberId, PeerState)>, ClientError> {
     let peers = peers(node, update);
     if peers.is_empty() {
-        return Ok(CorruptionVerdict::Equal);
+        return Ok(Vec::new());
     }
     let ours = node.hash_at_revision(update, 0).await?;
     let may_be_empty = may_be_empty_at(node, update, ours.hash_revision).await;
@@ -207,7 +218,7 @@ async fn compare_keyspaces<R: Runtime>(
         };
         states.push((peer, peer_state));
     }
-    Ok(find_corrupt(node.config().me.id, &states))
+    Ok(states)
 }
 
 /// Whether the keyspace may have had no live keys at `revision`. Runs on the worker pool, because a past revision needs
@@ -264,45 +275,62 @@ fn peers<R: Runtime>(node: &Node<R>, update: &StateUpdate) -> Vec<MemberId> {
     update.view.members.iter().map(|member| member.id).filter(is_compared).collect()
 }
 
-/// Raises an alarm for each member that differs, or for member 0 if no majority agrees.
-async fn raise_corrupt_alarms<R: Runtime>(node: &Node<R>, finding: CorruptionVerdict) {
+/// Raises an alarm for each member that differs, or for member 0 if no majority agrees. Returns these members, or
+/// `None` if a proposal has failed, which the next check repeats.
+async fn raise_corrupt_alarms<R: Runtime>(
+    node: &Node<R>,
+    finding: CorruptionVerdict,
+) -> Option<Vec<MemberId>> {
     let corrupt_members = match finding {
-        CorruptionVerdict::Equal | CorruptionVerdict::NoMismatchYet => return,
+        CorruptionVerdict::Equal | CorruptionVerdict::NoMismatchYet => Vec::new(),
         CorruptionVerdict::Corrupt(members) => members,
         CorruptionVerdict::NoMajority | CorruptionVerdict::Inconclusive => vec![MemberId(0)],
     };
-    let update = node.latest();
-    for id in corrupt_members {
+    for &id in &corrupt_members {
+        let update = node.latest();
         let alarm = AlarmMember { member_id: id.0, alarm: AlarmType::Corrupt.into() };
         if update.view.alarms.contains(&alarm) {
             continue;
         }
         let member = update.view.members.iter().find(|member| member.id == id);
         let url = member.map(|member| member.peer_urls.join(",")).unwrap_or_default();
+        // The alarm comes first, because the revisions take another round of hashes.
+        let is_raised = propose_alarm(node, AlarmAction::Activate, id).await;
         let line = Line::new("found data inconsistency with peers").with("member", id);
-        node.inner.rt.log(Level::Error, line.with_text("advice", repair_advice(id, &url)));
-        let alarm = Some(AlarmRequest {
-            action: AlarmAction::Activate.into(),
-            member_id: id.0,
-            alarm: AlarmType::Corrupt.into(),
-        });
-        // If the proposal fails, the next check repeats it.
-        node.propose_internal(InternalRaftRequest { alarm, ..Default::default() }).await.ok();
+        let line = line.with_text("advice", repair_advice(id, &url));
+        node.inner.rt.log(Level::Error, line.with("revisions", format_revisions(node).await));
+        is_raised.then_some(())?;
     }
+    Some(corrupt_members)
+}
+
+async fn propose_alarm<R: Runtime>(node: &Node<R>, action: AlarmAction, id: MemberId) -> bool {
+    let alarm =
+        Some(AlarmRequest { action: action.into(), member_id: id.0, alarm: AlarmType::Corrupt.into() });
+    node.propose_internal(InternalRaftRequest { alarm, ..Default::default() }).await.is_ok()
+}
+
+/// The newest revision of each member that responds at once: a member that differs must not linger for its report.
+async fn format_revisions<R: Runtime>(node: &Node<R>) -> String {
+    let update = node.latest();
+    let mut parts = vec![format!("{} has {}", node.config().me.id, update.view.keyspace.revision())];
+    for peer in peers(node, &update) {
+        let newest = with_timeout(
+            &node.inner.rt,
+            node.config().heartbeat_interval,
+            lagging::fetch_newest_hash(node, peer),
+        );
+        parts.extend(newest.await.flatten().map(|(revision, _)| format!("{peer} has {revision}")));
+    }
+    parts.join(", ")
 }
 
 fn repair_advice(id: MemberId, url: &str) -> String {
-    if id.0 == 0 {
-        return "No majority agrees, so the correct member is unknown: compare all with `etcdctl endpoint \
-                hashkv --cluster`, keep the one you trust, move the data directories of the others aside and replace them with \
-                `etcdctl member replace`, then \
-                `etcdctl alarm disarm`"
-            .to_string();
-    }
-    format!(
-        "Stop it, move its data directory aside, and let it join again: `etcdctl member replace {id} {url} --remove-first` says \
-         how; then `etcdctl alarm disarm`"
-    )
+    let steps = match id.0 {
+        0 => "No majority agrees, so choose the member to keep, and replace the others with `etcdctl member replace`".to_owned(),
+        _ => format!("Then stop it, move its data directory aside, and let it join again: `etcdctl member replace {id} {url} --remove-first` says how"),
+    };
+    format!("{KEEP_BOTH_COPIES}. {steps}; then `etcdctl alarm disarm`")
 }
 
 fn format_member_ids(members: &[MemberId]) -> String {

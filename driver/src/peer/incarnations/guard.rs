@@ -219,10 +219,14 @@ impl IncarnationGuard {
         self.check_incoming(message)
     }
 
-    /// Records [`IncarnationConflict::PeerIsAhead`], which only a restart clears. Returns true if the peer had no
+    /// Records [`IncarnationConflict::PeerIsAhead`], which no message clears. Returns true if the peer had no
     /// conflict before.
     pub fn record_peer_ahead(&mut self, peer: MemberId) -> bool {
         self.peers.entry(peer).or_default().conflict.replace(IncarnationConflict::PeerIsAhead).is_none()
+    }
+
+    pub fn forget_conflict(&mut self, peer: MemberId) {
+        self.peers.entry(peer).and_modify(|peer| peer.conflict = None);
     }
 
     pub fn conflicts(&self) -> impl Iterator<Item = (MemberId, IncarnationConflict)> {

@@ -4,6 +4,7 @@
 //! messages carry it, and members remember the first incarnation of each peer. Two members that disagree exchange no Raft
 //! messages, so neither can overwrite the other's history (docs/internals/adr/0016-incarnations.md).
 mod file;
+mod forks;
 mod guard;
 
 pub use file::KnownIncarnations;
@@ -13,15 +14,23 @@ use crate::{
     peer::arrivals,
     sync::{latch::Latch, latest_state::LatestState, lock, mailbox::Mailbox},
 };
-use detcd_core::{Config, Input, Line, Member, MemberId, wal};
-use detcd_proto::raftpb::Message;
+use detcd_core::{Config, Input, Line, Member, MemberId, Moment, Replica, wal};
+use detcd_proto::raftpb::{Message, MessageType};
+use forks::Forks;
 use guard::{IncarnationConflict, IncarnationGuard, Verdict, has_started};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+};
 
 /// The prefix of the status error for a peer whose data predates this member's data directory.
 pub const OLD_DATA_ELSEWHERE: &str = "two histories: the old data is on member ";
 /// The prefix of the status error for a peer that has lost its data.
 pub const PEER_LOST_DATA: &str = "a peer has lost its data: member ";
+/// The prefix of the status error for a peer that has committed other entries.
+pub const LOGS_DIFFER: &str = "the logs differ: ";
+/// What to do before any member that differs is replaced.
+pub const KEEP_BOTH_COPIES: &str = "Each side may hold acknowledged writes that the other lacks, so delete no data yet. Save both with `etcdctl snapshot save`, or `etcdutl salvage` for a stopped member; `etcdutl keys diff` compares them, and `etcdctl undo` copies keys once the cluster is repaired";
 
 /// Identifies one data directory of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +59,9 @@ pub struct Incarnations<R: Runtime> {
     rt: R,
     config: Arc<Config>,
     guard: Mutex<IncarnationGuard>,
+    forks: Mutex<Forks>,
+    /// The connected peers, and since when no message of theirs has shown a conflict.
+    quiet_since: Mutex<BTreeMap<MemberId, Moment>>,
     latest_state: LatestState,
     inbox: Mailbox<Input>,
     /// Signals that the incarnations file is out of date.
@@ -73,7 +85,16 @@ impl<R: Runtime> Incarnations<R> {
         inbox: Mailbox<Input>,
     ) -> Incarnations<R> {
         let guard = Mutex::new(IncarnationGuard::new(config.me.id, known, is_blank, config.bugs));
-        Incarnations { rt, config, guard, latest_state, inbox, save_wakeup: Mailbox::bounded(1) }
+        Incarnations {
+            rt,
+            config,
+            guard,
+            forks: Mutex::default(),
+            quiet_since: Mutex::default(),
+            latest_state,
+            inbox,
+            save_wakeup: Mailbox::bounded(1),
+        }
     }
 
     fn guard(&self) -> MutexGuard<'_, IncarnationGuard> {
@@ -89,9 +110,75 @@ impl<R: Runtime> Incarnations<R> {
     }
 
     pub fn receive(self: &Arc<Self>, arrival: PeerEvent) {
-        let PeerEvent::Message(mut message) = arrival else { return arrivals::deliver(&self.inbox, arrival) };
-        let verdict = self.guard().check_incoming(&mut message);
-        self.apply_verdict(verdict, message);
+        match arrival {
+            PeerEvent::Message(mut message) => {
+                let verdict = self.guard().check_incoming(&mut message);
+                return self.apply_verdict(verdict, message);
+            }
+            PeerEvent::Linked(peer) => _ = lock(&self.quiet_since).insert(peer, self.rt.now()),
+            PeerEvent::Lost(peer) => {
+                if self.has_settled(peer) {
+                    self.guard().forget_conflict(peer);
+                }
+                lock(&self.quiet_since).remove(&peer);
+            }
+            PeerEvent::Gone(_) if !self.config.fast_failover => return,
+            PeerEvent::Gone(_) | PeerEvent::Expelled(_) => {}
+        }
+        arrivals::deliver(&self.inbox, arrival);
+    }
+
+    /// Returns false if the message must not be sent.
+    pub fn mark_log(&self, replica: &Replica, message: &mut Message) -> bool {
+        lock(&self.forks).mark(replica.raft(), replica.revision(), message)
+    }
+
+    /// Returns false if the core must not see the message.
+    pub fn check_log(&self, replica: &Replica, message: &mut Message) -> bool {
+        let (mut forks, peer) = (lock(&self.forks), MemberId(message.from));
+        forks.by_peer.retain(|peer, _| !self.has_settled(*peer));
+        // A member that has caught up since its start has lost no tail, and must keep its vote. The claim comes from the
+        // leader of another history, which notices that by the response's mark.
+        let claims_lost_tail =
+            message.r#type() == MessageType::MsgHeartbeat && message.commit > replica.raft().last_index();
+        if claims_lost_tail && message.mark.is_some() && self.latest_state.latest().raft_status.is_published {
+            message.commit = 0;
+        }
+        let is_new = !forks.by_peer.contains_key(&peer);
+        let Some(fork) = forks.check(replica.raft(), message) else { return true };
+        drop(forks);
+        self.note_conflict(peer);
+        if is_new {
+            let (other, _) = describe_peer(&self.latest_state.latest().view.members, peer);
+            let advice = format!(
+                "{KEEP_BOTH_COPIES}. Then `etcdctl member replace` the side without a leader: this member, or {other}"
+            );
+            let line = Line::new("found data inconsistency: a peer has committed other entries, and takes no part in Raft with this member")
+                .with("remote-peer-id", peer)
+                .with("index", fork.theirs.index)
+                .with("local-member-revision", replica.revision())
+                .with("remote-peer-revision", fork.theirs.revision);
+            self.rt.log(Level::Error, line.with_text("advice", advice));
+        }
+        false
+    }
+
+    fn note_conflict(&self, peer: MemberId) {
+        let now = self.rt.now();
+        lock(&self.quiet_since).entry(peer).and_modify(|since| *since = now);
+    }
+
+    pub fn is_connected(&self, peer: MemberId) -> bool {
+        lock(&self.quiet_since).contains_key(&peer)
+    }
+
+    /// Followers exchange no messages that could end their conflict. But a connected peer that does not campaign any
+    /// more has found a leader too.
+    fn has_settled(&self, peer: MemberId) -> bool {
+        let (leader, since) =
+            (self.latest_state.latest().raft_status.leader, lock(&self.quiet_since).get(&peer).copied());
+        leader.is_some_and(|leader| leader != self.config.me.id)
+            && since.is_some_and(|since| self.rt.now() - since > self.config.election_timeout.times(5))
     }
 
     fn apply_verdict(self: &Arc<Self>, verdict: Verdict, mut message: Box<Message>) {
@@ -103,7 +190,7 @@ impl<R: Runtime> Incarnations<R> {
                 self.save_wakeup.push(()).ok();
                 arrivals::deliver(&self.inbox, PeerEvent::Message(message));
             }
-            Verdict::Drop => {}
+            Verdict::Drop => self.note_conflict(from),
             Verdict::ReportConflict(conflict) => self.report_conflict(from, conflict),
             Verdict::QueryMembers => {
                 let this = self.clone();
@@ -128,6 +215,7 @@ impl<R: Runtime> Incarnations<R> {
     }
 
     fn report_conflict(&self, peer: MemberId, conflict: IncarnationConflict) {
+        self.note_conflict(peer);
         let (me, members) = (&self.config.me, self.latest_state.latest().view.members.clone());
         let (other, urls) = describe_peer(&members, peer);
         let replace = |id, urls| format!("`etcdctl member replace {id} {urls} --remove-first`");
@@ -171,29 +259,38 @@ impl<R: Runtime> Incarnations<R> {
         self.rt.log(Level::Error, line.with("remote-peer-id", peer));
     }
 
-    /// Whether an incarnation conflict blocks Raft messages between this member and `peer`.
+    /// Whether a conflict or a fork blocks Raft messages between this member and `peer`.
     pub fn has_conflict(&self, peer: MemberId) -> bool {
-        self.guard().conflicts().any(|(id, _)| id == peer)
+        let has_fork = lock(&self.forks).by_peer.contains_key(&peer);
+        let has_conflict = self.guard().conflicts().any(|(id, _)| id == peer);
+        (has_fork || has_conflict) && !self.has_settled(peer)
     }
 
-    /// Whether the other members may have bootstrapped a new cluster without this member. Its hash would then make it
+    /// Whether the other members may have begun another history without this member. Its hash would then make it
     /// look corrupt.
     pub fn may_be_orphaned(&self) -> bool {
-        let has_conflict = self.guard().conflicts().next().is_some();
-        has_conflict && self.latest_state.latest().raft_status.leader.is_none()
+        let leader = self.latest_state.latest().raft_status.leader;
+        let has_fork =
+            lock(&self.forks).by_peer.keys().any(|peer| leader.is_none_or(|leader| leader == *peer));
+        has_fork || leader.is_none() && self.guard().conflicts().next().is_some()
     }
 
-    /// The incarnation conflicts, as messages for the `errors` field of the Status response.
+    /// The conflicts and forks, as messages for the `errors` field of the Status response.
     pub fn status_errors(&self, members: &[Member]) -> Vec<String> {
-        let guard = self.guard();
-        let conflicts = guard.conflicts().filter(|(id, _)| members.iter().any(|member| member.id == *id));
+        let is_current = |peer| members.iter().any(|member| member.id == peer) && !self.has_settled(peer);
+        let (me, revision) = (self.config.me.id, self.latest_state.latest().view.keyspace.revision());
+        let forks = lock(&self.forks).by_peer.clone().into_iter().filter(|(peer, _)| is_current(*peer)).map(|(peer, fork)| {
+            format!("{LOGS_DIFFER}member {me} has its own writes up to revision {revision}, and member {peer} up to {}", fork.theirs.revision)
+        });
+        let conflicts =
+            Vec::from_iter(self.guard().conflicts()).into_iter().filter(|(peer, _)| is_current(*peer));
         let error = |(peer, conflict)| match conflict {
             IncarnationConflict::PeerDataLost => format!("{PEER_LOST_DATA}{peer}"),
             IncarnationConflict::OwnDataLost | IncarnationConflict::PeerIsAhead => {
                 format!("{OLD_DATA_ELSEWHERE}{peer}")
             }
         };
-        conflicts.map(error).collect()
+        conflicts.map(error).chain(forks).collect()
     }
 
     /// Saves the incarnations of peers as they become known. May block on the disk.

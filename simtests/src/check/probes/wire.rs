@@ -79,7 +79,7 @@ impl Wire {
             MessageType::MsgHeartbeatResp if has_context => "seen: a round of reads is confirmed",
             MessageType::MsgHeartbeatResp => "seen: heartbeat answered",
             MessageType::MsgTimeoutNow => "seen: leadership handed over",
-            MessageType::MsgProp => "seen: proposal forwarded",
+            MessageType::MsgProp | MessageType::MsgBoundProp => "seen: proposal forwarded",
             MessageType::MsgReadIndex => {
                 let member = &mut self.members[from];
                 member.questions += 1;

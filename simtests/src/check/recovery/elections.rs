@@ -1,6 +1,7 @@
 //! Elections are rare. Three rules say why, each by the member's own clock:
 //!
-//! - A member does not campaign while it hears a leader.
+//! - A member neither campaigns nor grants a pre-vote while it hears a leader, unless it has lost all streams with that
+//!   leader. Even then, it starts an election only with another member's pre-vote.
 //! - Its election timeout is drawn anew each time, so that a split vote does not repeat (Raft paper, section 5.2).
 //! - Few leaders are elected after everything has healed.
 use super::CHECKER;
@@ -11,6 +12,7 @@ use crate::{
         faults::{Action, TriggeredFault},
     },
 };
+use detcd_core::MemberId;
 use detcd_proto::raftpb::{Message, MessageType};
 use detcd_runtime_sim::{Slot, World, observer};
 use std::collections::VecDeque;
@@ -41,6 +43,10 @@ struct Member {
     first_response: Option<(u64, u64)>,
     /// The term and time of the last heartbeat that the member surely answered at once.
     heard: Option<(u64, u64)>,
+    /// The receiver of that response.
+    leader: MemberId,
+    /// The highest term for which it has received a pre-vote, or an order to campaign.
+    invited_to: u64,
     /// When its role last changed, which starts the election timer.
     changed: Option<u64>,
     /// The times from a change of role to a campaign.
@@ -63,7 +69,7 @@ impl Member {
         let silence_ns = now - heard;
         (silence_ns < election_ns / 2).then(|| {
             let (silence_us, election_us) = (silence_ns / 1_000, election_ns / 1_000);
-            format!("campaigns {silence_us} us after it heard its leader, and its election timeout is {election_us} us")
+            format!("campaigns or grants a pre-vote {silence_us} us after it heard its leader, and its election timeout is {election_us} us")
         })
     }
 
@@ -99,14 +105,31 @@ impl ElectionPace {
             self.elected(message.term, world);
         }
         let member = &mut self.members[from];
-        match MessageType::try_from(message.r#type) {
-            Ok(MessageType::MsgHeartbeatResp) => member.answers_heartbeat(message.term, now(from, world)),
-            // A request with a context is that of a leadership transfer.
-            Ok(MessageType::MsgPreVote | MessageType::MsgVote) if message.context.is_none() => {
-                report(from, member.asks_for_vote(message.term, now(from, world), self.election_ns), world);
+        let is_excused = match message.r#type() {
+            MessageType::MsgHeartbeatResp => {
+                member.leader = MemberId(message.to);
+                return member.answers_heartbeat(message.term, now(from, world));
             }
-            _ => {}
+            // A request with a context rests on a leadership transfer, or on evidence.
+            MessageType::MsgPreVote | MessageType::MsgVote if message.context.is_none() => false,
+            MessageType::MsgVote => member.invited_to >= message.term,
+            MessageType::MsgPreVote | MessageType::MsgPreVoteResp if !message.reject => {
+                world.has_had_evidence(from, member.leader)
+            }
+            _ => true,
+        };
+        if !is_excused {
+            report(from, member.asks_for_vote(message.term, now(from, world), self.election_ns), world);
         }
+    }
+
+    fn delivering(&mut self, to: Slot, message: &Message) {
+        let term = match message.r#type() {
+            MessageType::MsgPreVoteResp if !message.reject => message.term,
+            MessageType::MsgTimeoutNow => message.term + 1,
+            _ => return,
+        };
+        self.members[to].invited_to = term.max(self.members[to].invited_to);
     }
 
     fn elected(&mut self, term: u64, world: &mut World) {
@@ -160,6 +183,7 @@ fn report(member: Slot, finding: Option<String>, world: &mut World) {
 observer! {
     impl Observer for ElectionPace (&mut self, world) {
         Sending { from, message, .. } => { self.sending(from, message, world) }
+        Delivering { to, message, .. } => { self.delivering(to, message) }
         Noted { member, line } => { self.noted(member, line, world) }
         Booting { member } => { self.members[member] = Member::default() }
     }

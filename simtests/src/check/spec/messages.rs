@@ -30,7 +30,9 @@ impl Next<'_> {
     }
 
     fn requests_pre_vote(&self, m: &Message) -> Result<(), Unmet> {
-        need(self.before.role == RoleKind::PreCandidate, "PreVote", "the member asks for a pre-vote")?;
+        // A request on evidence has a context, and its sender stays a follower.
+        let role = if m.context.is_some() { RoleKind::Follower } else { RoleKind::PreCandidate };
+        need(self.before.role == role, "PreVote", "the member asks for a pre-vote")?;
         need(m.term == self.before.ballot.term + 1, "PreVote", "mterm = currentTerm + 1")?;
         self.names_own_end("PreVote", m)
     }

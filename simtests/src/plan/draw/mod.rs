@@ -132,6 +132,9 @@ const STEPS: &[Step] = &[
     step(14, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_14)),
     step(14, Every, |plan, _| plan.accounts_calls = true),
     step(15, Every, |plan, _| limits::draw_by_name(plan, limits::OF_VERSION_15)),
+    step(17, Every, |plan, _| {
+        plan.settings.fast_failover = Rng::named(plan.seed, Concern::Plan, "failover").permille(800)
+    }),
 ];
 
 /// The plan of a seed in this version of a profile.

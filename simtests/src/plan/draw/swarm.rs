@@ -116,6 +116,7 @@ fn settings(rng: &mut Rng, profile: Profile) -> Settings {
         corrupt_check_ms: 0,
         learners_max: 2,
         learner_reads: false,
+        fast_failover: false,
         promotes_learners: false,
         memory: Memory::default(),
         relocation_batch: RELOCATION_BATCH,

@@ -50,7 +50,8 @@ fn is_routine(event: &Event<String>) -> bool {
             | MessageType::MsgHeartbeatResp
             | MessageType::MsgReadIndex
             | MessageType::MsgReadIndexResp
-            | MessageType::MsgProp)
+            | MessageType::MsgProp
+            | MessageType::MsgBoundProp)
     )
 }
 

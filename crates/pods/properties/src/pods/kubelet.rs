@@ -171,6 +171,7 @@ impl Kubernetes {
         self.log(&format!("m{} starts {start:?} in cluster {cluster}", slot + 1));
         self.check_start(slot, start, id, cluster)?;
         let config = Config {
+            fast_failover: true,
             heartbeat_interval: Span::millis(400),
             election_timeout: Span::secs(2),
             disk: None,

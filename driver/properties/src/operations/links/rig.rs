@@ -70,6 +70,8 @@ impl Wire for Tape {
             PeerEvent::Message(message) => return self.messages.push(*message),
             PeerEvent::Linked(_) => "linked",
             PeerEvent::Lost(_) => "lost",
+            // The world judges it by the sockets.
+            PeerEvent::Gone(_) => return,
             PeerEvent::Expelled(_) => "expelled",
         });
     }
