@@ -74,7 +74,7 @@ impl Cluster {
         Cluster::start_members(members, folder, flags, &[], stop)
     }
 
-    fn start_members(
+    pub fn start_members(
         members: Vec<Server>,
         folder: &Path,
         flags: &[&str],
@@ -178,12 +178,14 @@ impl Cluster {
 
     /// Like [`Cluster::kill_leader`], for the member with this client address.
     pub fn kill_member(&mut self, client: &str, down: Duration) -> Result<(), String> {
-        let member =
-            self.members.iter_mut().find(|member| member.client == client).ok_or("no such member")?;
-        member.kill();
+        self.member_mut(client)?.kill();
         self.stop.sleep(down)?;
-        member.start()?;
+        self.member_mut(client)?.start()?;
         self.wait_healthy()
+    }
+
+    pub fn member_mut(&mut self, client: &str) -> Result<&mut Server, String> {
+        Ok(self.members.iter_mut().find(|member| member.client == client).ok_or("no such member")?)
     }
 
     pub fn members(&self) -> &[Server] {

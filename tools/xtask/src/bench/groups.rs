@@ -29,6 +29,7 @@ pub struct Bench {
     pub generator: Generator,
     pub folder: PathBuf,
     pub rounds: u32,
+    pub failover_rounds: u32,
     pub is_quick: bool,
     /// The control group below which memory limits are made.
     pub control_group: Option<PathBuf>,
@@ -61,6 +62,10 @@ impl Bench {
                         self.add(row, Ok(measure.unwrap_or_default()))
                     })
                 }),
+            Group::Failover(fault, rtt_ms) => self.failover(&folder, fault, rtt_ms).and_then(|mut values| {
+                let mut take = |name: &'static str| Some((name, values.remove(name.rsplit_once('-')?.1)?));
+                self.add_named(rows, rows.iter().filter_map(|row| take(row.name)).collect())
+            }),
             Group::Stalls => rows.iter().try_for_each(|row| self.add(row, self.stall(&folder, row))),
             Group::Limited => self.limited(&folder).and_then(|values| self.add_named(rows, values)),
             Group::Full => rows.iter().try_for_each(|row| self.add(row, self.full(&folder, row))),

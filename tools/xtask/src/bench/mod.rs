@@ -1,6 +1,7 @@
 //! Compares the speed and memory of this etcd with those of another one, under the same load.
 
 pub mod cluster;
+mod failover;
 pub mod generator;
 mod groups;
 pub mod instructions;
@@ -32,7 +33,7 @@ below 1 means that this etcd needs less. Servers under load are compared by CPU 
 depends less on the machine and its other work than throughput does. docs/operating/performance.md describes the method.
 
 Examples:
-  cargo xtask bench --against /usr/bin/etcd                      everything, in about 100 minutes
+  cargo xtask bench --against /usr/bin/etcd                      everything, in about 130 minutes
   cargo xtask bench --against /usr/bin/etcd --quick              less data and fewer rounds, in about 10 minutes
   cargo xtask bench --against /usr/bin/etcd --only put,range     some rows; --list prints their names
   cargo xtask bench --instructions                               instructions per request in the simulator
@@ -53,7 +54,7 @@ pub struct Options {
     /// Only rows with these names or name prefixes
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     only: Vec<String>,
-    /// Measurements of each row and server [default: 5, or 3 with --quick]
+    /// Measurements of each row and server [default: 5, and 30 for `leader`; 3 with --quick]
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
     /// Less data, fewer rounds, shorter loads
@@ -194,6 +195,7 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
         generator: Generator { program: load, stop: stop.clone() },
         folder: folder.0.clone(),
         rounds: options.rounds.unwrap_or(if options.quick { 3 } else { 5 }),
+        failover_rounds: options.rounds.unwrap_or(if options.quick { 3 } else { failover::ROUNDS }),
         is_quick: options.quick,
         control_group: options.cgroup.clone(),
         stop: stop.clone(),
@@ -222,6 +224,7 @@ fn check_resources(folder: &Path, rows: &[&Row], is_quick: bool) -> Result<(), F
         Group::Limited => (12, 10),
         Group::Full => (12, 4),
         Group::Keys => (8, 4),
+        Group::Failover(..) => (2, 1),
         Group::Stalls => (6, 6),
         Group::Requests | Group::ThreeMembers | Group::Kubernetes | Group::Learners => (6, 3),
     };

@@ -4,6 +4,9 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
+use super::failover::Fault::{self, Killed, Silent, Stopped};
+use Group::Failover;
+
 /// The servers and data that a row needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Group {
@@ -26,13 +29,15 @@ pub enum Group {
     Stalls,
     /// One member with this many MB, under writes at a fixed rate.
     Storage(u32),
+    /// Three members whose leader fails, with this RTT in milliseconds.
+    Failover(Fault, u64),
 }
 
 const SMALL: Group = Group::Storage(400);
 const LARGE: Group = Group::Storage(4000);
 
 impl Group {
-    pub const ALL: [Group; 11] = [
+    pub const ALL: [Group; 17] = [
         Group::Requests,
         Group::ThreeMembers,
         Group::Kubernetes,
@@ -42,6 +47,12 @@ impl Group {
         LARGE,
         Group::Learners,
         Group::Stalls,
+        Failover(Killed, 0),
+        Failover(Killed, 5),
+        Failover(Silent, 0),
+        Failover(Silent, 5),
+        Failover(Stopped, 0),
+        Failover(Stopped, 5),
         Group::Limited,
         Group::Full,
     ];
@@ -56,7 +67,7 @@ pub enum Goal {
     None,
     /// The maximum of this server's value divided by the other's.
     Ratio(f64),
-    /// The maximum of this server's value, for rows whose values are ratios already.
+    /// The maximum of this server's value, for rows whose values are ratios already, or have a fixed limit.
     Own(f64),
 }
 
@@ -150,6 +161,24 @@ pub const ROWS: &[Row] = &[
     row("stall-renewals", "max beside 20,000 renewals", "ms", Goal::Ratio(1.0), Group::Stalls),
     row("share-puts", "p99 beside 3,000 puts / quiet", "×", Goal::Own(3.0), Group::Stalls),
     row("share-lists", "p99 beside 100 lists / quiet", "×", Goal::Own(3.0), Group::Stalls),
+    row("leader-killed-0-failed", "killed, 0 ms: failed", "", Goal::Own(0.0), Failover(Killed, 0)),
+    row("leader-killed-0-median", "killed, 0 ms: slowest", "ms", Goal::Own(100.0), Failover(Killed, 0)),
+    row("leader-killed-0-max", "killed, 0 ms: worst round", "ms", Goal::Own(300.0), Failover(Killed, 0)),
+    row("leader-killed-5-failed", "killed, 5 ms: failed", "", Goal::Own(0.0), Failover(Killed, 5)),
+    row("leader-killed-5-median", "killed, 5 ms: slowest", "ms", Goal::Own(100.0), Failover(Killed, 5)),
+    row("leader-killed-5-max", "killed, 5 ms: worst round", "ms", Goal::Own(300.0), Failover(Killed, 5)),
+    row("leader-silent-0-failed", "silent, 0 ms: failed", "", Goal::Own(0.0), Failover(Silent, 0)),
+    row("leader-silent-0-median", "silent, 0 ms: slowest", "ms", Goal::Own(100.0), Failover(Silent, 0)),
+    row("leader-silent-0-max", "silent, 0 ms: worst round", "ms", Goal::Own(100.0), Failover(Silent, 0)),
+    row("leader-silent-5-failed", "silent, 5 ms: failed", "", Goal::Own(0.0), Failover(Silent, 5)),
+    row("leader-silent-5-median", "silent, 5 ms: slowest", "ms", Goal::Own(100.0), Failover(Silent, 5)),
+    row("leader-silent-5-max", "silent, 5 ms: worst round", "ms", Goal::Own(100.0), Failover(Silent, 5)),
+    row("leader-stopped-0-failed", "stopped, 0 ms: failed", "", Goal::Own(0.0), Failover(Stopped, 0)),
+    row("leader-stopped-0-median", "stopped, 0 ms: slowest", "ms", Goal::Own(100.0), Failover(Stopped, 0)),
+    row("leader-stopped-0-max", "stopped, 0 ms: worst round", "ms", Goal::Own(100.0), Failover(Stopped, 0)),
+    row("leader-stopped-5-failed", "stopped, 5 ms: failed", "", Goal::Own(0.0), Failover(Stopped, 5)),
+    row("leader-stopped-5-median", "stopped, 5 ms: slowest", "ms", Goal::Own(100.0), Failover(Stopped, 5)),
+    row("leader-stopped-5-max", "stopped, 5 ms: worst round", "ms", Goal::Own(100.0), Failover(Stopped, 5)),
     row("limit-needed", "2 GB of data: the limit it works in", "MiB", Goal::None, Group::Limited),
     row("limit-start", "in that limit: start after kill -9", "ms", Goal::None, Group::Limited),
     row("limit-get-p50", "in that limit: get, p50", "µs", Goal::None, Group::Limited),
@@ -162,7 +191,7 @@ pub const ROWS: &[Row] = &[
 
 pub fn list() -> String {
     ROWS.iter().fold(String::new(), |mut text, row| {
-        writeln!(text, "{:21} {}{}", row.name, row.title, row.goal.text()).expect("a String grows");
+        writeln!(text, "{:23} {}{}", row.name, row.title, row.goal.text()).expect("a String grows");
         text
     })
 }
