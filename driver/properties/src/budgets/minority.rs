@@ -35,7 +35,12 @@ pub fn play(context: &mut Context) -> Result<(), String> {
 async fn outgrow(cluster: &Cluster, rng: &mut Rng) -> Result<(), String> {
     let (lines, mut failures) = (Lines::of(cluster, SMALL), 0);
     let is_outgrown = || cluster.node(SMALL).is_some_and(|node| node.is_outgrown());
-    for first in (0..3 * cluster.draw.puts_until_full()).step_by(cluster.draw.batch as usize) {
+    let (round, batch) = (3 * cluster.draw.puts_until_full(), cluster.draw.batch);
+    // The versions of few keys can take less than a third of the estimate, and then need a second round.
+    let is_due = |first: &u64| {
+        !(round..round + batch).contains(first) || cluster.draw.keys < u64::MAX && !is_outgrown()
+    };
+    for first in (0..2 * round).step_by(batch as usize).take_while(is_due) {
         let txn = story::batch(cluster, first);
         let result = cluster.call(LARGE, async |node| node.txn(txn).await).await;
         // A leader that gives way loses the write in flight.
