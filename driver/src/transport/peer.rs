@@ -30,7 +30,7 @@ pub struct Peer {
     presence: Presence,
 }
 
-/// What this member's dials say about the peer's process.
+/// The state of the peer's process, as this member's dials show it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Presence {
     Accepted,

@@ -29,7 +29,7 @@ pub const OLD_DATA_ELSEWHERE: &str = "two histories: the old data is on member "
 pub const PEER_LOST_DATA: &str = "a peer has lost its data: member ";
 /// The prefix of the status error for a peer that has committed other entries.
 pub const LOGS_DIFFER: &str = "the logs differ: ";
-/// What to do before any member that differs is replaced.
+/// The steps before any member that differs is replaced.
 pub const KEEP_BOTH_COPIES: &str = "Each side may hold acknowledged writes that the other lacks, so delete no data yet. Save both with `etcdctl snapshot save`, or `etcdutl salvage` for a stopped member; `etcdutl keys diff` compares them, and `etcdctl undo` copies keys once the cluster is repaired";
 
 /// Identifies one data directory of a member.

@@ -1,4 +1,4 @@
-//! What the clients of two followers notice when the leader is killed, goes silent, or is stopped.
+//! Errors and latencies at two followers when the leader is killed, goes silent, or is stopped.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
