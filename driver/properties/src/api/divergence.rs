@@ -102,6 +102,12 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
             1,
         )?;
     }
+    for (slot, node) in nodes.iter().enumerate().filter(|_| !blamed.is_empty()) {
+        rig.ensure_logged(
+            leader,
+            &format!("{} has {}", founder(slot).id, node.latest().view.keyspace.revision()),
+        )?;
+    }
     if checks == 1 {
         rig.sleep_ms(1_500).await;
         let before = rig.logged(leader, finished);
@@ -198,6 +204,8 @@ async fn check_start(
     served.dedup();
     ensure_eq("the states that serve linearizable reads", served.len(), 1)?;
     if data[me] == data[leader] && data[me] != data[other] {
+        rig.sleep_ms(config.election_timeout.times(10).as_millis()).await;
+        ensure("the alarm stays with its cause", !node.latest().view.alarms.is_empty())?;
         rig.enter(|world| world.crash(other));
         rig.sleep_ms(6_000).await;
         node.member_remove(pb::MemberRemoveRequest { id: founder(other).id.0 }).await?;

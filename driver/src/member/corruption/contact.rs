@@ -1,17 +1,19 @@
 //! Completes the initial check: with each peer that it has missed, as soon as that peer is there.
-use super::{compare_with_peers, lagging::fetch_newest_hash, peers, propose_alarm, raise_corrupt_alarms};
+use super::{blamed, compare_with_peers, peers, propose_alarm, raise_corrupt_alarms};
 use crate::{Node, Runtime};
 use detcd_core::{
-    MemberId, Moment,
+    Member, MemberId, Moment,
     corruption::{CorruptionVerdict, PeerState, find_corrupt},
 };
 use detcd_proto::etcdserverpb::{AlarmType, alarm_request::AlarmAction};
+use std::collections::BTreeSet;
 
 /// `open` has the peers that are not known to agree with this member. Returns when none is left, and the alarms that
 /// this check has raised are gone.
 pub async fn check<R: Runtime>(node: &Node<R>, mut open: Vec<MemberId>) {
     let (rt, interval) = (&node.inner.rt, node.config().election_timeout);
-    let (mut raised, mut met, mut pause, mut due) = (Vec::<MemberId>::new(), Vec::new(), interval, Moment(0));
+    let (mut raised, mut met, mut pause, mut due) =
+        (BTreeSet::<MemberId>::new(), Vec::new(), interval, Moment(0));
     let mut has_differed = !node.inner.initial_check_done.is_open();
     while !open.is_empty() || !raised.is_empty() {
         rt.sleep_until(rt.now() + interval).await;
@@ -34,7 +36,7 @@ pub async fn check<R: Runtime>(node: &Node<R>, mut open: Vec<MemberId>) {
             let compared = compare_with_peers(node, &update).await;
             // Each comparison scans the keyspace, and some peers never give a hash.
             (due, pause) = (rt.now() + pause, pause.times(2));
-            let Ok(states) = compared else { continue };
+            let Ok((states, revisions)) = compared else { continue };
             let verdict = find_corrupt(node.config().me.id, &states);
             let differs = !matches!(verdict, CorruptionVerdict::Equal | CorruptionVerdict::NoMismatchYet);
             // A peer needs no alarm if it exits after its own check, or is isolated for its log.
@@ -42,13 +44,18 @@ pub async fn check<R: Runtime>(node: &Node<R>, mut open: Vec<MemberId>) {
                 due = Moment(0);
                 continue;
             }
-            if verdict == CorruptionVerdict::Equal && !raised.is_empty() && have_one_revision(node).await {
+            // Hashes are compared at the lower of two revisions, so an empty member can agree with any other. Under an
+            // alarm, no revision is added.
+            let is_level =
+                |member: &Member| revisions.get(&member.id) == Some(&update.view.keyspace.revision());
+            if verdict == CorruptionVerdict::Equal && update.view.members.iter().all(is_level) {
                 for id in &raised {
                     propose_alarm(node, AlarmAction::Deactivate, *id).await;
                 }
             }
-            if let Some(blamed) = raise_corrupt_alarms(node, verdict).await {
-                raised.extend(Vec::from_iter(blamed.into_iter().filter(|id| !raised.contains(id))));
+            let blamed = blamed(verdict);
+            raised.extend(&blamed);
+            if raise_corrupt_alarms(node, &blamed, &revisions).await {
                 open.retain(|id| {
                     states.iter().all(|(peer, state)| peer != id || *state == PeerState::Unknown)
                 });
@@ -56,19 +63,4 @@ pub async fn check<R: Runtime>(node: &Node<R>, mut open: Vec<MemberId>) {
         }
         node.inner.initial_check_done.open();
     }
-}
-
-/// Hashes are compared at the lower of two revisions, so an empty member can agree with any other. Under an alarm, no
-/// revision is added.
-async fn have_one_revision<R: Runtime>(node: &Node<R>) -> bool {
-    let view = &node.latest().view;
-    for peer in view.members.iter().filter(|member| member.id != node.config().me.id) {
-        if fetch_newest_hash(node, peer.id)
-            .await
-            .is_none_or(|(revision, _)| revision != view.keyspace.revision())
-        {
-            return false;
-        }
-    }
-    true
 }

@@ -2,8 +2,8 @@
 //!
 //! A member that has applied every committed entry must have every revision that another member reported earlier.
 //! Otherwise it has lost data.
-use super::{compare_hashes, may_be_empty_at};
-use crate::{Net, Node, PeerCall, PeerResponse, Runtime};
+use super::{Revisions, compare_hashes, fetch_hash, may_be_empty_at};
+use crate::{Node, Runtime};
 use detcd_core::{
     MemberId, StateUpdate,
     corruption::{PeerState, lacks_restored_data},
@@ -17,8 +17,11 @@ pub async fn classify_lagging_peer<R: Runtime>(
     update: &StateUpdate,
     peer: MemberId,
     is_caught_up: bool,
+    revisions: &mut Revisions,
 ) -> PeerState {
-    let Some((revision, theirs)) = fetch_newest_hash(node, peer).await else { return PeerState::Unknown };
+    let Some((revision, theirs)) = fetch_newest_hash(node, peer, revisions).await else {
+        return PeerState::Unknown;
+    };
     let keyspace = &update.view.keyspace;
     if lacks_restored_data(revision, is_caught_up, keyspace.revision(), update.raft_status.applied) {
         return PeerState::LacksRestoredData;
@@ -34,8 +37,14 @@ pub async fn classify_lagging_peer<R: Runtime>(
 }
 
 /// Classifies a peer that has already compacted the revision that this member wants to compare.
-pub async fn classify_compacted_peer<R: Runtime>(node: &Node<R>, peer: MemberId) -> PeerState {
-    let Some((revision, theirs)) = fetch_newest_hash(node, peer).await else { return PeerState::Unknown };
+pub async fn classify_compacted_peer<R: Runtime>(
+    node: &Node<R>,
+    peer: MemberId,
+    revisions: &mut Revisions,
+) -> PeerState {
+    let Some((revision, theirs)) = fetch_newest_hash(node, peer, revisions).await else {
+        return PeerState::Unknown;
+    };
     if node.wait_for_read_index().await.is_err() {
         return PeerState::Unknown;
     }
@@ -69,9 +78,12 @@ pub async fn check_peer_ahead<R: Runtime>(node: &Node<R>, theirs: &HashKvRespons
 }
 
 /// Fetches the peer's newest revision and its keyspace hash at that revision.
-pub async fn fetch_newest_hash<R: Runtime>(node: &Node<R>, peer: MemberId) -> Option<(i64, HashKvResponse)> {
-    let response = node.inner.rt.net().call(peer, PeerCall::HashKv { revision: 0 }).await;
-    let Ok(PeerResponse::HashKv(theirs)) = response else { return None };
+async fn fetch_newest_hash<R: Runtime>(
+    node: &Node<R>,
+    peer: MemberId,
+    revisions: &mut Revisions,
+) -> Option<(i64, HashKvResponse)> {
+    let theirs = fetch_hash(node, peer, 0, revisions).await.ok()?;
     let revision = theirs.header.map_or(0, |header| header.revision);
     (revision >= 1).then_some((revision, theirs))
 }

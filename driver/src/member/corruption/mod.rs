@@ -6,10 +6,7 @@
 mod contact;
 mod lagging;
 
-use crate::{
-    CallFailed, Fault, KEEP_BOTH_COPIES, Level, Net, Node, PeerCall, PeerResponse, Runtime,
-    runtime::with_timeout,
-};
+use crate::{CallFailed, Fault, KEEP_BOTH_COPIES, Level, Net, Node, PeerCall, PeerResponse, Runtime};
 use detcd_core::{
     ClientError, Config, Line, MemberId, Moment, StateUpdate,
     corruption::{CorruptionVerdict, PeerState, find_corrupt},
@@ -18,11 +15,15 @@ use detcd_core::{
 use detcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, HashKvResponse, InternalRaftRequest, alarm_request::AlarmAction,
 };
+use std::collections::BTreeMap;
 
 /// After a full check, the leader waits at least this many times its duration.
 const FULL_CHECK_PAUSE_FACTOR: u64 = 100;
 /// How many heartbeats a lagging peer gets to catch up.
 const CATCH_UP_HEARTBEATS: u64 = 10;
+
+/// The newest revision of each member that has responded during a check.
+type Revisions = BTreeMap<MemberId, i64>;
 
 pub fn is_enabled(config: &Config) -> bool {
     config.initial_corrupt_check
@@ -96,8 +97,8 @@ async fn run_initial_check<R: Runtime>(node: &Node<R>) -> Result<Vec<MemberId>, 
         rt.log(level, line);
         node.inner.initial_check_done.open();
     };
-    let states = match compare_with_peers(node, &node.latest()).await {
-        Ok(states) => states,
+    let (states, revisions) = match compare_with_peers(node, &node.latest()).await {
+        Ok(compared) => compared,
         Err(error) => {
             pass(Level::Warn, Line::new("initial corruption check failed").with_text("error", error));
             return Ok(peers(node, &node.latest()));
@@ -125,7 +126,7 @@ async fn run_initial_check<R: Runtime>(node: &Node<R>) -> Result<Vec<MemberId>, 
             let url = node.config().me.peer_urls.join(",");
             return Err(Fault(format!(
                 "{name} found data inconsistency with peers: what this member holds differs from what they hold (revisions: {}). {}",
-                format_revisions(node).await,
+                format_revisions(&revisions),
                 repair_advice(me, &url)
             )));
         }
@@ -151,12 +152,12 @@ async fn compare_compactions<R: Runtime>(node: &Node<R>, verified_revision: &mut
             compact_revision: hash.compact_revision,
             hash_revision: hash.hash_revision,
         };
-        let mut states = Vec::new();
+        let (mut states, mut revisions) = (Vec::new(), [(node.config().me.id, keyspace.revision())].into());
         for peer in peers(node, &update) {
-            let peer_state = match peer_state(node, peer, &ours, may_be_empty).await {
+            let peer_state = match peer_state(node, peer, &ours, may_be_empty, &mut revisions).await {
                 Ok(peer_state) => peer_state,
                 Err(CallFailed::RevisionLost) => {
-                    lagging::classify_lagging_peer(node, &update, peer, true).await
+                    lagging::classify_lagging_peer(node, &update, peer, true, &mut revisions).await
                 }
                 Err(_) => PeerState::Unknown,
             };
@@ -165,7 +166,7 @@ async fn compare_compactions<R: Runtime>(node: &Node<R>, verified_revision: &mut
         match find_corrupt(node.config().me.id, &states) {
             CorruptionVerdict::NoMismatchYet => continue,
             CorruptionVerdict::Equal => *verified_revision = hash.hash_revision,
-            finding => _ = raise_corrupt_alarms(node, finding).await,
+            finding => _ = raise_corrupt_alarms(node, &blamed(finding), &revisions).await,
         }
         break;
     }
@@ -179,7 +180,9 @@ async fn run_periodic_check<R: Runtime>(node: &Node<R>) {
     let rt = &node.inner.rt;
     rt.log(Level::Info, Line::new("starting periodic corruption check"));
     match compare_with_peers(node, &node.latest()).await {
-        Ok(states) => _ = raise_corrupt_alarms(node, find_corrupt(node.config().me.id, &states)).await,
+        Ok((states, revisions)) => {
+            raise_corrupt_alarms(node, &blamed(find_corrupt(node.config().me.id, &states)), &revisions).await;
+        }
         Err(error) => {
             rt.log(Level::Warn, Line::new("periodic corruption check failed").with_text("error", error));
         }
@@ -191,34 +194,37 @@ async fn run_periodic_check<R: Runtime>(node: &Node<R>) {
 async fn compare_with_peers<R: Runtime>(
     node: &Node<R>,
     update: &StateUpdate,
-) -> Result<Vec<(MemberId, PeerState)>, ClientError> {
+) -> Result<(Vec<(MemberId, PeerState)>, Revisions), ClientError> {
     let peers = peers(node, update);
+    let mut revisions = [(node.config().me.id, update.view.keyspace.revision())].into();
     if peers.is_empty() {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), revisions));
     }
     let ours = node.hash_at_revision(update, 0).await?;
     let may_be_empty = may_be_empty_at(node, update, ours.hash_revision).await;
     let mut states = Vec::new();
     for peer in peers {
-        let mut peer_state = peer_state(node, peer, &ours, may_be_empty).await;
+        let mut peer_state = peer_state(node, peer, &ours, may_be_empty, &mut revisions).await;
         if peer_state == Err(CallFailed::FutureRevision) {
             let pause = node.config().heartbeat_interval.times(CATCH_UP_HEARTBEATS);
             node.inner.rt.sleep_until(node.inner.rt.now() + pause).await;
-            peer_state = self::peer_state(node, peer, &ours, may_be_empty).await;
+            peer_state = self::peer_state(node, peer, &ours, may_be_empty, &mut revisions).await;
         }
         let peer_state = match peer_state {
             Ok(peer_state) => peer_state,
-            Err(CallFailed::RevisionLost) => lagging::classify_lagging_peer(node, update, peer, true).await,
+            Err(CallFailed::RevisionLost) => {
+                lagging::classify_lagging_peer(node, update, peer, true, &mut revisions).await
+            }
             // The peer is lagging, or it has lost a change and will never reach this revision.
             Err(CallFailed::FutureRevision) => {
-                lagging::classify_lagging_peer(node, update, peer, false).await
+                lagging::classify_lagging_peer(node, update, peer, false, &mut revisions).await
             }
-            Err(CallFailed::Compacted) => lagging::classify_compacted_peer(node, peer).await,
+            Err(CallFailed::Compacted) => lagging::classify_compacted_peer(node, peer, &mut revisions).await,
             Err(_) => PeerState::Unknown,
         };
         states.push((peer, peer_state));
     }
-    Ok(states)
+    Ok((states, revisions))
 }
 
 /// Whether the keyspace may have had no live keys at `revision`. Runs on the worker pool, because a past revision needs
@@ -235,17 +241,29 @@ async fn peer_state<R: Runtime>(
     peer: MemberId,
     ours: &HashKvResponse,
     may_be_empty: bool,
+    revisions: &mut Revisions,
 ) -> Result<PeerState, CallFailed> {
-    let call = PeerCall::HashKv { revision: ours.hash_revision };
-    let PeerResponse::HashKv(theirs) = node.inner.rt.net().call(peer, call).await? else {
-        return Err(CallFailed::Refused);
-    };
+    let theirs = fetch_hash(node, peer, ours.hash_revision, revisions).await?;
     // Committed entries come from the leader, so no peer may be ahead of it.
     let is_leader = node.latest().raft_status.leader == Some(node.config().me.id);
     if is_leader && let Some(peer_state) = lagging::check_peer_ahead(node, &theirs).await {
         return Ok(peer_state);
     }
     Ok(compare_hashes(node, ours, &theirs, may_be_empty))
+}
+
+async fn fetch_hash<R: Runtime>(
+    node: &Node<R>,
+    peer: MemberId,
+    revision: i64,
+    revisions: &mut Revisions,
+) -> Result<HashKvResponse, CallFailed> {
+    let PeerResponse::HashKv(theirs) = node.inner.rt.net().call(peer, PeerCall::HashKv { revision }).await?
+    else {
+        return Err(CallFailed::Refused);
+    };
+    revisions.extend(theirs.header.map(|header| (peer, header.revision)));
+    Ok(theirs)
 }
 
 fn compare_hashes<R: Runtime>(
@@ -275,18 +293,23 @@ fn peers<R: Runtime>(node: &Node<R>, update: &StateUpdate) -> Vec<MemberId> {
     update.view.members.iter().map(|member| member.id).filter(is_compared).collect()
 }
 
-/// Raises an alarm for each member that differs, or for member 0 if no majority agrees. Returns these members, or
-/// `None` if a proposal has failed, which the next check repeats.
-async fn raise_corrupt_alarms<R: Runtime>(
-    node: &Node<R>,
-    finding: CorruptionVerdict,
-) -> Option<Vec<MemberId>> {
-    let corrupt_members = match finding {
+/// The members that differ, or member 0 if no majority agrees.
+fn blamed(finding: CorruptionVerdict) -> Vec<MemberId> {
+    match finding {
         CorruptionVerdict::Equal | CorruptionVerdict::NoMismatchYet => Vec::new(),
         CorruptionVerdict::Corrupt(members) => members,
         CorruptionVerdict::NoMajority | CorruptionVerdict::Inconclusive => vec![MemberId(0)],
-    };
-    for &id in &corrupt_members {
+    }
+}
+
+/// Returns false if a proposal has failed. The next check repeats it.
+async fn raise_corrupt_alarms<R: Runtime>(
+    node: &Node<R>,
+    blamed: &[MemberId],
+    revisions: &Revisions,
+) -> bool {
+    let mut are_raised = true;
+    for &id in blamed {
         let update = node.latest();
         let alarm = AlarmMember { member_id: id.0, alarm: AlarmType::Corrupt.into() };
         if update.view.alarms.contains(&alarm) {
@@ -294,14 +317,12 @@ async fn raise_corrupt_alarms<R: Runtime>(
         }
         let member = update.view.members.iter().find(|member| member.id == id);
         let url = member.map(|member| member.peer_urls.join(",")).unwrap_or_default();
-        // The alarm comes first, because the revisions take another round of hashes.
-        let is_raised = propose_alarm(node, AlarmAction::Activate, id).await;
         let line = Line::new("found data inconsistency with peers").with("member", id);
         let line = line.with_text("advice", repair_advice(id, &url));
-        node.inner.rt.log(Level::Error, line.with("revisions", format_revisions(node).await));
-        is_raised.then_some(())?;
+        node.inner.rt.log(Level::Error, line.with("revisions", format_revisions(revisions)));
+        are_raised &= propose_alarm(node, AlarmAction::Activate, id).await;
     }
-    Some(corrupt_members)
+    are_raised
 }
 
 async fn propose_alarm<R: Runtime>(node: &Node<R>, action: AlarmAction, id: MemberId) -> bool {
@@ -310,19 +331,8 @@ async fn propose_alarm<R: Runtime>(node: &Node<R>, action: AlarmAction, id: Memb
     node.propose_internal(InternalRaftRequest { alarm, ..Default::default() }).await.is_ok()
 }
 
-/// The newest revision of each member that responds at once: a member that differs must not linger for its report.
-async fn format_revisions<R: Runtime>(node: &Node<R>) -> String {
-    let update = node.latest();
-    let mut parts = vec![format!("{} has {}", node.config().me.id, update.view.keyspace.revision())];
-    for peer in peers(node, &update) {
-        let newest = with_timeout(
-            &node.inner.rt,
-            node.config().heartbeat_interval,
-            lagging::fetch_newest_hash(node, peer),
-        );
-        parts.extend(newest.await.flatten().map(|(revision, _)| format!("{peer} has {revision}")));
-    }
-    parts.join(", ")
+fn format_revisions(revisions: &Revisions) -> String {
+    Vec::from_iter(revisions.iter().map(|(id, revision)| format!("{id} has {revision}"))).join(", ")
 }
 
 fn repair_advice(id: MemberId, url: &str) -> String {
