@@ -8,7 +8,6 @@ use crate::{
 };
 use detcd_core::{AdminRequest, ClientError, Effect, Effects, Input, Moment, Pacer, Replica};
 use std::{
-    collections::BTreeSet,
     mem,
     task::{Context, Poll},
 };
@@ -126,13 +125,10 @@ impl<R: Runtime> EventLoop<R> {
 
     /// A write that was proposed after its caller has left could overwrite that caller's next write.
     fn withdraw_abandoned(&mut self) {
-        let may_bring_leader = |input: &Input| {
-            matches!(input, Input::Receive { .. } | Input::Persisted { .. } | Input::Linked { .. })
-        };
-        if self.replica.raft().reachable_leader().is_some() || self.batch.iter().any(may_bring_leader) {
-            let pending = &self.executor.node.pending_requests;
-            let tickets =
-                BTreeSet::from_iter(self.replica.unsent_tickets().filter(|it| pending.is_abandoned(*it)));
+        // Only a turn with a leader proposes. The many turns that clients cause during an outage cannot bring one.
+        let is_request = |input: &Input| matches!(input, Input::Propose { .. } | Input::ReadPoint { .. });
+        if self.replica.raft().reachable_leader().is_some() || !self.batch.iter().all(is_request) {
+            let tickets = self.executor.node.pending_requests.abandoned(self.replica.unsent_tickets());
             self.batch.extend((!tickets.is_empty()).then_some(Input::Withdraw { tickets }));
         }
     }

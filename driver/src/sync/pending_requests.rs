@@ -11,6 +11,7 @@ use crate::sync::{
 };
 use detcd_core::{ClientError, Input, Moment, Outcome, Reply, Ticket, deferred::DeferredReply};
 use std::{
+    collections::BTreeSet,
     future::Future,
     pin::Pin,
     sync::{Arc, Mutex},
@@ -121,8 +122,10 @@ impl PendingRequests {
         }
     }
 
-    pub fn is_abandoned(&self, ticket: Ticket) -> bool {
-        lock(&self.slots).find(ticket).is_none()
+    /// The tickets whose callers have left.
+    pub fn abandoned(&self, tickets: impl Iterator<Item = Ticket>) -> BTreeSet<Ticket> {
+        let mut slots = None;
+        tickets.filter(|it| slots.get_or_insert_with(|| lock(&self.slots)).find(*it).is_none()).collect()
     }
 
     /// Delivers a reply that the core made in this turn.
