@@ -17,6 +17,7 @@ use detcd_driver::{
     PeerEvent,
     transport::{ConnectionId, Failure, Refusal, Sender, Settings, Stream, Transport},
 };
+use detcd_proto::raftpb::MessageType;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     task::{Context, Poll},
@@ -40,7 +41,9 @@ pub(crate) struct Endpoint {
     pub arrivals: VecDeque<PeerEvent>,
     /// The peers whose last news to the member was `Linked`.
     pub linked: BTreeSet<MemberId>,
-    gone: BTreeSet<MemberId>,
+    /// `heartbeats_received` at the last `Gone` of each peer.
+    gone: BTreeMap<MemberId, u64>,
+    heartbeats_received: u64,
     /// The number of requests for a tick. Only the last request counts.
     wakes: u64,
 }
@@ -83,7 +86,8 @@ impl Endpoint {
             packets: Mailbox::default(),
             arrivals: VecDeque::new(),
             linked: BTreeSet::new(),
-            gone: BTreeSet::new(),
+            gone: BTreeMap::new(),
+            heartbeats_received: 0,
             wakes: 0,
         }
     }
@@ -154,6 +158,8 @@ impl World {
             self.check_evidence(member, peer);
         }
         let endpoint = self.endpoint(member);
+        endpoint.heartbeats_received +=
+            u64::from(matches!(&arrival, PeerEvent::Message(it) if it.r#type() == MessageType::MsgHeartbeat));
         let change = match arrival {
             PeerEvent::Linked(peer) => endpoint.linked.insert(peer).then_some((peer, true)),
             PeerEvent::Lost(peer) => endpoint.linked.remove(&peer).then_some((peer, false)),
@@ -173,7 +179,7 @@ impl World {
         let is_alive = self.slot_of(peer).is_some_and(|peer| self.is_up(peer));
         self.count(if is_alive { "net: false evidence of a death" } else { "net: evidence of a death" });
         let endpoint = self.endpoint(member);
-        endpoint.gone.insert(peer);
+        endpoint.gone.insert(peer, endpoint.heartbeats_received);
         if endpoint
             .sockets
             .iter()
@@ -186,9 +192,9 @@ impl World {
         }
     }
 
-    /// Whether all of a member's streams with `peer` have closed at some time in its present life.
-    pub fn has_had_evidence(&self, member: Slot, peer: MemberId) -> bool {
-        self.members[member].endpoint.gone.contains(&peer)
+    /// How many heartbeats a member had received since its start, when it last lost all streams with `peer`.
+    pub fn heartbeats_before_evidence(&self, member: Slot, peer: MemberId) -> Option<u64> {
+        self.members[member].endpoint.gone.get(&peer).copied()
     }
 
     /// The next arrival for a member. A dead member waits for ever.

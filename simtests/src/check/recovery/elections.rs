@@ -41,10 +41,11 @@ pub struct ElectionPace {
 struct Member {
     /// The term and time of the first response to a heartbeat since the member's role changed.
     first_response: Option<(u64, u64)>,
-    /// The term and time of the last heartbeat that the member surely answered at once.
+    /// The term and time of the last heartbeat that the member surely answered immediately.
     heard: Option<(u64, u64)>,
     /// The receiver of that response.
     leader: MemberId,
+    heartbeat_responses: u64,
     /// The highest term for which it has received a pre-vote, or an order to campaign.
     invited_to: u64,
     /// When its role last changed, which starts the election timer.
@@ -55,6 +56,7 @@ struct Member {
 
 impl Member {
     fn answers_heartbeat(&mut self, term: u64, now: u64) {
+        self.heartbeat_responses += 1;
         // The first responses of a term wait until the term is on the disk, and then leave together.
         match self.first_response {
             Some((first_term, first)) if first_term == term => {
@@ -114,7 +116,10 @@ impl ElectionPace {
             MessageType::MsgPreVote | MessageType::MsgVote if message.context.is_none() => false,
             MessageType::MsgVote => member.invited_to >= message.term,
             MessageType::MsgPreVote | MessageType::MsgPreVoteResp if !message.reject => {
-                world.has_had_evidence(from, member.leader)
+                // A later heartbeat refutes the evidence.
+                world
+                    .heartbeats_before_evidence(from, member.leader)
+                    .is_some_and(|before| member.heartbeat_responses <= before)
             }
             _ => true,
         };
