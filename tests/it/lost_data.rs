@@ -1,5 +1,5 @@
 //! Procedures that must not lose an acknowledged write: copies of `member/snap/db`, and restarts after a lost disk.
-use crate::support::{Member, TempDir, alone, etcdutl, retry, started, started_cluster, stdout_of};
+use crate::support::{Member, TempDir, alone, cluster, etcdutl, retry, started, started_cluster, stdout_of};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -21,12 +21,16 @@ fn keys(member: &Member) -> Vec<String> {
 /// A stopped member whose data directory is restored from a copy of `db`.
 fn restored(folder: &TempDir, copy: &Path) -> Member {
     let member = alone(folder);
+    restore(&member, copy);
+    member
+}
+
+fn restore(member: &Member, copy: &Path) {
     let flags = ["name", "data-dir", "initial-cluster", "initial-advertise-peer-urls"];
     let flags = flags.map(|flag| format!("--{flag}={}", member.setting(flag)));
     let mut args = vec!["snapshot", "restore", copy.to_str().unwrap(), "--skip-hash-check"];
     args.extend(flags.iter().map(String::as_str));
     stdout_of(etcdutl(&args));
-    member
 }
 
 #[test]
@@ -143,4 +147,47 @@ fn two_histories_are_reported_once_and_both_stay() {
     members[0].flag("--force-new-cluster-once");
     members[0].start_healthy();
     assert_eq!(keys(&members[0]), ["old"]);
+}
+
+#[test]
+fn a_conflict_between_followers_clears_once_all_are_restored() {
+    let folder = TempDir::new("restored-late");
+    let (mut members, backup) = (started_cluster(&folder, 3, &[]), folder.path().join("backup.db"));
+    (0..10).for_each(|_| drop(retry(&members[0], &["put", "old", "x"])));
+    retry(&members[0], &["snapshot", "save", backup.to_str().unwrap()]);
+    members.iter_mut().for_each(Member::kill);
+    let start_restored = |member: &mut Member| {
+        lose_disk(member);
+        restore(member, &backup);
+        member.start();
+    };
+    members[1..].iter_mut().for_each(start_restored);
+    members[1..].iter_mut().for_each(Member::wait_healthy);
+    members[0].start();
+    members[1..].iter().for_each(|member| drop(member.wait_for_line("found two histories")));
+    start_restored(&mut members[0]);
+    let has_error = |member: &Member| retry(member, &["endpoint", "status", "-w", "json"]).contains("errors");
+    let is_clear = |_| {
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        !members.iter().any(has_error)
+    };
+    assert!((0..60).any(is_clear));
+}
+
+#[test]
+fn members_of_two_clusters_log_both_ids_as_etcd_does() {
+    let folder = TempDir::new("two-tokens");
+    let mut members = cluster(&folder, 2);
+    members[0].flag("--initial-cluster-token=another");
+    members.iter_mut().for_each(Member::start);
+    for cause in
+        ["request", "request sent was ignored due to", "request sent was ignored by remote peer due to"]
+    {
+        let line = members[0].wait_for_line(&format!("{cause} cluster ID mismatch"));
+        assert!(
+            line.contains("remote-peer-cluster-id") && line.contains("local-member-cluster-id"),
+            "{line}"
+        );
+    }
+    assert!(!members[0].log_text().contains("the peer rejected a message"));
 }

@@ -93,6 +93,8 @@ pub struct RaftSetup {
     /// A member campaigns after a random time without a leader, between one and two election timeouts.
     pub election_timeout: Span,
     pub pre_vote: bool,
+    /// Whether proposals are bound to a term (ADR 22).
+    pub binds_proposals: bool,
     /// Byte limit of the entries in one message. A single larger entry is sent alone.
     pub max_message_bytes: usize,
     /// The maximum number of append messages in flight to one peer.
@@ -165,7 +167,7 @@ pub struct Raft {
     /// False only in the replay of an older recording, which must repeat its transfer targets and lease renewals.
     pub(crate) decides_as_layout_7: bool,
     /// Whether forwarded proposals are bound to a term, where leader and follower both agree.
-    pub(crate) binds_proposals: bool,
+    binds_proposals: bool,
 }
 
 impl Raft {
@@ -211,7 +213,7 @@ impl Raft {
             notes: Vec::new(),
             traced_steps: None,
             decides_as_layout_7: true,
-            binds_proposals: false,
+            binds_proposals: setup.binds_proposals,
             log,
         };
         raft.detect_lost_tail(hard_state.commit);

@@ -211,16 +211,15 @@ impl Replica {
             heartbeat_interval: config.heartbeat_interval,
             election_timeout: config.election_timeout,
             pre_vote: config.pre_vote,
+            binds_proposals: config.fast_failover,
             max_message_bytes: config.max_message_bytes,
             max_inflight_messages: config.max_inflight_messages,
             max_uncommitted_bytes: config.max_uncommitted_bytes,
             bugs: config.bugs,
             rng: Rng::from_seed(rng.u64()),
         };
-        let mut raft = Raft::new(setup, now);
-        raft.binds_proposals = config.fast_failover;
         let mut replica = Replica {
-            raft,
+            raft: Raft::new(setup, now),
             state: boot_state.state,
             wal_writes,
             checkpoints: boot_state.checkpoints,

@@ -96,6 +96,7 @@ impl Disk {
             heartbeat_interval: Span::nanos(settings.election_timeout.as_nanos() / 10),
             election_timeout: settings.election_timeout,
             pre_vote: settings.pre_vote,
+            binds_proposals: false,
             max_message_bytes: settings.message_bytes_max,
             max_inflight_messages: settings.inflight_messages_max,
             max_uncommitted_bytes: settings.uncommitted_bytes_max,

@@ -143,3 +143,35 @@ impl InputThrottle {
         self.held_inputs.push_back((now, cost, input));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detcd_proto::raftpb::Message;
+
+    #[test]
+    fn no_held_append_follows_the_evidence_that_its_sender_is_gone() {
+        let mut throttle = InputThrottle {
+            held_inputs: VecDeque::new(),
+            message_bytes: 0,
+            message_bytes_max: 1_000,
+            hold_timeout: Span::secs(1),
+        };
+        let message = Box::new(Message { r#type: MessageType::MsgApp.into(), ..Message::default() });
+        let append = |from| Input::Receive { from: MemberId(from), message: message.clone() };
+        let mut turn = |bytes, mut batch| {
+            throttle.throttle(
+                Moment(0),
+                (bytes, ClientError::NoSpace),
+                9,
+                &mut batch,
+                &mut Effects::default(),
+            );
+            batch
+        };
+        let gone = Input::Gone { peer: MemberId(1) };
+        assert!(matches!(turn(0, vec![append(1), append(2), gone])[..], [Input::Gone { .. }]));
+        assert!(matches!(turn(u64::MAX, Vec::new())[..], [Input::Receive { from: MemberId(2), .. }]));
+        assert_eq!(throttle.message_bytes(), 0);
+    }
+}

@@ -367,13 +367,15 @@ impl<R: Runtime> Node<R> {
             self.config().bugs,
             LearnerReadsLocally = serializable || self.latest().raft_status.is_learner
         );
-        if !may_be_stale && !is_current() {
+        let needs_quorum = !may_be_stale && !is_current();
+        if needs_quorum {
             self.wait_for_read_index().await?;
-            if self.inner.latest_state.inspect(|update| self.is_diverged(update)) {
-                return Err(ClientError::Corrupt);
-            }
         }
-        self.principal().await
+        let (principal, update) = self.principal().await?;
+        if needs_quorum && self.is_diverged(&update) {
+            return Err(ClientError::Corrupt);
+        }
+        Ok((principal, update))
     }
 
     /// Whether a CORRUPT alarm says that this member's data may differ from that of the members that serve reads. If

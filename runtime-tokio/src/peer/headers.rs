@@ -16,9 +16,13 @@ pub const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 const CLUSTER_MISMATCH: &str = "cluster ID mismatch";
 const VERSION_MISMATCH: &str = "incompatible version";
 
+fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()
+}
+
 /// A header for the log. No valid ID or version is long.
 pub fn text_of<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {
-    headers.get(name).and_then(|value| value.to_str().ok()).filter(|text| text.len() <= 64).unwrap_or("?")
+    text(headers, name).filter(|text| text.len() <= 64).unwrap_or("?")
 }
 
 /// This member, as it identifies itself to peers.
@@ -52,8 +56,7 @@ impl Identity {
     /// Returns etcd's error message if the peer has an incompatible version or another cluster ID.
     pub fn mismatch_error(&self, peer_headers: &HeaderMap) -> Option<&'static str> {
         let version = |name| {
-            let text =
-                peer_headers.get(name).and_then(|value| value.to_str().ok()).filter(|text| !text.is_empty());
+            let text = text(peer_headers, &name).filter(|text| !text.is_empty());
             // etcd's default for a peer that sends no version.
             major_minor(text.unwrap_or("2.0.0"))
         };
@@ -86,8 +89,8 @@ impl Identity {
         Some(reason)
     }
 
-    /// Logs etcd's line for a message that a peer has refused with `reason`. Supervisors match it.
-    pub fn log_refused_post(&self, peer: MemberId, headers: &HeaderMap, reason: &str) {
+    /// Logs a message that a peer has refused with `reason`. A mismatch has etcd's line, which supervisors match.
+    pub fn log_refused_post(&self, peer: MemberId, status: &str, headers: &HeaderMap, reason: &str) {
         match reason {
             CLUSTER_MISMATCH => crate::warn_throttled!(
                 as error:
@@ -99,7 +102,9 @@ impl Identity {
             VERSION_MISMATCH => {
                 crate::warn_throttled!(as error: "remote-peer-id" = %peer, "request sent was ignored by peer")
             }
-            _ => {}
+            error => {
+                crate::warn_throttled!("remote-peer-id" = %peer, status, error, "the peer rejected a message")
+            }
         }
     }
 
@@ -126,9 +131,8 @@ const URLS_BYTES_MAX: usize = 4096;
 
 /// The sender's ID and peer URLs.
 pub fn sender(headers: &HeaderMap) -> Option<Sender> {
-    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
-    let id = u64::from_str_radix(text(SERVER_FROM)?, 16).ok()?;
-    let urls = text(PEER_URLS).filter(|urls| urls.len() <= URLS_BYTES_MAX).unwrap_or_default();
+    let id = u64::from_str_radix(text(headers, &SERVER_FROM)?, 16).ok()?;
+    let urls = text(headers, &PEER_URLS).filter(|urls| urls.len() <= URLS_BYTES_MAX).unwrap_or_default();
     let urls = urls.split(',').map(str::trim).filter(|url| !url.is_empty());
     Some(Sender { id: MemberId(id), urls: urls.map(str::to_string).collect() })
 }

@@ -1,6 +1,5 @@
 //! `POST /raft`: one message to a peer that has no stream from this member.
 use super::{call::PROTOBUF_HEADERS, client::Connection, dial::failure, links::Net, wire::CHUNK_BYTES};
-use crate::warn_throttled;
 use bytes::Bytes;
 use detcd_driver::transport::{ConnectionId, Failure};
 use http::{Method, StatusCode, response::Parts};
@@ -64,8 +63,7 @@ async fn request(
         return Ok(connection);
     }
     let error = &text[..];
-    net.identity().log_refused_post(id.peer, &headers, error);
-    warn_throttled!("remote-peer-id" = %id.peer, status = status.as_str(), error, "the peer rejected a message");
+    net.identity().log_refused_post(id.peer, status.as_str(), &headers, error);
     Err(if status == StatusCode::FORBIDDEN && error.contains(REMOVED_SENDER_ERROR) {
         Failure::Removed
     } else {

@@ -107,8 +107,9 @@ impl<S: Service<Request<Incoming>>> Service<Request<Incoming>> for TrackedServic
         // A half-close looks the same as a disconnect, which must cancel a lock request or a profile immediately.
         // The end of a Raft stream is evidence for an election.
         let path = request.uri().path();
-        let survives_half_close =
-            request.method().is_safe() && !profile::serves_path(path) && !path.starts_with("/raft/stream/");
+        let survives_half_close = request.method().is_safe()
+            && !profile::serves_path(path)
+            && !path.starts_with(crate::peer::STREAM_PREFIX);
         self.progress.is_responding.store(survives_half_close, Relaxed);
         TrackedResponse { response: self.service.call(request), progress: self.progress.clone() }
     }

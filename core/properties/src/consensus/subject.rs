@@ -76,6 +76,7 @@ impl Subject {
             heartbeat_interval: HEARTBEAT,
             election_timeout: ELECTION,
             pre_vote: false,
+            binds_proposals: false,
             max_message_bytes: MESSAGE_BYTES as usize,
             max_inflight_messages: WINDOW,
             max_uncommitted_bytes: UNCOMMITTED_BYTES,

@@ -44,6 +44,7 @@ impl Group {
             heartbeat_interval: HEARTBEAT,
             election_timeout: ELECTION,
             pre_vote,
+            binds_proposals: false,
             max_message_bytes: 1 << 10,
             max_inflight_messages: 8,
             max_uncommitted_bytes: 1 << 20,

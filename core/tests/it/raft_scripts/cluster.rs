@@ -21,6 +21,7 @@
 //! | `persist 2` | completes member 2's in-flight write (`disk=manual`) |
 //! | `crash 2 [kept]`, `crash 2 torn`, `restart 2` | the in-flight write is lost, kept, or kept without its final hard state |
 //! | `lost 1 2` | tells member 1 that its connection to member 2 broke |
+//! | `gone 2` | gives member 2 evidence that its leader is gone |
 //! | `checkpoint 1 [keep=N]` | snapshots the applied state, and compacts the log to the last N applied entries |
 //! | `restore 3` | reports that the snapshot offered to member 3 is durable there |
 //! | `shipped 1->3 at=5 [failed]` | reports the result of a snapshot transfer to member 1 |
@@ -150,6 +151,10 @@ impl Cluster {
                 let ctx = args.number("ctx").expect("ctx=");
                 self.turn(args.member(1), |raft, _| error(raft.read_index(ctx)));
             }
+            "gone" => self.turn(args.member(1), |raft, now| {
+                raft.suspect_leader(now);
+                Vec::new()
+            }),
             "transfer" => {
                 let to = args.number("to").map(MemberId);
                 self.turn(args.member(1), |raft, now| error(raft.transfer_leadership(now, to).map(|_| ())));

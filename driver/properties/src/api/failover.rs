@@ -34,12 +34,7 @@ enum Fault {
 }
 
 async fn play(rig: &Rig, rng: &mut Rng, members: usize) -> Check {
-    let config = Config {
-        fast_failover: true,
-        snapshot_count: 10,
-        snapshot_catchup_entries: 1_000,
-        ..rig.config(members)
-    };
+    let config = Config { snapshot_count: 10, snapshot_catchup_entries: 1_000, ..rig.config(members) };
     let skips_entries = rng.permille(150);
     let config = if skips_entries { Config { snapshot_catchup_entries: 1, ..config } } else { config };
     let nodes = match members {
@@ -134,6 +129,18 @@ async fn check_calls(rig: &Rig, rng: &mut Rng, nodes: &[Node], fault: Fault) -> 
     rig.until("a follower leads", || survivors.iter().any(leads)).await?;
     rig.settle().await;
     rig.count("failover: a new leader");
+    for node in survivors {
+        let (slot, me, old) = (rig.slot(node), node.config().me.id, config.me.id);
+        rig.ensure_logged(slot, &format!("raft.node: {me} lost leader {old} at term ")).or_else(|_| {
+            rig.ensure_logged(slot, &format!("raft.node: {me} changed leader from {old} to "))
+        })?;
+        if leads(node) {
+            rig.ensure_logged(
+                slot,
+                &format!("{me} became leader at term {}", node.latest().raft_status.term),
+            )?;
+        }
+    }
     for (number, result) in results.iter().enumerate().step_by(4) {
         let version = version(&survivors[0], &number.to_string()).await?;
         ensure(

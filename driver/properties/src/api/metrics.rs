@@ -128,6 +128,10 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
         rig.logged(0, "Warn leader failed to send out heartbeat"),
     )?;
     check_size_probe(rig, &node).await?;
+    let warnings = rig.logged(0, "Warn slow fdatasync took=");
+    rig.enter(|world| world.disk_mut(0).knobs.slowness = 10_000);
+    node.put(put(0, 1)).await?;
+    ensure_eq("warnings of a slow fsync", rig.logged(0, "Warn slow fdatasync took="), warnings + 1)?;
     check_label_values(rng)?;
     check_histogram(rng)?;
     check_cardinality(rng)

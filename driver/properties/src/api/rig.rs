@@ -81,6 +81,7 @@ impl Rig {
         Config {
             heartbeat_interval: Span::millis(500),
             election_timeout: Span::secs(2),
+            fast_failover: true,
             bugs: self.bugs,
             ..Stage::config(0, members)
         }

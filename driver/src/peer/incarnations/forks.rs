@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 /// A request's unique ID is within this distance of one of its ends.
 const SUMMED_BYTES: usize = 128;
-/// The first entry of a term is empty, and so the same in any history. A mark looks back over so many of them.
+/// The first entry of a term is empty, and so the same in any history. A mark skips up to this many.
 const EMPTY_ENTRIES_MAX: u64 = 8;
 
 #[derive(Clone, Copy)]
@@ -23,6 +23,8 @@ pub struct Forks {
     pub by_peer: BTreeMap<MemberId, Fork>,
     /// The next marks for peers that remember a fork with an earlier directory of this member.
     echoes: BTreeMap<MemberId, LogMark>,
+    /// A commit index, and its [`newest_mark`].
+    newest: (u64, LogMark),
 }
 
 /// `None` if the entry is not in memory.
@@ -47,7 +49,10 @@ impl Forks {
         if message.r#type() != MessageType::MsgProp {
             let pinned =
                 fork.map(|fork| LogMark { is_disputed: fork.own.index == fork.theirs.index, ..fork.own });
-            let mark = pinned.or(self.echoes.remove(&peer)).unwrap_or_else(|| newest_mark(raft));
+            if self.newest.0 != raft.commit() {
+                self.newest = (raft.commit(), newest_mark(raft));
+            }
+            let mark = pinned.or(self.echoes.remove(&peer)).unwrap_or(self.newest.1);
             message.mark = Some(Box::new(LogMark { revision, ..mark }));
         }
         fork.is_none() || message.r#type() != MessageType::MsgApp
@@ -62,7 +67,7 @@ impl Forks {
         let must_have = theirs.index <= raft.commit()
             || raft.is_leader() && theirs.term <= raft.term() && is_follower_of(raft, message);
         let pinned = known.map(|fork| fork.own).filter(|own| own.index == theirs.index);
-        let own = pinned.or_else(|| mark_at(raft, theirs.index).filter(|_| must_have));
+        let own = pinned.or_else(|| must_have.then(|| mark_at(raft, theirs.index))?);
         let differs = match own {
             // Each founder writes the first entries by itself.
             _ if theirs.term <= BOOTSTRAP_TERM => false,
@@ -89,4 +94,51 @@ impl Forks {
 fn is_follower_of(raft: &Raft, message: &Message) -> bool {
     message.term == raft.term()
         && matches!(message.r#type(), MessageType::MsgAppResp | MessageType::MsgHeartbeatResp)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detcd_core::{Moment, Rng, SeededBugs, Span, raft::RaftSetup};
+    use detcd_proto::raftpb::{ConfState, Entry, HardState};
+
+    /// A member that has committed one entry for each letter.
+    fn member(id: u64, log: &str) -> (u64, Raft, Forks) {
+        let entry =
+            |(letter, index)| Entry { index, term: 2, data: Some(vec![letter].into()), ..Entry::default() };
+        let setup = RaftSetup {
+            id: MemberId(id),
+            conf_state: ConfState { voters: vec![1, 2, 3], ..ConfState::default() },
+            hard_state: HardState { term: 2, vote: 0, commit: log.len() as u64 },
+            entries: log.bytes().zip(1..).map(entry).collect(),
+            base: (0, 0),
+            applied: 0,
+            heartbeat_interval: Span::millis(100),
+            election_timeout: Span::secs(1),
+            pre_vote: true,
+            binds_proposals: true,
+            max_message_bytes: 100,
+            max_inflight_messages: 1,
+            max_uncommitted_bytes: 100,
+            bugs: SeededBugs::NONE,
+            rng: Rng::from_seed(id),
+        };
+        (id, Raft::new(setup, Moment(0)), Forks::default())
+    }
+
+    fn shows_fork(from: &mut (u64, Raft, Forks), to: &mut (u64, Raft, Forks)) -> bool {
+        let mut message =
+            Message { r#type: MessageType::MsgPreVote.into(), from: from.0, to: to.0, ..Message::default() };
+        assert!(from.2.mark(&from.1, 1, &mut message));
+        to.2.check(&to.1, &mut message).is_some()
+    }
+
+    #[test]
+    fn a_fork_clears_although_the_repaired_peer_has_moved_on() {
+        let (mut kept, mut forked, mut repaired) = (member(1, "ab"), member(2, "axy"), member(2, "abcd"));
+        assert!(!shows_fork(&mut forked, &mut kept), "the shorter log cannot compare");
+        assert!(shows_fork(&mut kept, &mut forked) && shows_fork(&mut forked, &mut kept));
+        assert!(shows_fork(&mut repaired, &mut kept), "a later entry proves nothing");
+        assert!(!shows_fork(&mut kept, &mut repaired) && !shows_fork(&mut repaired, &mut kept));
+    }
 }
