@@ -225,38 +225,30 @@ impl MetricFamilies {
             HistogramVec::new(opts, &CALL_LABELS).expect("the name and labels are valid")
         });
         MetricFamilies {
-            calls_started: vector(
-                "grpc_server_started_total",
-                "Total number of RPCs started on the server.",
-                &CALL_LABELS,
-            ),
+            calls_started: vector("grpc_server_started_total", "gRPC calls that have begun.", &CALL_LABELS),
             calls_handled: vector(
                 "grpc_server_handled_total",
-                "Total number of RPCs completed on the server, regardless of success or failure.",
+                "gRPC calls that have ended, by status code.",
                 &by_code,
             ),
             messages_received: vector(
                 "grpc_server_msg_received_total",
-                "Total number of RPC messages received by the server.",
+                "gRPC messages from clients.",
                 &CALL_LABELS,
             ),
-            messages_sent: vector(
-                "grpc_server_msg_sent_total",
-                "Total number of RPC messages sent by the server.",
-                &CALL_LABELS,
-            ),
+            messages_sent: vector("grpc_server_msg_sent_total", "gRPC messages to clients.", &CALL_LABELS),
             latency_seconds,
             received_bytes: counter(
                 "etcd_network_client_grpc_received_bytes_total",
-                "The total number of bytes received from grpc clients.",
+                "Bytes of gRPC messages from clients.",
             ),
             sent_bytes: counter(
                 "etcd_network_client_grpc_sent_bytes_total",
-                "The total number of bytes sent to grpc clients.",
+                "Bytes of gRPC messages to clients.",
             ),
             requests_by_version: vector(
                 "etcd_server_client_requests_total",
-                "The total number of client requests per client version.",
+                "Calls by type and by the API version that the client states.",
                 &["client_api_version", "type"],
             ),
         }

@@ -13,7 +13,7 @@ pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
         ),
         (
             "etcd_server_archive_lag_seconds",
-            "How long the oldest applied entry that cannot be restored has waited; 0 unless this member uploads.",
+            "Age of the oldest applied entry that is not archived yet; 0 unless this member uploads.",
             status.lag.as_nanos() as f64 / 1e9,
         ),
         (
@@ -51,7 +51,11 @@ pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
     }
     for (name, help, count) in [
         ("etcd_server_archive_uploads_total", "Objects that this member has uploaded.", &meters.uploads),
-        ("etcd_server_archive_uploaded_bytes_total", "The size of these objects.", &meters.uploaded_bytes),
+        (
+            "etcd_server_archive_uploaded_bytes_total",
+            "Bytes uploaded to the archive.",
+            &meters.uploaded_bytes,
+        ),
         (
             "etcd_server_archive_failures_total",
             "Uploads, listings and removals that failed.",

@@ -46,7 +46,7 @@ fn raft_status(families: &mut MetricFamilies, node: &Node<Tokio>, update: &State
     let id = me.to_string();
     families.gauge(
         "etcd_server_has_leader",
-        "Whether or not a leader exists. 1 is existence, 0 is not.",
+        "1 while this member knows a leader.",
         bool_to_f64(raft_status.leader.is_some()),
     );
     families.gauge(
@@ -61,7 +61,7 @@ fn raft_status(families: &mut MetricFamilies, node: &Node<Tokio>, update: &State
     );
     families.counter(
         "etcd_server_leader_changes_seen_total",
-        "The number of leader changes seen.",
+        "Times that this member learned of a new leader.",
         meters.leader_changes.get(),
     );
     families.counter(
@@ -73,7 +73,7 @@ fn raft_status(families: &mut MetricFamilies, node: &Node<Tokio>, update: &State
     families.gauge("etcd_server_proposals_applied_total", "The applied index.", raft_status.applied as f64);
     families.gauge(
         "etcd_server_proposals_pending",
-        "The current number of pending proposals.",
+        "Proposals that wait for their result.",
         meters.proposals_pending.get() as f64,
     );
     families.counter(
@@ -83,7 +83,7 @@ fn raft_status(families: &mut MetricFamilies, node: &Node<Tokio>, update: &State
     );
     families.counter(
         "etcd_server_read_indexes_failed_total",
-        "The total number of failed read indexes seen.",
+        "ReadIndex requests that ended in an error.",
         meters.reads_failed.get(),
     );
     families.counter(
@@ -93,17 +93,17 @@ fn raft_status(families: &mut MetricFamilies, node: &Node<Tokio>, update: &State
     );
     families.gauge(
         "etcd_server_quota_backend_bytes",
-        "Current backend storage quota size in bytes.",
+        "Database size in bytes beyond which NOSPACE is raised.",
         quota::effective_bytes(node.config().quota_backend_bytes) as f64,
     );
     families.counter(
         "etcd_server_health_success",
-        "The total number of successful health checks.",
+        "Health probes that this member passed.",
         meters.health_successes.get(),
     );
     families.counter(
         "etcd_server_health_failures",
-        "The total number of failed health checks.",
+        "Health probes that this member failed.",
         meters.health_failures.get(),
     );
     families.counter(
@@ -121,7 +121,7 @@ fn raft_status(families: &mut MetricFamilies, node: &Node<Tokio>, update: &State
     );
     families.gauge(
         "etcd_disk_wal_full",
-        "1 while the log waits for space on its disk.",
+        "1 while the WAL waits for space on its disk.",
         meters.wal_full.get() as f64,
     );
     families.gauge(
@@ -192,24 +192,12 @@ fn keyspace(families: &mut MetricFamilies, update: &StateUpdate, meters: &Meters
     let (keyspace, tally) = (&update.view.keyspace, &update.tally);
     families.counter(
         "etcd_mvcc_range_total",
-        "Total number of ranges seen by this member, including those in transactions.",
+        "Range reads executed, also within transactions.",
         tally.ranges + meters.ranges.get(),
     );
-    families.counter(
-        "etcd_mvcc_put_total",
-        "Total number of puts seen by this member, including those in transactions.",
-        tally.puts,
-    );
-    families.counter(
-        "etcd_mvcc_delete_total",
-        "Total number of delete requests seen by this member.",
-        tally.deletes,
-    );
-    families.counter(
-        "etcd_mvcc_txn_total",
-        "Total number of txns seen by this member.",
-        tally.txns + meters.txns.get(),
-    );
+    families.counter("etcd_mvcc_put_total", "Puts applied, also within transactions.", tally.puts);
+    families.counter("etcd_mvcc_delete_total", "Delete requests applied.", tally.deletes);
+    families.counter("etcd_mvcc_txn_total", "Transactions executed.", tally.txns + meters.txns.get());
     let size = quota::image_bytes(keyspace.bytes_total()) as f64;
     families.gauge(
         "etcd_mvcc_db_total_size_in_bytes",
@@ -233,21 +221,21 @@ fn keyspace(families: &mut MetricFamilies, update: &StateUpdate, meters: &Meters
         &meters.client_snapshot_duration,
     );
     let auth_revision = update.view.auth.revision() as f64;
-    families.gauge("etcd_debugging_auth_revision", "The current revision of the auth store.", auth_revision);
-    families.gauge("etcd_debugging_mvcc_keys_total", "Total number of keys.", keyspace.len() as f64);
+    families.gauge("etcd_debugging_auth_revision", "Revision of the users and roles.", auth_revision);
+    families.gauge("etcd_debugging_mvcc_keys_total", "Keys in the keyspace.", keyspace.len() as f64);
     families.gauge(
         "etcd_debugging_mvcc_current_revision",
-        "The current revision of the store.",
+        "Newest revision of the keyspace.",
         keyspace.revision() as f64,
     );
     families.gauge(
         "etcd_debugging_mvcc_compact_revision",
-        "The revision of the last compaction, -1 before the first.",
+        "Revision up to which history is compacted; -1 before any compaction.",
         keyspace.compact_revision() as f64,
     );
     families.gauge(
         "etcd_debugging_mvcc_total_put_size_in_bytes",
-        "Total size of the keys and values put, in bytes.",
+        "Bytes of keys and values written by puts.",
         tally.put_bytes as f64,
     );
     families.counter(
@@ -336,7 +324,7 @@ fn add_request_and_wal_metrics(families: &mut MetricFamilies, meters: &Meters) {
         .collect();
     families.histograms(
         "etcd_server_request_duration_seconds",
-        "Duration of requests from arrival to answer.",
+        "Duration of requests from arrival to response.",
         requests.iter().map(|(labels, histogram)| (&labels[..], *histogram)),
     );
     families.histogram("etcd_disk_wal_fsync_duration_seconds", "Duration of WAL fsyncs.", &meters.wal_fsync);
@@ -350,7 +338,7 @@ fn add_request_and_wal_metrics(families: &mut MetricFamilies, meters: &Meters) {
     families.histogram("etcd_disk_wal_write_duration_seconds", "Duration of WAL writes.", &meters.wal_write);
     families.gauge(
         "etcd_disk_wal_write_bytes_total",
-        "Total number of bytes written to the WAL.",
+        "Bytes appended to the WAL.",
         meters.wal_bytes.get() as f64,
     );
 }
@@ -386,20 +374,16 @@ fn add_checkpoint_metrics(families: &mut MetricFamilies, meters: &Meters) {
 
 fn add_watch_metrics(families: &mut MetricFamilies, meters: &Meters) {
     let gauges: [(&str, &str, u64); 4] = [
-        (
-            "etcd_debugging_mvcc_watch_stream_total",
-            "Total number of watch streams.",
-            meters.watch_streams.get(),
-        ),
-        ("etcd_debugging_mvcc_watcher_total", "Total number of watchers.", meters.watchers.get()),
+        ("etcd_debugging_mvcc_watch_stream_total", "Open watch streams.", meters.watch_streams.get()),
+        ("etcd_debugging_mvcc_watcher_total", "Watchers on all streams.", meters.watchers.get()),
         (
             "etcd_debugging_mvcc_slow_watcher_total",
-            "Total number of unsynced slow watchers.",
+            "Watchers that are catching up with the current revision.",
             meters.watchers_slow.get(),
         ),
         (
             "etcd_debugging_mvcc_pending_events_total",
-            "Total number of pending events to be sent.",
+            "Watch events queued for clients.",
             meters.events_pending.get(),
         ),
     ];
@@ -408,7 +392,7 @@ fn add_watch_metrics(families: &mut MetricFamilies, meters: &Meters) {
     }
     families.counter(
         "etcd_debugging_mvcc_events_total",
-        "Total number of events sent by this member.",
+        "Watch events passed to clients.",
         meters.events_sent.get(),
     );
 }
@@ -441,29 +425,29 @@ pub fn add_peer_metrics(families: &mut MetricFamilies, node: &Node<Tokio>, net: 
     );
     families.counters(
         "etcd_network_disconnected_peers_total",
-        "The total number of disconnects of a peer's last stream.",
+        "Times that a peer's last stream closed.",
         labelled_links.iter().map(|(labels, (meters, _))| (&labels[..], meters.disconnects.get())),
     );
     let to: Vec<_> = links.iter().map(|(id, (meters, _))| ([("To", &**id)], meters)).collect();
     let from: Vec<_> = links.iter().map(|(id, (meters, _))| ([("From", &**id)], meters)).collect();
     families.counters(
         "etcd_network_peer_sent_bytes_total",
-        "The total number of bytes sent to peers.",
+        "Outgoing peer traffic, in bytes.",
         to.iter().map(|(labels, meters)| (&labels[..], meters.sent_bytes.get())),
     );
     families.counters(
         "etcd_network_peer_received_bytes_total",
-        "The total number of bytes received from peers.",
+        "Incoming peer traffic, in bytes.",
         from.iter().map(|(labels, meters)| (&labels[..], meters.received_bytes.get())),
     );
     families.counters(
         "etcd_network_peer_sent_failures_total",
-        "The total number of send failures to peers.",
+        "Errors while sending to a peer.",
         to.iter().map(|(labels, meters)| (&labels[..], meters.sent_failures.get())),
     );
     families.counters(
         "etcd_network_peer_received_failures_total",
-        "The total number of receive failures from peers.",
+        "Errors while receiving from a peer.",
         from.iter().map(|(labels, meters)| (&labels[..], meters.received_failures.get())),
     );
     families.histograms(

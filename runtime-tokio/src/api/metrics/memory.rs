@@ -41,7 +41,11 @@ pub fn add(families: &mut MetricFamilies, node: &Node<Tokio>) {
             "The files of this member, with those that have no name.",
             meters.disk_used.get(),
         ),
-        ("etcd_disk_budget_capacity_bytes", "Those files plus the free space.", meters.disk_capacity.get()),
+        (
+            "etcd_disk_budget_capacity_bytes",
+            "This member's files plus the disk's free space.",
+            meters.disk_capacity.get(),
+        ),
         (
             "etcd_disk_budget_needed_bytes",
             "The capacity below which the data does not fit.",

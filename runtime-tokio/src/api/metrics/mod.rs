@@ -55,10 +55,7 @@ impl Metrics {
         let registry = Registry::new();
         services.call_metrics().register(&registry)?;
         let scrapes = IntCounterVec::new(
-            Opts::new(
-                "promhttp_metric_handler_requests_total",
-                "Total number of scrapes by HTTP status code.",
-            ),
+            Opts::new("promhttp_metric_handler_requests_total", "Responses of /metrics, by HTTP status."),
             &["code"],
         )?;
         for code in ["200", "500", "503"] {
@@ -66,10 +63,10 @@ impl Metrics {
         }
         let scrapes_in_flight = IntGauge::new(
             "promhttp_metric_handler_requests_in_flight",
-            "Current number of scrapes being served.",
+            "Requests for /metrics in progress.",
         )?;
         let health_checks = IntCounterVec::new(
-            Opts::new("etcd_server_healthchecks_total", "The total number of health checks by result."),
+            Opts::new("etcd_server_healthchecks_total", "Runs of each health check, by result."),
             &["name", "status", "type"],
         )?;
         let health_check_result = IntGaugeVec::new(

@@ -76,7 +76,7 @@ pub fn add(families: &mut MetricFamilies) {
     families.empty_summary("go_gc_duration_seconds", HELP);
     families.gauges(
         "go_info",
-        "Information about the Go environment.",
+        "Placeholder: this server has no Go runtime.",
         [(&[("version", "none (Rust)")][..], 1.0)],
     );
 }

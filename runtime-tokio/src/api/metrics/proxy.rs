@@ -30,10 +30,10 @@ impl ProxyMetrics {
                 "etcd_grpc_proxy_cache_keys_total",
                 "Number of requests with a cached response.",
             )?,
-            cache_hits: IntGauge::new("etcd_grpc_proxy_cache_hits_total", "Total number of cache hits.")?,
+            cache_hits: IntGauge::new("etcd_grpc_proxy_cache_hits_total", "Reads served from the cache.")?,
             cache_misses: IntGauge::new(
                 "etcd_grpc_proxy_cache_misses_total",
-                "Total number of cache misses.",
+                "Reads that the cache could not serve.",
             )?,
             registry: Registry::new(),
             start_time_secs: detcd_platform::start_time_seconds(),

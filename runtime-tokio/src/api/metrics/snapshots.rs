@@ -6,7 +6,7 @@ use std::sync::Arc;
 pub fn add(families: &mut MetricFamilies, meters: &Meters) {
     families.gauge(
         "etcd_server_snapshot_apply_in_progress_total",
-        "1 if the server is applying the incoming snapshot. 0 if none.",
+        "1 while this member installs a snapshot from the leader.",
         meters.snapshots_applying.get() as f64,
     );
     for (direction, label, verb) in
@@ -22,12 +22,12 @@ pub fn add(families: &mut MetricFamilies, meters: &Meters) {
         let name = |suffix: &str| format!("etcd_network_snapshot_{verb}_{suffix}");
         families.counters(
             &name("success"),
-            "Total number of successful snapshot transfers.",
+            "Snapshot transfers that completed.",
             labelled.iter().map(|(labels, peer_meters)| (&labels[..], peer_meters.succeeded.get())),
         );
         families.counters(
             &name("failures"),
-            "Total number of failed snapshot transfers.",
+            "Snapshot transfers that failed.",
             labelled.iter().map(|(labels, peer_meters)| (&labels[..], peer_meters.failed.get())),
         );
         families.gauges(
