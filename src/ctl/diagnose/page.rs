@@ -223,8 +223,10 @@ fn machine(page: &mut Page, member: &Member) {
         }
         return;
     };
+    // detcd exports its WAL fsyncs under both names. Only etcd has a separate backend commit.
+    let commit = metrics.backend_commit.filter(|commit| Some(*commit) != metrics.wal_fsync);
     for (name, measured, limit) in
-        [("Sync of the log", metrics.wal_fsync, FSYNC_MAX), ("Commit", metrics.backend_commit, COMMIT_MAX)]
+        [("WAL fsync", metrics.wal_fsync, FSYNC_MAX), ("Backend commit", commit, COMMIT_MAX)]
     {
         let Some(measured) = measured else { continue };
         let Quantiles { p50_milliseconds, p99_milliseconds, .. } = measured;
@@ -235,8 +237,8 @@ fn machine(page: &mut Page, member: &Member) {
             // Too few measurements for a verdict.
             (false, true) => "",
         };
-        let (half, most) = (milliseconds(p50_milliseconds), milliseconds(p99_milliseconds));
-        let text = format!("{verdict}{half}, 99 % within {most} (limit {limit} ms)");
+        let (p50, p99) = (milliseconds(p50_milliseconds), milliseconds(p99_milliseconds));
+        let text = format!("{verdict}p50 {p50}, p99 {p99} (limit {limit} ms)");
         page.row(name, text, Some(Severity::Warning).filter(|_| is_slow));
     }
     let count = |value: Option<u64>| value.map_or("?".to_owned(), |value| value.to_string());

@@ -257,7 +257,7 @@ fn limits_are_warnings() {
         member.metrics.as_mut().unwrap().wal_fsync =
             Some(Quantiles { count: 5000, p50_milliseconds: 2.0, p99_milliseconds: 31.0 });
     };
-    warning(slow, "the disk of m3 is slow: 1 of 100 syncs of the log takes over 31 ms");
+    warning(slow, "the disk of m3 is slow: WAL fsync p99 is 31 ms");
     warning(|member| member.clock_ahead_seconds = Some(9), "the clock of m3 is 9 s ahead of that of m1");
     // The other two agree.
     warning(|member| member.clock_ahead_seconds = Some(-3600), "the clock of m3 is 60 min behind that of m2");
@@ -313,7 +313,7 @@ fn a_page_and_a_summary_show_each_member() {
         "<dt>Quorum<dd>2 of 3 voting members answer, none of them can fail\n",
         "<h3>m1 <small>leader</small></h3>",
         "<h3>m2 <small>no answer</small></h3>\n<dl><dt class=problem>No answer<dd>connection refused",
-        "<dt>Sync of the log<dd>fine: 1.0 ms, 99 % within 4.0 ms (limit 10 ms)\n",
+        "<dt>WAL fsync<dd>fine: p50 1.0 ms, p99 4.0 ms (limit 10 ms)\n",
         "<dt>Database<dd>4.0 MB, 3.0 MB in use\n<dt>Quota<dd>2.1 GB, 0 % used\n",
     ] {
         assert!(page.contains(part), "{part} in {page}");
@@ -358,4 +358,16 @@ fn a_member_with_less_or_another_history_is_never_told_to_go_on_alone() {
         advice(&|[one, _]| one.errors.push(format!("{}a1", detcd_driver::OLD_DATA_ELSEWHERE)));
     assert_eq!(forced, ["m1"]);
     assert!(findings[0].text.starts_with("the cluster has two histories: the old data is on m1,"));
+}
+
+#[test]
+fn the_page_shows_backend_commits_only_if_they_are_not_the_wal_fsyncs() {
+    for is_separate in [false, true] {
+        let mut facts = healthy();
+        let metrics = facts.members[0].metrics.as_mut().unwrap();
+        let mut commit = metrics.wal_fsync.unwrap();
+        commit.p99_milliseconds += if is_separate { 1.0 } else { 0.0 };
+        metrics.backend_commit = Some(commit);
+        assert_eq!(page::page(&Report::new(facts)).contains("Backend commit"), is_separate);
+    }
 }

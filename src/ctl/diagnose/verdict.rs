@@ -23,7 +23,7 @@ pub struct Report {
     pub facts: Facts,
 }
 
-/// Limits of etcd's documentation for 99 of 100 writes, in milliseconds.
+/// Limits of etcd's documentation for the p99, in milliseconds.
 pub const FSYNC_MAX: f64 = 10.0;
 pub const COMMIT_MAX: f64 = 25.0;
 const MEASURED_MIN: u64 = 1000;
@@ -439,11 +439,10 @@ fn machine(member: &Member, metrics: &Metrics, found: &mut Findings) {
     };
     let mut warn = |text: String, remedy| found.add(Severity::Warning, &text, &[member], remedy);
     if let Some(milliseconds) = slow(metrics.wal_fsync, FSYNC_MAX) {
-        let text =
-            format!("the disk of {name} is slow: 1 of 100 syncs of the log takes over {milliseconds:.0} ms");
+        let text = format!("the disk of {name} is slow: WAL fsync p99 is {milliseconds:.0} ms");
         warn(text, Remedy::OnMachine("iostat -x 1"));
     } else if let Some(milliseconds) = slow(metrics.backend_commit, COMMIT_MAX) {
-        let text = format!("the disk of {name} is slow: 1 of 100 commits takes over {milliseconds:.0} ms");
+        let text = format!("the disk of {name} is slow: backend commit p99 is {milliseconds:.0} ms");
         warn(text, Remedy::OnMachine("iostat -x 1"));
     }
     if let (Some(changes), Some(running)) = (metrics.leader_changes, metrics.running_seconds)
