@@ -18,6 +18,8 @@ use std::{
 /// A row of the table in `config`.
 #[derive(Clone, Copy, Debug)]
 pub struct Flag {
+    /// The heading above the flag in the help.
+    pub topic: &'static str,
     pub name: &'static str,
     pub kind: Kind,
     pub default: &'static str,

@@ -8,6 +8,7 @@ mod document;
 pub mod file;
 mod flags;
 mod gates;
+mod help;
 mod host;
 mod key_file;
 mod memory;
@@ -24,8 +25,9 @@ mod without_effect;
 pub use discovery::Discovery;
 pub use flags::{Environment, EnvironmentError, UsageError, Values};
 pub use gates::Gates;
+pub use help::{USAGE, flag_lines};
 pub use key_file::KeyFile;
-pub use table::{FLAGS, USAGE, flag_lines};
+pub use table::FLAGS;
 pub use tls::{Certificates, Tls};
 pub use without_effect::{deprecation, without_effect};
 

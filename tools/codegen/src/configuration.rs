@@ -13,197 +13,6 @@ pub const PAGE: &str = "docs/reference/configuration.md";
 
 const TABLES: &str = "src/config";
 
-/// Headings, and the flags below each in their order on the page.
-const TOPICS: &[(&str, &[&str])] = &[
-    ("Configuration file", &["config-file", "check-config"]),
-    (
-        "Member and cluster",
-        &[
-            "name",
-            "data-dir",
-            "wal-dir",
-            "initial-cluster",
-            "initial-cluster-state",
-            "initial-cluster-token",
-            "strict-reconfig-check",
-            "max-learners",
-            "pods-file",
-            "promote-learners",
-            "force-new-cluster",
-            "force-new-cluster-once",
-        ],
-    ),
-    (
-        "Discovery",
-        &[
-            "discovery-endpoints",
-            "discovery-token",
-            "discovery-dial-timeout",
-            "discovery-request-timeout",
-            "discovery-keepalive-time",
-            "discovery-keepalive-timeout",
-            "discovery-insecure-transport",
-            "discovery-insecure-skip-tls-verify",
-            "discovery-cert",
-            "discovery-key",
-            "discovery-cacert",
-            "discovery-user",
-            "discovery-password",
-            "discovery-srv",
-            "discovery-srv-name",
-            "discovery-fallback",
-        ],
-    ),
-    (
-        "Addresses",
-        &[
-            "listen-peer-urls",
-            "listen-client-urls",
-            "listen-client-http-urls",
-            "listen-metrics-urls",
-            "initial-advertise-peer-urls",
-            "advertise-client-urls",
-            "socket-reuse-port",
-            "socket-reuse-address",
-        ],
-    ),
-    (
-        "Raft and peers",
-        &[
-            "heartbeat-interval",
-            "election-timeout",
-            "initial-election-tick-advance",
-            "pre-vote",
-            "raft-read-timeout",
-            "raft-write-timeout",
-            "downgrade-check-time",
-        ],
-    ),
-    (
-        "Space and history",
-        &[
-            "quota-backend-bytes",
-            "auto-disarm-nospace",
-            "auto-compaction-mode",
-            "auto-compaction-retention",
-            "compaction-batch-limit",
-            "compaction-sleep-interval",
-            "snapshot-count",
-            "snapshot-catchup-entries",
-            "experimental-snapshot-catchup-entries",
-            "client-limits-file",
-            "memory-limit-bytes",
-            "memory-mlock",
-            "unsafe-no-fsync",
-        ],
-    ),
-    (
-        "Requests",
-        &[
-            "max-txn-ops",
-            "max-request-bytes",
-            "max-concurrent-streams",
-            "grpc-keepalive-min-time",
-            "grpc-keepalive-interval",
-            "grpc-keepalive-timeout",
-            "watch-progress-notify-interval",
-            "enable-grpc-gateway",
-            "enable-v2",
-            "cors",
-            "host-whitelist",
-        ],
-    ),
-    ("Authentication", &["auth-token", "auth-token-ttl", "bcrypt-cost"]),
-    (
-        "TLS for clients",
-        &[
-            "cert-file",
-            "key-file",
-            "trusted-ca-file",
-            "client-cert-auth",
-            "client-crl-file",
-            "client-cert-allowed-hostname",
-            "client-cert-allowed-cn",
-            "client-cert-file",
-            "client-key-file",
-            "auto-tls",
-        ],
-    ),
-    (
-        "TLS for peers",
-        &[
-            "peer-cert-file",
-            "peer-key-file",
-            "peer-trusted-ca-file",
-            "peer-client-cert-auth",
-            "peer-client-cert-file",
-            "peer-client-key-file",
-            "peer-crl-file",
-            "peer-cert-allowed-cn",
-            "peer-cert-allowed-hostname",
-            "peer-skip-client-san-verification",
-            "peer-auto-tls",
-        ],
-    ),
-    ("TLS for both", &["self-signed-cert-validity", "cipher-suites", "tls-min-version", "tls-max-version"]),
-    ("Corruption checks", &["corrupt-check-time", "compact-hash-check-time", "feature-gates"]),
-    (
-        "Logs and metrics",
-        &[
-            "logger",
-            "log-level",
-            "log-format",
-            "log-outputs",
-            "enable-log-rotation",
-            "log-rotation-config-json",
-            "warning-unary-request-duration",
-            "warning-apply-duration",
-            "metrics",
-            "audit-log",
-            "audit-log-rotation-config-json",
-            "enable-pprof",
-            "version",
-        ],
-    ),
-    (
-        "Tracing",
-        &[
-            "enable-distributed-tracing",
-            "distributed-tracing-address",
-            "distributed-tracing-service-name",
-            "distributed-tracing-instance-id",
-            "distributed-tracing-sampling-rate",
-        ],
-    ),
-    (
-        "Archive",
-        &[
-            "archive",
-            "archive-interval",
-            "archive-keep",
-            "archive-buffer-bytes",
-            "archive-cacert",
-            "archive-key-file",
-            "archive-always",
-            "archive-restore",
-            "archive-must-exist",
-        ],
-    ),
-    ("Recordings", &["record", "record-max-bytes", "record-max-age", "record-hashed-values"]),
-    (
-        "Accepted without effect",
-        &[
-            "max-wals",
-            "max-snapshots",
-            "backend-batch-interval",
-            "backend-batch-limit",
-            "backend-bbolt-freelist-type",
-            "bootstrap-defrag-threshold-megabytes",
-            "v2-deprecation",
-        ],
-    ),
-];
-
 const HEAD: &str = "\
 # Configuration
 
@@ -240,22 +49,16 @@ pub fn flags(sources: &str) -> Result<Vec<Flag>, Failure> {
     Ok(rows(sources, "= flags! {", "};")?.iter().filter_map(|row| flag(row)).collect())
 }
 
-/// The whole page. A flag without a topic is an error.
+/// The whole page, with the table's headings and order.
 pub fn page(root: &Path) -> Result<Vec<u8>, Failure> {
     let sources = sources(root)?;
-    let flags = flags(&sources)?;
     let mut page = HEAD.to_owned();
-    for (topic, names) in TOPICS {
-        write!(page, "\n## {topic}\n\n| flag | value | default | meaning |\n|---|---|---|---|\n")?;
-        for name in *names {
-            let flag = flags.iter().find(|flag| flag.name == *name);
-            let flag = flag.ok_or_else(|| format!("{TABLES} has no flag {name}, which {PAGE} lists"))?;
+    for row in rows(&sources, "= flags! {", "};")? {
+        if let Some(topic) = row.trim().strip_prefix("[\"").and_then(|rest| rest.strip_suffix("\"]")) {
+            write!(page, "\n## {topic}\n\n| flag | value | default | meaning |\n|---|---|---|---|\n")?;
+        } else if let Some(flag) = flag(row).filter(|flag| flag.kind != "Ignored") {
             page += &flag.row();
         }
-    }
-    let listed = |flag: &&Flag| TOPICS.iter().any(|(_, names)| names.contains(&flag.name.as_str()));
-    if let Some(flag) = flags.iter().filter(|flag| flag.kind != "Ignored").find(|flag| !listed(flag)) {
-        return Err(format!("give --{} a topic in tools/codegen/src/configuration.rs", flag.name).into());
     }
     Ok(page.into_bytes())
 }
