@@ -11,13 +11,24 @@ use super::exit::Exit;
 use super::output::write_out;
 use crate::go;
 
-/// Applies etcdctl's parsing rules to a command and its subcommands.
+/// clap's layout, but with a command's notes and examples first: the global flags alone fill a screen.
+const HELP_TEMPLATE: &str = "{about-with-newline}\n{usage-heading} {usage}{after-help}\n\n{all-args}";
+
+/// Applies etcdctl's parsing rules and the layout of the help to a command and its subcommands.
 pub fn follow_cobra(command: clap::Command) -> clap::Command {
     command
         .args_override_self(true)
         .infer_subcommands(true)
+        .help_template(HELP_TEMPLATE)
         .mut_args(arg_like_cobra)
+        .mut_args(hide_empty_default)
         .mut_subcommands(follow_cobra)
+}
+
+/// An empty default stands for "not given", and would contradict a default that the flag's help describes.
+fn hide_empty_default(arg: Arg) -> Arg {
+    let is_empty = arg.get_default_values().iter().any(|value| value.is_empty());
+    if is_empty { arg.hide_default_value(true) } else { arg }
 }
 
 /// Parses numbers and booleans as Go does; a boolean takes a value only after `=`; other values can start with a dash.

@@ -11,12 +11,12 @@ use super::print::Reply;
 use crate::cli::Exit;
 use crate::client::{Client, Timeout};
 
-/// Alarm related commands
+/// Shows and clears the NOSPACE and CORRUPT alarms
 #[derive(Debug, Subcommand)]
 pub enum AlarmCommand {
-    /// Lists all alarms
+    /// Shows each raised alarm with its member
     List(Words),
-    /// Disarms all alarms
+    /// Clears every alarm; an alarm returns if its cause remains
     Disarm(Words),
     #[command(external_subcommand)]
     #[expect(dead_code, reason = "clap needs a field for the arguments")]

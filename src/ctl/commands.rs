@@ -33,7 +33,7 @@ Examples:
   etcdctl watch --prefix greet --rev 1
   etcdctl del greeting";
 
-/// A command line client for etcd
+/// Reads, writes and administers a running detcd or etcd cluster
 #[derive(Debug, Parser)]
 #[command(name = "etcdctl", disable_version_flag = true, after_help = AFTER_HELP)]
 struct Cli {
@@ -85,9 +85,9 @@ enum Command {
     #[command(subcommand)]
     Check(check::CheckCommand),
     Completion(completion::CompletionArgs),
-    /// Show the global command-line flags
+    /// Lists the options that all commands share
     Options(Words),
-    /// Prints the version of the tool and of the API
+    /// Shows this program's version and its API version
     Version(Words),
 }
 

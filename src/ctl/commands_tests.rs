@@ -88,3 +88,15 @@ fn an_added_command_takes_no_prefix_from_etcdctls() {
     assert!(matches!(parse("sp").unwrap().command, Some(Command::Space(_))));
     assert!(matches!(parse("u list").unwrap().command, Some(Command::User(_))));
 }
+
+#[test]
+fn examples_precede_the_global_options() {
+    let help = parse("get --help").unwrap_err().render().to_string();
+    assert!(help.find("Examples:").unwrap() < help.find("Global options:").unwrap(), "{help}");
+}
+
+#[test]
+fn the_help_omits_empty_defaults() {
+    let help = parse("user add --help").unwrap_err().render().to_string();
+    assert!(help.contains("--new-user-password") && !help.contains("\"\"]"), "{help}");
+}

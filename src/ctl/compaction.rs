@@ -17,7 +17,7 @@ Examples:
   etcdctl compact 1000
   etcdctl compaction --physical 1000   returns when the old revisions are removed";
 
-/// Compacts the event history in etcd
+/// Discards the history before a revision, to free space
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP, override_usage = "etcdctl compaction [options] <revision>")]
 pub struct CompactionArgs {

@@ -21,7 +21,7 @@ For every new shell:
   zsh          etcdctl completion zsh >\"${fpath[1]}/_etcdctl\"
   fish         etcdctl completion fish >~/.config/fish/completions/etcdctl.fish";
 
-/// Generate completion script
+/// Prints a script that sets up tab completion in a shell
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP, override_usage = "etcdctl completion <bash|zsh|fish|powershell>")]
 pub struct CompletionArgs {

@@ -10,10 +10,10 @@ use super::endpoint;
 use crate::cli::{Exit, error_line, write_out};
 use crate::go;
 
-/// Defragments the storage of the etcd members with given endpoints
+/// Asks each endpoint to return unused database space to the file system
 #[derive(Args, Debug)]
 pub struct DefragArgs {
-    /// Use all endpoints from the cluster member list
+    /// Ask every member, not only --endpoints
     #[arg(long)]
     cluster: Option<bool>,
     #[arg(hide = true)]

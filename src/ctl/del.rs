@@ -26,23 +26,23 @@ Examples:
   etcdctl del --range a m                keys from a (inclusive) to m (exclusive)
   etcdctl del --prefix \"\"                all keys";
 
-/// Removes the specified key or range of keys [key, range_end)
+/// Deletes one key, a range or a prefix
 #[derive(Args, Clone, Debug)]
 #[command(after_help = AFTER_HELP, override_usage = "etcdctl del [options] <key> [range_end]")]
 pub struct DelArgs {
     /// The key, and the end of the range (exclusive)
     #[arg(value_name = "KEY")]
     words: Vec<OsString>,
-    /// Delete keys with matching prefix
+    /// Delete every key that starts with KEY
     #[arg(long)]
     prefix: bool,
-    /// Delete keys that are greater than or equal to the given key using byte compare
+    /// Delete KEY and every key that sorts after it
     #[arg(long)]
     from_key: bool,
-    /// Return deleted key-value pairs
+    /// Also print what was deleted
     #[arg(long)]
     prev_kv: bool,
-    /// Delete a range of keys without delay
+    /// Confirm that the second argument ends a range, which skips the warning and its pause
     #[arg(long)]
     range: bool,
 }

@@ -11,30 +11,32 @@ use super::print::Reply;
 use crate::cli::Exit;
 use crate::client::Timeout;
 
-/// Downgrade related commands
+/// Prepares the cluster for the previous minor version
 #[derive(Debug, Subcommand)]
 pub enum DowngradeCommand {
     Validate(ValidateArgs),
     Enable(EnableArgs),
-    /// Cancel the ongoing downgrade action to cluster
+    /// Calls off a downgrade that `enable` began
     Cancel(Words),
     #[command(external_subcommand)]
     #[expect(dead_code, reason = "clap needs a field for the arguments")]
     Unknown(Vec<OsString>),
 }
 
-/// Validate downgrade capability before starting downgrade
+/// Checks whether `enable` would accept a version, and changes nothing
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl downgrade validate [options] <version>")]
 pub struct ValidateArgs {
+    /// The version to go back to, such as 3.6
     #[arg(value_name = "VERSION")]
     words: Vec<OsString>,
 }
 
-/// Start a downgrade action to cluster
+/// Lowers the cluster version, so that members can restart with the older release
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl downgrade enable [options] <version>")]
 pub struct EnableArgs {
+    /// The version to go back to, such as 3.6
     #[arg(value_name = "VERSION")]
     words: Vec<OsString>,
 }

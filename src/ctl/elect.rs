@@ -18,7 +18,7 @@ use crate::client::{CallError, Client, Timeout};
 /// The TTL of the session's lease in seconds, as in etcdctl.
 const TTL: i64 = 60;
 
-/// Observes and participates in leader election
+/// Campaigns in an election among clients, or follows its winners
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl elect [options] <election-name> [proposal]")]
 pub struct ElectArgs {

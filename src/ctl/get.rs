@@ -24,53 +24,53 @@ Examples:
   etcdctl get foo --rev 12             the value at revision 12
   etcdctl get foo -w json              includes revisions, version and lease";
 
-/// Gets the key or a range of keys
+/// Reads one key, a range or a prefix
 #[derive(Args, Clone, Debug)]
 #[command(after_help = AFTER_HELP, override_usage = "etcdctl get [options] <key> [range_end]")]
 pub struct GetArgs {
     /// The key, and the end of the range (exclusive)
     #[arg(value_name = "KEY")]
     words: Vec<OsString>,
-    /// Get keys with matching prefix
+    /// Read every key that starts with KEY
     #[arg(long)]
     prefix: bool,
-    /// Get keys that are greater than or equal to the given key using byte compare
+    /// Read KEY and every key that sorts after it
     #[arg(long)]
     from_key: bool,
-    /// Specify the kv revision
+    /// Read as of this revision; 0 means the current revision
     #[arg(long, default_value = "0", value_name = "N")]
     rev: i64,
-    /// Maximum number of results; 0 means all
+    /// Stop after this many keys; 0 means no limit
     #[arg(long, default_value = "0", value_name = "N")]
     limit: i64,
-    /// Order of results: ASCEND or DESCEND
-    #[arg(long, default_value = "", hide_default_value = true)]
+    /// Direction of the sort: ASCEND or DESCEND
+    #[arg(long, default_value = "")]
     order: String,
-    /// Sort target: CREATE, KEY, MODIFY, VALUE or VERSION
-    #[arg(long, default_value = "", hide_default_value = true)]
+    /// Sort by KEY, VALUE or VERSION, or by the CREATE or MODIFY revision
+    #[arg(long, default_value = "")]
     sort_by: String,
-    /// Linearizable(l) or Serializable(s)
+    /// l for a linearizable read; s for a serializable read, which needs no quorum but can be stale
     #[arg(long, default_value = "l")]
     consistency: String,
-    /// Get only the keys
+    /// Omit the values
     #[arg(long)]
     keys_only: bool,
-    /// Get only the count (needs -w fields)
+    /// Count the keys instead of listing them; needs -w fields
     #[arg(long)]
     count_only: bool,
-    /// Only write values when using the "simple" output format
+    /// Omit the keys; needs -w simple
     #[arg(long)]
     print_value_only: bool,
-    /// Minimum create revision
+    /// Skip keys created before this revision
     #[arg(long, default_value = "0", value_name = "N")]
     min_create_rev: i64,
-    /// Maximum create revision
+    /// Skip keys created after this revision; 0 skips none
     #[arg(long, default_value = "0", value_name = "N")]
     max_create_rev: i64,
-    /// Minimum modification revision
+    /// Skip keys last written before this revision
     #[arg(long, default_value = "0", value_name = "N")]
     min_mod_rev: i64,
-    /// Maximum modification revision
+    /// Skip keys last written after this revision; 0 skips none
     #[arg(long, default_value = "0", value_name = "N")]
     max_mod_rev: i64,
     /// Stream the response in chunks (servers from 3.7)

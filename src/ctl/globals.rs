@@ -20,67 +20,67 @@ use crate::go;
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "Global options")]
 pub struct GlobalArgs {
-    /// Comma-separated gRPC endpoints [default: 127.0.0.1:2379]
+    /// Client addresses or URLs of the members to contact [default: 127.0.0.1:2379]
     #[arg(long, global = true, action = ArgAction::Append, value_name = "HOST:PORT,…")]
     endpoints: Vec<String>,
-    /// Set the output format: simple, json, fields, table or protobuf [default: simple]
+    /// Print as simple, json, fields, table or protobuf [default: simple]
     #[arg(short = 'w', long, global = true, value_name = "FORMAT")]
     write_out: Option<String>,
-    /// Print byte strings as hex encoded strings
+    /// Show keys and values in hexadecimal
     #[arg(long, global = true)]
     hex: Option<bool>,
-    /// Dial timeout for client connections [default: 2s]
+    /// How long to wait for a connection [default: 2s]
     #[arg(long, global = true, value_parser = go::parse_duration, value_name = "TIME")]
     dial_timeout: Option<Duration>,
-    /// Timeout for short running command (excluding dial timeout) [default: 5s]
+    /// How long to wait for a response, once connected [default: 5s]
     #[arg(long, global = true, value_parser = go::parse_duration, value_name = "TIME")]
     command_timeout: Option<Duration>,
-    /// Keepalive time for client connections, at least 10s [default: 2s]
+    /// Ping a silent server after this time; values below 10s count as 10s [default: 2s]
     #[arg(long, global = true, value_parser = go::parse_duration, value_name = "TIME")]
     keepalive_time: Option<Duration>,
-    /// Keepalive timeout for client connections [default: 6s]
+    /// Disconnect if a ping gets no response in this time [default: 6s]
     #[arg(long, global = true, value_parser = go::parse_duration, value_name = "TIME")]
     keepalive_timeout: Option<Duration>,
-    /// Client-side request send limit in bytes; 0 means 2 MiB [default: 0]
+    /// Refuse to send a larger request [default: 2 MiB]
     #[arg(long, global = true, value_name = "BYTES")]
     max_request_bytes: Option<i64>,
-    /// Client-side response receive limit in bytes; 0 means 2 GiB [default: 0]
+    /// Refuse to receive a larger response [default: 2 GiB]
     #[arg(long, global = true, value_name = "BYTES")]
     max_recv_bytes: Option<i64>,
     /// Print the value of every flag to standard error
     #[arg(long, global = true)]
     debug: Option<bool>,
-    /// Username[:password] for authentication (prompt if password is not supplied)
+    /// Log in as this user; asks for the password if none is given
     #[arg(long, global = true, value_name = "NAME[:PASSWORD]")]
     user: Option<String>,
-    /// Password for authentication; --user must not include one then
+    /// The password of --user, whose whole value is then the name
     #[arg(long, global = true)]
     password: Option<String>,
-    /// JWT token used for authentication
+    /// Send this JWT instead of logging in
     #[arg(long, global = true, value_name = "TOKEN")]
     auth_jwt_token: Option<String>,
-    /// Disable transport security for client connections to endpoints without a scheme [default: true]
+    /// Set to false to use TLS even without https:// or a certificate flag [default: true]
     #[arg(long, global = true)]
     insecure_transport: Option<bool>,
-    /// Skip server certificate verification (use only for testing)
+    /// Trust any server certificate, which lets an attacker pose as the server
     #[arg(long, global = true)]
     insecure_skip_tls_verify: Option<bool>,
-    /// Verify certificates of TLS-enabled secure servers using this CA bundle
+    /// The CAs that may sign a server's certificate
     #[arg(long, global = true, value_name = "FILE")]
     cacert: Option<String>,
-    /// Identify secure client using this TLS certificate file
+    /// The client certificate to present
     #[arg(long, global = true, value_name = "FILE")]
     cert: Option<String>,
-    /// Identify secure client using this TLS key file
+    /// The private key of --cert
     #[arg(long, global = true, value_name = "FILE")]
     key: Option<String>,
-    /// Domain name to query for SRV records describing cluster endpoints
+    /// Take the endpoints from this domain's DNS SRV records
     #[arg(short = 'd', long, global = true, value_name = "DOMAIN")]
     discovery_srv: Option<String>,
-    /// Service name to query when using DNS discovery
+    /// Suffix of the SRV service, as in _etcd-client-NAME._tcp
     #[arg(long, global = true, value_name = "NAME")]
     discovery_srv_name: Option<String>,
-    /// Accept insecure SRV records describing cluster endpoints [default: true]
+    /// Set to false to drop discovered endpoints that lack TLS [default: true]
     #[arg(long, global = true)]
     insecure_discovery: Option<bool>,
 }

@@ -25,14 +25,14 @@ Examples:
   etcdctl lock mylock
   etcdctl lock mylock -- sh -c 'echo $ETCD_LOCK_KEY'";
 
-/// Acquires a named lock
+/// Waits for a distributed lock and holds it, optionally while a command runs
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl lock [options] <lockname> [--] [command [argument…]]", after_help = AFTER_HELP)]
 pub struct LockArgs {
     /// The lock's name, and the command to run
     #[arg(value_name = "NAME")]
     words: Vec<OsString>,
-    /// Timeout for session in seconds
+    /// TTL of the lock's lease: how long the lock can outlive a killed etcdctl
     #[arg(long, default_value = "10", value_name = "SECONDS")]
     ttl: i64,
 }

@@ -29,42 +29,44 @@ Examples:
   etcdctl make-mirror --prefix /app/ --dest-prefix /copy/ other:2379
   etcdctl make-mirror --rev 1000 other:2379        continues an earlier mirror";
 
-/// Makes a mirror at the destination etcd cluster
+/// Copies keys to another cluster, and keeps copying their changes
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl make-mirror [options] <destination>", after_help = AFTER_HELP)]
 pub struct MakeMirrorArgs {
+    /// An endpoint of the cluster to write to
     #[arg(value_name = "DESTINATION")]
     words: Vec<OsString>,
-    /// Key-value prefix to mirror
-    #[arg(long, default_value = "", hide_default_value = true)]
+    /// Copy only the keys under this prefix
+    #[arg(long, default_value = "")]
     prefix: String,
-    /// Specify the kv revision to start to mirror
+    /// If above 1, skip the initial copy and replay the changes from this revision on
     #[arg(long, default_value = "0", hide_default_value = true, value_name = "REVISION")]
     rev: i64,
-    /// Maximum number of operations permitted in a transaction during syncing updates
+    /// Split a revision with more changes than this into several transactions
     #[arg(long, default_value = "128", value_name = "COUNT")]
     max_txn_ops: i64,
-    /// Destination prefix to mirror a prefix to a different prefix in the destination cluster
+    /// Replace --prefix with this prefix in the copied keys
     #[arg(long, value_name = "PREFIX")]
     dest_prefix: Option<String>,
-    /// Mirror key-values to the root of the destination cluster
+    /// Strip --prefix from the copied keys
     #[arg(long)]
     no_dest_prefix: bool,
-    /// Destination username[:password] for authentication
+    /// Like --user, for the destination
     #[arg(long, value_name = "USER")]
     dest_user: Option<String>,
+    /// Like --password, for the destination
     #[arg(long, value_name = "PASSWORD")]
     dest_password: Option<String>,
-    /// Identify secure client using this TLS certificate file for the destination cluster
+    /// Like --cert, for the destination
     #[arg(long, value_name = "FILE")]
     dest_cert: Option<String>,
-    /// Identify secure client using this TLS key file
+    /// Like --key, for the destination
     #[arg(long, value_name = "FILE")]
     dest_key: Option<String>,
-    /// Verify certificates of TLS enabled secure servers using this CA bundle
+    /// Like --cacert, for the destination
     #[arg(long, value_name = "FILE")]
     dest_cacert: Option<String>,
-    /// Disable transport security for a destination without a scheme [default: true]
+    /// Like --insecure-transport, for the destination [default: true]
     #[arg(long)]
     dest_insecure_transport: Option<bool>,
 }

@@ -18,7 +18,7 @@ const AFTER_HELP: &str = "\
 Example:
   etcdctl --endpoints=a:2379,b:2379,c:2379 move-leader c89feb932daef420";
 
-/// Transfers leadership to another etcd cluster member
+/// Makes another voter the leader
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP, override_usage = "etcdctl move-leader [options] <member ID>")]
 pub struct MoveLeaderArgs {

@@ -12,7 +12,7 @@ pub fn run() -> Result<(), Exit> {
 fn text() -> String {
     let globals =
         follow_cobra(GlobalArgs::augment_args(clap::Command::new("etcdctl"))).disable_help_flag(true);
-    let template = "The following options can be passed to any command:\n\n{options}\n";
+    let template = "Options that all commands share:\n\n{options}\n";
     globals.help_template(template).render_help().to_string()
 }
 

@@ -26,23 +26,23 @@ Examples:
   etcdctl put foo bar --prev-kv                   prints the previous value
   etcdctl put foo --ignore-value --lease 0        keeps the value, detaches the lease";
 
-/// Puts the given key into the store
+/// Sets a key's value
 #[derive(Args, Clone, Debug)]
 #[command(after_help = AFTER_HELP, override_usage = "etcdctl put [options] <key> [value]")]
 pub struct PutArgs {
     /// The key and the value
     #[arg(value_name = "KEY")]
     words: Vec<OsString>,
-    /// Lease ID (in hexadecimal) to attach to the key
+    /// Delete the key when this lease ends; a hexadecimal ID, or 0 for no lease
     #[arg(long, default_value = "0", value_name = "ID")]
     lease: String,
-    /// Return the previous key-value pair before modification
+    /// Also print what was overwritten
     #[arg(long)]
     prev_kv: bool,
-    /// Updates the key using its current value
+    /// Keep the value of an existing key, for example to change only its lease
     #[arg(long)]
     ignore_value: bool,
-    /// Updates the key using its current lease
+    /// Keep the lease of an existing key
     #[arg(long)]
     ignore_lease: bool,
 }

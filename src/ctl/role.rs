@@ -13,26 +13,26 @@ use super::user::{done, words};
 use crate::cli::Exit;
 use crate::client::{KeySpan, Timeout};
 
-/// Role related commands
+/// Manages roles, which hold permissions on keys
 #[derive(Debug, Subcommand)]
 pub enum RoleCommand {
-    /// Adds a new role
+    /// Creates a role without permissions
     #[command(override_usage = "etcdctl role add <role>")]
     Add(Words),
-    /// Deletes a role
+    /// Removes a role, also from the users that have it
     #[command(override_usage = "etcdctl role delete <role>")]
     Delete(Words),
-    /// Gets detailed information of a role
+    /// Shows what a role may read and write
     #[command(override_usage = "etcdctl role get <role>")]
     Get(Words),
-    /// Lists all roles
+    /// Shows the name of every role
     List(Words),
-    /// Grants a key to a role
+    /// Lets a role read or write one key, a range or a prefix
     #[command(
         override_usage = "etcdctl role grant-permission [options] <role> <read|write|readwrite> <key> [endkey]"
     )]
     GrantPermission(KeyArgs),
-    /// Revokes a key from a role
+    /// Withdraws a permission; give its range as it was granted
     #[command(override_usage = "etcdctl role revoke-permission [options] <role> <key> [endkey]")]
     RevokePermission(KeyArgs),
     #[command(external_subcommand)]
@@ -44,10 +44,10 @@ pub enum RoleCommand {
 pub struct KeyArgs {
     #[arg(hide = true)]
     words: Vec<OsString>,
-    /// Use all keys with this prefix
+    /// Cover every key that starts with the key
     #[arg(long)]
     prefix: bool,
-    /// Use all keys that are greater than or equal to the given key
+    /// Cover the key and every key that sorts after it
     #[arg(long)]
     from_key: bool,
 }

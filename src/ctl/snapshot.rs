@@ -14,7 +14,7 @@ use crate::cli::{Exit, write_out};
 use crate::client::{Client, SnapshotStream, Timeout};
 use crate::go::format_path_error;
 
-/// Manages etcd node snapshots
+/// Takes backups; etcdutl inspects and restores them
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
     Save(SaveArgs),
@@ -23,12 +23,13 @@ pub enum SnapshotCommand {
     Unknown(Vec<OsString>),
 }
 
-/// Stores an etcd node backend snapshot to a given file
+/// Downloads one member's data as a snapshot file
 ///
 /// Has no timeout unless --command-timeout is given.
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl snapshot save [options] <file>")]
 pub struct SaveArgs {
+    /// The snapshot file to write
     #[arg(value_name = "FILE")]
     words: Vec<OsString>,
 }

@@ -43,7 +43,7 @@ Examples:
 #[command(after_help = AFTER_HELP)]
 pub struct SpaceArgs {
     /// Count only keys with this prefix
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "")]
     prefix: String,
     /// Number of slash-separated segments after --prefix
     #[arg(long, default_value = "2", value_name = "N")]

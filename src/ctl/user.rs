@@ -12,21 +12,21 @@ use super::print::{AuthReply, Printer, Reply};
 use crate::cli::{Exit, write_out};
 use crate::client::Timeout;
 
-/// User related commands
+/// Manages users, their passwords and their roles
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
     Add(AddArgs),
-    /// Deletes a user
+    /// Removes a user's account
     #[command(override_usage = "etcdctl user delete <user>")]
     Delete(Words),
     Get(GetArgs),
-    /// Lists all users
+    /// Shows the name of every user
     List(Words),
     Passwd(PasswdArgs),
-    /// Grants a role to a user
+    /// Gives a user the permissions of a role
     #[command(override_usage = "etcdctl user grant-role <user> <role>")]
     GrantRole(Words),
-    /// Revokes a role from a user
+    /// Takes a role away from a user
     #[command(override_usage = "etcdctl user revoke-role <user> <role>")]
     RevokeRole(Words),
     #[command(external_subcommand)]
@@ -34,41 +34,41 @@ pub enum UserCommand {
     Unknown(Vec<OsString>),
 }
 
-/// Adds a new user
+/// Creates a user without roles
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl user add [options] <user or user:password>")]
 pub struct AddArgs {
     #[arg(hide = true)]
     words: Vec<OsString>,
-    /// Read password from stdin instead of interactive terminal if false
+    /// Prompt for the password; false takes it from standard input [default: true]
     #[arg(long, default_value = "true")]
     pub interactive: bool,
-    /// Supply password from the command line flag
+    /// Use this password without prompting; it is visible in the process list
     #[arg(long, default_value = "", value_name = "PASSWORD")]
     new_user_password: String,
-    /// Create a user without password (CN based auth only)
+    /// Allow no password login; a client certificate's common name identifies the user
     #[arg(long)]
     no_password: bool,
 }
 
-/// Gets detailed information of a user
+/// Shows a user's roles
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl user get [options] <user>")]
 pub struct GetArgs {
     #[arg(hide = true)]
     words: Vec<OsString>,
-    /// Show permissions of roles granted to the user
+    /// Also show what each role may read and write
     #[arg(long)]
     detail: bool,
 }
 
-/// Changes password of user
+/// Sets a user's password
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl user passwd [options] <user>")]
 pub struct PasswdArgs {
     #[arg(hide = true)]
     words: Vec<OsString>,
-    /// Read password from stdin instead of interactive terminal if false
+    /// Prompt for the password; false takes it from standard input [default: true]
     #[arg(long, default_value = "true")]
     interactive: bool,
 }

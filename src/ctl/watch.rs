@@ -35,7 +35,7 @@ Examples:
   etcdctl watch --prefix /jobs/ --rev 1 --prev-kv
   etcdctl watch --prefix /jobs/ -- sh -c 'echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY'";
 
-/// Watches events stream on keys or prefixes
+/// Follows the changes of one key, a range or a prefix
 #[derive(Args, Clone, Debug)]
 #[command(after_help = AFTER_HELP,
           override_usage = "etcdctl watch [options] [key or prefix] [range_end] [--] [command [argument…]]")]
@@ -46,19 +46,19 @@ pub struct WatchArgs {
     /// The command to run for each change
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
-    /// Interactive mode
+    /// Take watch requests from standard input
     #[arg(short, long)]
     interactive: bool,
-    /// Watch on a prefix if prefix is set
+    /// Follow every key that starts with KEY
     #[arg(long)]
     prefix: bool,
-    /// Revision to start watching
+    /// First replay the changes from this revision on; 0 shows only new changes
     #[arg(long, default_value = "0", value_name = "N")]
     rev: i64,
-    /// Get the previous key-value pair before the event happens
+    /// Also print what each change replaced
     #[arg(long)]
     prev_kv: bool,
-    /// Get periodic watch progress notification from server
+    /// Have the server report its revision at intervals while nothing changes
     #[arg(long)]
     progress_notify: bool,
 }

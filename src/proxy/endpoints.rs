@@ -10,16 +10,16 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct DiscoveryArgs {
-    /// domain name to query for SRV records describing cluster endpoints
+    /// Take the endpoints from this domain's DNS SRV records
     #[arg(long, value_name = "DOMAIN", default_value = "")]
     discovery_srv: String,
-    /// service name to query when using DNS discovery
+    /// Suffix of the SRV service, as in _etcd-client-NAME._tcp
     #[arg(long, value_name = "NAME", default_value = "")]
     discovery_srv_name: String,
-    /// accept insecure SRV records
+    /// Keep discovered endpoints that lack TLS or are unreachable
     #[arg(long)]
     insecure_discovery: bool,
-    /// comma separated etcd cluster endpoints
+    /// The members to forward to, separated by commas
     #[arg(long, value_name = "ENDPOINTS", default_value = "127.0.0.1:2379", value_delimiter = ',')]
     endpoints: Vec<String>,
 }

@@ -37,15 +37,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 pub struct StartArgs {
-    /// listen address
+    /// Where clients connect
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:23790")]
     listen_addr: String,
     #[command(flatten)]
     discovery: DiscoveryArgs,
-    /// path to the client server TLS CA file for verifying the discovered endpoints when discovery-srv is provided
+    /// CA file that must be valid for --discovery-srv; endpoints are not verified against it
     #[arg(long, value_name = "FILE", default_value = "")]
     trusted_ca_file: String,
-    /// duration of delay before retrying failed endpoints
+    /// Interval at which unreachable members are tried again
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_duration)]
     retry_delay: Duration,
     /// Ignored, as in etcd.

@@ -53,111 +53,111 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub struct StartArgs {
-    /// listen address
+    /// Where clients connect
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:23790")]
     listen_addr: String,
     #[command(flatten)]
     discovery: DiscoveryArgs,
-    /// listen for endpoint /metrics requests on an additional interface
+    /// Also serve metrics and health checks at this URL
     #[arg(long, value_name = "URL", default_value = "")]
     metrics_addr: String,
-    /// interval at which the endpoints are synced with the member list; 0 disables it
+    /// Refresh the endpoints from the member list at this interval; 0 never does
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = parse_duration)]
     endpoints_auto_sync_interval: Duration,
-    /// interval of pings to the endpoints, at least 10s; 0 disables them
+    /// Interval of pings to the members, at least 10s; 0 disables them
     #[arg(long, value_name = "TIME", default_value = "0s", value_parser = parse_duration)]
     dial_keepalive_time: Duration,
-    /// time to wait for a ping's response before closing the connection
+    /// Disconnect from a member if a ping gets no response in this time
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = parse_duration)]
     dial_keepalive_timeout: Duration,
-    /// send pings to the endpoints even without active calls
+    /// Ping the members even without active calls
     #[arg(long)]
     permit_without_stream: bool,
-    /// advertise address to register (must be reachable by client)
+    /// The address that this proxy gives clients as its own
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:23790")]
     advertise_client_url: String,
-    /// prefix to use for registering proxy (must be shared with other grpc-proxy members)
+    /// Announce this proxy in a key under this prefix; proxies with the same prefix list each other
     #[arg(long, value_name = "PREFIX", default_value = "")]
     resolver_prefix: String,
-    /// specify TTL, in seconds, when registering proxy endpoints
+    /// TTL of that key's lease; required with --resolver-prefix
     #[arg(long, value_name = "SECONDS", default_value = "0")]
     resolver_ttl: i64,
-    /// string to prefix to all keys for namespacing requests
+    /// Confine clients to the keys under this prefix, which they do not see
     #[arg(long, value_name = "PREFIX", default_value = "")]
     namespace: String,
-    /// serve CPU and memory profiles under /debug/pprof/
+    /// Serve CPU and memory profiles under /debug/pprof/
     #[arg(long)]
     enable_pprof: bool,
-    /// data directory for the certificate of --auto-tls
+    /// Where --auto-tls keeps its certificate
     #[arg(long, value_name = "DIR", default_value = "default.proxy")]
     data_dir: String,
-    /// message send limits in bytes
+    /// Largest request to forward to a member
     #[arg(long, value_name = "BYTES", default_value = "1572864")]
     max_send_bytes: i64,
-    /// message receive limits in bytes
+    /// Largest response to accept from a member
     #[arg(long, value_name = "BYTES", default_value = "2147483647")]
     max_recv_bytes: i64,
-    /// minimum interval duration that a client should wait before pinging proxy
+    /// Disconnect clients that keep pinging at shorter intervals than this
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
     grpc_keepalive_min_time: Duration,
-    /// frequency duration of server-to-client ping to check if a connection is alive
+    /// Ping a silent client after this time
     #[arg(long, value_name = "TIME", default_value = "2h", value_parser = parse_duration)]
     grpc_keepalive_interval: Duration,
-    /// additional duration of wait before closing a non-responsive connection
+    /// Disconnect a client if a ping gets no response in this time
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = parse_duration)]
     grpc_keepalive_timeout: Duration,
-    /// identify secure connections with etcd servers using this TLS certificate file
+    /// The certificate to present to members
     #[arg(long, value_name = "FILE", default_value = "")]
     cert: String,
-    /// identify secure connections with etcd servers using this TLS key file
+    /// The private key of --cert
     #[arg(long, value_name = "FILE", default_value = "")]
     key: String,
-    /// verify certificates of TLS-enabled secure etcd servers using this CA bundle
+    /// The CAs that may sign a member's certificate
     #[arg(long, value_name = "FILE", default_value = "")]
     cacert: String,
-    /// skip authentication of etcd server TLS certificates (use only for testing)
+    /// Trust any member's certificate, which lets an attacker pose as a member
     #[arg(long)]
     insecure_skip_tls_verify: bool,
-    /// identify secure connections to the proxy using this TLS certificate file
+    /// The certificate to present to clients
     #[arg(long, value_name = "FILE", default_value = "")]
     cert_file: String,
-    /// identify secure connections to the proxy using this TLS key file
+    /// The private key of --cert-file
     #[arg(long, value_name = "FILE", default_value = "")]
     key_file: String,
-    /// verify certificates of TLS-enabled secure proxy using this CA bundle
+    /// The CAs that may sign a client's certificate
     #[arg(long, value_name = "FILE", default_value = "")]
     trusted_ca_file: String,
-    /// comma-separated list of supported TLS cipher suites between client/proxy
+    /// Offer clients only these TLS 1.2 cipher suites: IANA names, separated by commas
     #[arg(long, value_name = "SUITES", value_delimiter = ',')]
     listen_cipher_suites: Vec<String>,
-    /// proxy TLS using generated certificates
+    /// Serve clients with a self-signed certificate
     #[arg(long)]
     auto_tls: bool,
-    /// proxy client certificate revocation list file
+    /// Reject the client certificates in this CRL
     #[arg(long, value_name = "FILE", default_value = "")]
     client_crl_file: String,
-    /// the validity period of the proxy certificates, unit is year
+    /// Lifetime of the certificate of --auto-tls
     #[arg(long, value_name = "YEARS", default_value = "1", value_parser = small)]
     self_signed_cert_validity: u32,
-    /// minimum TLS version supported by grpc proxy: TLS1.2 or TLS1.3
+    /// Oldest protocol that clients may use: TLS1.2 or TLS1.3
     #[arg(long, value_name = "VERSION", default_value = "TLS1.2")]
     tls_min_version: String,
-    /// maximum TLS version supported by grpc proxy: TLS1.2 or TLS1.3
+    /// Newest protocol that clients may use: TLS1.2 or TLS1.3
     #[arg(long, value_name = "VERSION", default_value = "")]
     tls_max_version: String,
-    /// ensure serializable reads have monotonically increasing store revisions across endpoints
+    /// Never let a serializable read go back behind a revision that this proxy has returned
     #[arg(long)]
     experimental_serializable_ordering: bool,
-    /// accepted as in etcd, without effect: linearizable reads go to the cluster
+    /// No effect: linearizable reads go to the cluster
     #[arg(long, value_name = "PREFIX", default_value = "")]
     experimental_leasing_prefix: String,
-    /// log every call
+    /// Log every call
     #[arg(long)]
     experimental_enable_grpc_logging: bool,
-    /// enable debug-level logging for grpc-proxy
+    /// Include debug messages in the log
     #[arg(long)]
     debug: bool,
-    /// maximum concurrent streams that each client can open at a time
+    /// Limit of simultaneous calls on one client connection
     #[arg(long, value_name = "NUMBER", default_value = "4294967295", value_parser = small)]
     max_concurrent_streams: u32,
     /// Ignored, as in etcd.

@@ -31,7 +31,7 @@ use detcd_runtime_tokio::{
 use std::{ffi::OsString, net::TcpListener, process::ExitCode};
 use tokio::task::AbortHandle;
 
-/// etcd server
+/// Runs a proxy in front of a cluster
 #[derive(Debug, Parser)]
 #[command(name = "etcd", disable_version_flag = true)]
 struct Cli {
@@ -41,23 +41,23 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// gateway related command
+    /// A TCP proxy that gives clients one address for all members
     #[command(subcommand)]
     Gateway(Gateway),
-    /// grpc-proxy related command
+    /// A gRPC proxy that shares watches and caches serializable reads
     #[command(subcommand)]
     GrpcProxy(GrpcProxy),
 }
 
 #[derive(Debug, Subcommand)]
 enum Gateway {
-    /// start the gateway
+    /// Forwards each TCP connection to a reachable member, until stopped
     Start(gateway::StartArgs),
 }
 
 #[derive(Debug, Subcommand)]
 enum GrpcProxy {
-    /// start the grpc proxy
+    /// Serves the client API in front of the members, until stopped
     Start(Box<grpc_proxy::StartArgs>),
 }
 

@@ -11,12 +11,12 @@ use super::print::{AuthReply, Printer, Reply};
 use crate::cli::{Exit, write_out};
 use crate::client::{CallError, Client, Timeout, error::ROOT_ROLE_MISSING};
 
-/// Enable or disable authentication
+/// Controls whether clients must log in
 #[derive(Debug, Subcommand)]
 pub enum AuthCommand {
     /// Enables authentication; needs a user root, and gives it the role root
     Enable(Words),
-    /// Disables authentication
+    /// Gives every client full access without a login; users and roles are kept
     Disable(Words),
     /// Shows whether authentication is enabled, and the auth revision
     Status(Words),

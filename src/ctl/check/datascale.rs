@@ -19,7 +19,7 @@ Writes keys and values of 512 bytes each, and deletes them afterwards:
 
 Memory usage is read from the first endpoint's /metrics.";
 
-/// Check the memory usage of holding data for different workloads on a given server endpoint
+/// Measures how much a member's memory grows when test keys are written
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP, mut_arg("prefix", |arg| arg.required(false).default_value(PREFIX)))]
 pub struct DatascaleArgs {

@@ -17,7 +17,7 @@ use crate::cli::{Exit, write_out};
 use crate::client::{CallError, Client, KeySpan, Settings, Timeout};
 use crate::go;
 
-/// Commands for checking properties of the etcd cluster
+/// Runs load tests against a live cluster
 #[derive(Debug, Subcommand)]
 pub enum CheckCommand {
     Perf(perf::PerfArgs),
@@ -40,16 +40,16 @@ impl CheckCommand {
 /// The flags of both checks. Each sets its own default prefix.
 #[derive(Args, Debug)]
 struct CheckArgs {
-    /// The workload: s (small), m (medium), l (large) or xl (xLarge)
+    /// Size of the test: s, m, l or xl
     #[arg(long, default_value = "s", value_name = "MODEL")]
     load: String,
-    /// The prefix for writing the check's keys
+    /// Write the test keys under this prefix, which must be unused
     #[arg(long)]
     prefix: String,
-    /// Compact storage with last revision after test is finished
+    /// Afterwards, discard the history of all keys, not only of the test keys
     #[arg(long)]
     auto_compact: bool,
-    /// Defragment storage after test is finished
+    /// Afterwards, run `defrag` on each endpoint
     #[arg(long)]
     auto_defrag: bool,
     #[arg(hide = true)]

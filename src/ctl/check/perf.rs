@@ -23,7 +23,7 @@ Writes keys of 256 and values of 1,024 bytes for one minute, and deletes them af
 Passes if throughput exceeds 90 % of that rate, no write takes longer than 0.5 s, and the standard deviation is at most \
 0.1 s. Otherwise the exit code is 1.";
 
-/// Check the performance of the etcd cluster
+/// Tests whether the cluster sustains a fixed rate of writes
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP, mut_arg("prefix", |arg| arg.required(false).default_value(PREFIX)))]
 pub struct PerfArgs {

@@ -9,10 +9,10 @@ use crate::cli::{Exit, error_line};
 use crate::client::Settings;
 use crate::ctl::print::{Printer, Reply};
 
-/// Prints the KV history hash for each endpoint in --endpoints
+/// Shows a checksum of each endpoint's keys and their history, to compare members
 #[derive(Args, Debug)]
 pub struct HashKvArgs {
-    /// Maximum revision to hash (default: latest revision)
+    /// Hash up to this revision; 0 means the current revision
     #[arg(long, default_value = "0", value_name = "N")]
     rev: i64,
     #[arg(hide = true)]

@@ -23,11 +23,11 @@ Examples:
 
 const CLUSTER: &str = "ETCDCTL_CLUSTER";
 
-/// Endpoint related commands
+/// Inspects individual members
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct EndpointArgs {
-    /// Use all endpoints from the cluster member list
+    /// Ask every member, not only --endpoints
     #[arg(long, global = true)]
     cluster: Option<bool>,
     #[command(subcommand)]
@@ -36,12 +36,11 @@ pub struct EndpointArgs {
 
 #[derive(Debug, Subcommand)]
 enum EndpointCommand {
-    /// Checks the healthiness of endpoints specified in `--endpoints` flag
+    /// Tests whether each endpoint serves a linearizable read and has no alarm
     Health(Words),
-    /// Prints out the status of endpoints specified in `--endpoints` flag
+    /// Shows each endpoint's version, database size and Raft state
     ///
-    /// The simple format prints: endpoint, ID, version, storage version, data size, size in use, percentage not in use, quota,
-    /// is leader, is learner, raft term, raft index, applied index, errors, downgrade target, downgrade enabled.
+    /// Add `-w table` to see the names of the columns.
     Status(Words),
     Hashkv(hash_kv::HashKvArgs),
     #[command(external_subcommand)]

@@ -10,7 +10,7 @@ use crate::ctl::context::Context;
 use crate::ctl::print::Reply;
 use crate::go;
 
-/// Creates leases
+/// Starts a lease and prints its ID
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl lease grant <ttl>", after_help = "Example:\n  etcdctl lease grant 60")]
 pub struct GrantArgs {

@@ -18,14 +18,14 @@ use crate::ctl::print::{Format, Printer, Reply};
 /// Pause after a broken stream.
 pub const PAUSE: Duration = Duration::from_millis(500);
 
-/// Keeps leases alive (renew)
+/// Renews a lease until interrupted
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl lease keep-alive [options] <lease id>")]
 pub struct KeepAliveArgs {
     /// The lease's ID in hexadecimal
     #[arg(value_name = "ID")]
     words: Vec<OsString>,
-    /// Resets the keep-alive time to its original value and exits immediately
+    /// Renew one time, then exit
     #[arg(long)]
     once: bool,
 }

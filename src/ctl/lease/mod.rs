@@ -18,13 +18,13 @@ use crate::cli::Exit;
 use crate::client::Timeout;
 use crate::go;
 
-/// Lease related commands
+/// Manages leases, which delete their keys when they expire
 #[derive(Debug, Subcommand)]
 pub enum LeaseCommand {
     Grant(grant::GrantArgs),
     Revoke(revoke::RevokeArgs),
     Timetolive(time_to_live::TimeToLiveArgs),
-    /// List all active leases
+    /// Shows the ID of every lease
     List(Words),
     KeepAlive(keep_alive::KeepAliveArgs),
     #[command(external_subcommand)]

@@ -9,7 +9,7 @@ use crate::client::Timeout;
 use crate::ctl::context::Context;
 use crate::ctl::print::Reply;
 
-/// Revokes leases
+/// Ends a lease now, and deletes its keys
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl lease revoke <lease id>")]
 pub struct RevokeArgs {

@@ -10,14 +10,14 @@ use crate::client::Timeout;
 use crate::ctl::context::Context;
 use crate::ctl::print::Reply;
 
-/// Get lease information
+/// Shows a lease's granted and remaining time
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl lease timetolive [options] <lease id>")]
 pub struct TimeToLiveArgs {
     /// The lease's ID in hexadecimal
     #[arg(value_name = "ID")]
     words: Vec<OsString>,
-    /// Get keys attached to this lease
+    /// Also list the lease's keys
     #[arg(long)]
     keys: bool,
 }

@@ -12,21 +12,22 @@ use crate::ctl::context::Context;
 use crate::ctl::print::{Format, Reply};
 use crate::go;
 
-/// Adds a member to the cluster
+/// Registers a new member, which you then start
 ///
 /// The simple format also prints the settings with which to start the member.
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl member add <member name> [options]")]
 pub struct AddArgs {
-    /// Comma separated peer URLs for the new member
-    #[arg(long = "peer-urls", default_value = "", hide_default_value = true)]
+    /// Where peers will reach the member: URLs, separated by commas
+    #[arg(long = "peer-urls", default_value = "")]
     peer_urls: String,
-    /// Indicates if the new member is raft learner
+    /// Join without a vote, until `member promote`
     #[arg(long)]
     learner: bool,
     /// Succeed without a change if a member has these peer URLs already
     #[arg(long)]
     if_missing: bool,
+    /// The new member's --name
     #[arg(value_name = "MEMBER NAME")]
     words: Vec<OsString>,
 }

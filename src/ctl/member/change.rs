@@ -11,7 +11,7 @@ use crate::client::Timeout;
 use crate::ctl::context::Context;
 use crate::ctl::print::{MemberChange, Reply};
 
-/// Removes a member from the cluster
+/// Takes a member out of the cluster permanently
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl member remove <member ID>")]
 pub struct RemoveArgs {
@@ -20,19 +20,19 @@ pub struct RemoveArgs {
     words: Vec<OsString>,
 }
 
-/// Updates a member in the cluster
+/// Changes a member's peer URLs
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl member update <member ID> [options]")]
 pub struct UpdateArgs {
-    /// Comma separated peer URLs for the updated member
-    #[arg(long = "peer-urls", default_value = "", hide_default_value = true)]
+    /// Where peers reach the member from now on: URLs, separated by commas
+    #[arg(long = "peer-urls", default_value = "")]
     peer_urls: String,
     /// The member's ID in hexadecimal
     #[arg(value_name = "MEMBER ID")]
     words: Vec<OsString>,
 }
 
-/// Promotes a non-voting member in the cluster
+/// Makes a learner a voter, if it has caught up
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdctl member promote <member ID>")]
 pub struct PromoteArgs {

@@ -11,12 +11,12 @@ use crate::ctl::context::Context;
 use crate::ctl::get::parse_consistency;
 use crate::ctl::print::Reply;
 
-/// Lists all members in the cluster
+/// Shows each member's ID, name and URLs
 ///
-/// The simple format prints: ID, status, name, peer URLs, client URLs, is learner.
+/// Add `-w table` to see the names of the columns.
 #[derive(Args, Debug)]
 pub struct ListArgs {
-    /// Linearizable(l) or Serializable(s)
+    /// l for a linearizable read; s for a serializable read, which needs no quorum but can be stale
     #[arg(long, default_value = "l")]
     consistency: String,
     #[arg(hide = true)]

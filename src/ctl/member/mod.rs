@@ -14,7 +14,7 @@ use super::context::Context;
 use crate::cli::Exit;
 use crate::go;
 
-/// Membership related commands
+/// Shows and changes which members form the cluster
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
     List(list::ListArgs),

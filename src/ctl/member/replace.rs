@@ -32,7 +32,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 #[command(after_help = AFTER_HELP, override_usage = "etcdctl member replace <member ID> <peer URLs> [options]")]
 pub struct ReplaceArgs {
     /// The new member's name, for the printed settings [default: the old member's]
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "")]
     name: String,
     /// Maximum time for the new member to catch up; 0s means no limit
     #[arg(long = "wait", default_value = "0s")]

@@ -37,11 +37,11 @@ Example: create a key unless it exists
 
   END";
 
-/// Txn processes all the requests in one transaction
+/// Compares keys and runs one of two lists of requests, atomically
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct TxnArgs {
-    /// Input transaction in interactive mode
+    /// Prompt for each block
     #[arg(short, long)]
     interactive: bool,
     #[arg(hide = true)]

@@ -50,7 +50,7 @@ Examples:
 pub struct UndoArgs {
     #[command(flatten)]
     from: SourceArgs,
-    /// Search for the deletion from this time on (default: the archive's last day, then further back)
+    /// Search for the deletion from this time on [default: the archive's last day, then further back]
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["time", "revision"])]
     since: Option<u64>,
     /// Of several deletions in the archive, undo the one that begins after this revision

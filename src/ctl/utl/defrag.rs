@@ -14,7 +14,7 @@ use crate::cli::Exit;
 use crate::data_dir::files;
 use crate::go::format_path_error;
 
-/// Defragments the storage of the etcd
+/// Rewrites a stopped member's backend file without its unused space
 #[derive(Args, Debug)]
 pub struct DefragArgs {
     /// The data directory of a stopped member

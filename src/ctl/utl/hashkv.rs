@@ -12,13 +12,14 @@ use crate::cli::Exit;
 use crate::ctl::print::{Format, Summary};
 use crate::data_dir::files;
 
-/// Prints the KV history hash of a given file
+/// Shows a checksum of the keys and their history in a snapshot or backend file
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdutl hashkv [options] <file>")]
 pub struct HashKvArgs {
-    /// Maximum revision to hash (default: latest revision)
+    /// Hash up to this revision; 0 means the file's last revision
     #[arg(long, default_value = "0", value_name = "N")]
     rev: i64,
+    /// The file to hash
     #[arg(value_name = "FILE")]
     words: Vec<OsString>,
 }

@@ -30,7 +30,7 @@ while the cluster runs, and is the usual way to roll back.
 Example:
   etcdutl migrate --data-dir default.etcd --target-version 3.6";
 
-/// Migrates schema of etcd data dir files to make them compatible with different etcd version
+/// Sets a stopped member's storage version, so that another release can open its data
 #[derive(Args, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub struct MigrateArgs {

@@ -32,23 +32,25 @@ use crate::data_dir::files;
 use crate::go;
 use crate::logging::console_line;
 
-/// An administrative command line tool for etcd3
+/// Works on the snapshots, archives and data directories of detcd and etcd
 #[derive(Debug, Parser)]
 #[command(name = "etcdutl", disable_version_flag = true)]
 struct Utl {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Set the output format: simple, json, fields, table or protobuf
-    #[arg(short = 'w', long, global = true, value_name = "FORMAT", default_value = "simple")]
+    /// Print as simple, json, fields, table or protobuf
+    #[arg(short = 'w', long, global = true, help_heading = "Global options", value_name = "FORMAT")]
+    #[arg(default_value = "simple")]
     write_out: String,
     /// Time to wait for a running member's file lock; 0 waits indefinitely
-    #[arg(long, global = true, value_name = "TIME", default_value = "10s", value_parser = go::parse_duration)]
+    #[arg(long, global = true, help_heading = "Global options", value_name = "TIME")]
+    #[arg(default_value = "10s", value_parser = go::parse_duration)]
     timeout: Duration,
 }
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Prints the version of the tool and of the API
+    /// Shows this program's version and its API version
     Version(Words),
     Defrag(defrag::DefragArgs),
     #[command(subcommand)]

@@ -13,32 +13,34 @@ use crate::cli::Exit;
 use crate::data_dir::files;
 use crate::urls::{self, bootstrap};
 
-/// Restores an etcd member snapshot to an etcd directory
+/// Turns a snapshot file into the data directory of a new cluster's member
 ///
 /// Each member of the new cluster needs a directory restored from the same snapshot.
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdutl snapshot restore <file> [options]")]
 pub struct RestoreArgs {
+    /// The snapshot file to read
     #[arg(value_name = "FILE")]
     words: Vec<OsString>,
-    /// Path to the output data directory [default: NAME.etcd]
+    /// The data directory to create [default: NAME.etcd]
     #[arg(long, value_name = "DIR", default_value = "")]
     data_dir: String,
-    /// Path to the WAL directory [default: in the data directory]
+    /// A separate directory for the WAL [default: in the data directory]
     #[arg(long, value_name = "DIR", default_value = "")]
     wal_dir: String,
-    /// Initial cluster configuration for restore bootstrap
+    /// Name and peer URL of every member of the new cluster
     #[arg(long, value_name = "NAME=URL,…", default_value = "default=http://localhost:2380")]
     initial_cluster: String,
+    /// Seeds the new cluster's IDs; use the same token for every member
     #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
     initial_cluster_token: String,
-    /// List of this member's peer URLs to advertise to the rest of the cluster
+    /// Where peers will reach this member, as in --initial-cluster
     #[arg(long, value_name = "URL,…", default_value = "http://localhost:2380")]
     initial_advertise_peer_urls: String,
-    /// Human-readable name for this member
+    /// Which member of --initial-cluster the directory is for
     #[arg(long, default_value = "default")]
     name: String,
-    /// Ignore snapshot integrity hash value (required if copied from data directory)
+    /// Accept a missing or wrong SHA-256 trailer; a copied member/snap/db has none
     #[arg(long)]
     skip_hash_check: bool,
     /// Accepted for compatibility, without effect

@@ -51,6 +51,7 @@ pub struct SalvageArgs {
     /// Also apply records that cannot be proven to be this member's; they may be another cluster's
     #[arg(long)]
     apply_unverified: bool,
+    /// The snapshot file to write
     #[arg(value_name = "FILE")]
     words: Vec<OsString>,
 }

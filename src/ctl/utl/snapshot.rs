@@ -12,17 +12,18 @@ use crate::ctl::print::{Format, Summary};
 use crate::data_dir::files;
 use crate::go::{format_path_error, human_size};
 
-/// Manages etcd node snapshots
+/// Inspects and restores the files of `etcdctl snapshot save`
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
     Status(StatusArgs),
     Restore(restore::RestoreArgs),
 }
 
-/// Gets backend snapshot status of a given file
+/// Checks a snapshot file, and shows its hash, revision, key count and size
 #[derive(Args, Debug)]
 #[command(override_usage = "etcdutl snapshot status [options] <file>")]
 pub struct StatusArgs {
+    /// The snapshot file to read
     #[arg(value_name = "FILE")]
     words: Vec<OsString>,
 }

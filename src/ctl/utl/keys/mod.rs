@@ -59,7 +59,7 @@ pub struct GetArgs {
 pub struct DiffArgs {
     #[command(flatten)]
     from: SourceArgs,
-    /// The snapshot file or archive of the second state (default: SOURCE)
+    /// The snapshot file or archive of the second state [default: SOURCE]
     #[arg(value_name = "TO")]
     to: Option<PathBuf>,
     /// The time of the second state
