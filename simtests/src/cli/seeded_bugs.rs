@@ -24,7 +24,7 @@ use std::{
 #[command(after_help = "\
 Examples:
   cargo etcdsim bugs --only commit_old_term --catches 3
-  cargo etcdsim bugs --shrink 20s --out docs/testing/seeded-bugs.md --numbers simtests/museum/found.json
+  cargo etcdsim bugs --shrink 20s --out simtests/museum/README.md --numbers simtests/museum/found.json
   cargo etcdsim bugs --explored commit_old_term,read_vs_leader_change
                               compares `run --explore` with plain seeds
   cargo etcdsim bugs --check simtests/museum/found.json
@@ -138,7 +138,7 @@ fn show(args: &Bugs) -> Result<u8, String> {
         (true, true) => SeededBug::ALL.to_vec(),
         _ => named(&args.only),
     };
-    // Read before the long hunt, so that errors show at once.
+    // Read before the long hunt, so that errors show immediately.
     let earlier = args.with.as_deref().map_or(Ok(Figures::default()), read)?;
     let budget = &|_| args.budget;
     let finds = search(args, &bugs, effort(args, args.shrink), budget, |options| options);

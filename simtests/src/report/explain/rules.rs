@@ -4,11 +4,11 @@
 pub enum Topic {
     /// The last messages of the member.
     Messages,
-    /// Its last writes, syncs and changes of files.
+    /// Its last writes, fsyncs and file changes.
     Writes,
     /// The last acknowledgement of each follower.
     Acknowledgements,
-    /// The last answer to a heartbeat from each peer.
+    /// The last heartbeat response from each peer.
     Heartbeats,
     /// Damage to its disk, and its last start.
     Start,
@@ -18,7 +18,7 @@ pub enum Topic {
     Users,
     /// The last compaction.
     Compaction,
-    /// The messages since everything healed, in sums.
+    /// Message counts since all faults healed.
     Traffic,
 }
 
@@ -36,11 +36,11 @@ const fn rule(checker: &'static str, topics: &'static [Topic], sentence: &'stati
 }
 
 const RULES: &[Rule] = &[
-    rule("linearizability", &[], "all answers fit one order of the requests, which keeps real time"),
+    rule("linearizability", &[], "all responses fit one order of the requests that respects real time"),
     rule("watch", &[], "a watcher gets each wanted change once, in order"),
     rule("lease-promise", &[], "a lease lives as long as its grant or last renewal promised"),
     rule("lease-late", &[], "a lease that is not renewed ends"),
-    rule("lease-truth", &[], "answers about a lease are true"),
+    rule("lease-truth", &[], "responses about a lease are true"),
     rule("lease-lost", &[], "a lease that is renewed in time at a healthy member lives"),
     rule(
         "lost-data",
@@ -58,7 +58,7 @@ const RULES: &[Rule] = &[
     rule("turns", &[], "a lock goes to the oldest key that waits for it"),
     rule("fencing", &[], "only the holder of a lock writes under it"),
     rule("auth", &[Users], "a request succeeds exactly if its user's permissions allow it"),
-    rule("access", &[Users], "a member refuses ended tokens, old passwords and calls without the right"),
+    rule("access", &[Users], "a member refuses invalid tokens, old passwords and unauthorized calls"),
     rule("status", &[Start, Messages], "a member's term, commit index and revision never fall"),
     rule("same-state", &[Start], "members that applied the same entries show the same data"),
     rule("equal-state", &[Start], "members that applied the same entries show the same data"),
@@ -66,7 +66,7 @@ const RULES: &[Rule] = &[
     rule("salvage", &[], "salvage keeps only entries of the member's log, and reports every other index"),
     rule("reference-model", &[], "members and the reference model get the same state from the same log"),
     rule("acknowledged", &[Start], "an acknowledged write stays"),
-    rule("membership", &[Members], "the list of members and the answer to a change follow from the log"),
+    rule("membership", &[Members], "the member list and the response to a change follow from the log"),
     rule(
         "learner",
         &[Messages, Members],
@@ -84,8 +84,8 @@ const RULES: &[Rule] = &[
     rule("addressee", &[Messages], "a member answers only messages that are addressed to it"),
     rule("retention", &[], "automatic compaction keeps what its settings say"),
     rule("compaction", &[Compaction, Start], "a compaction removes its records, and keeps up with writers"),
-    rule("convergence", &[Traffic, Members], "members agree soon after everything healed"),
-    rule("liveness", &[Traffic, Members], "the cluster answers soon after everything healed"),
+    rule("convergence", &[Traffic, Members], "members agree soon after all faults heal"),
+    rule("liveness", &[Traffic, Members], "the cluster serves requests soon after all faults heal"),
     rule("pace", &[Traffic], "a healthy cluster is as fast as its links, disks and settings allow"),
     rule(
         "recovery-pace",
@@ -112,10 +112,10 @@ const RULES: &[Rule] = &[
     rule("same-entry", &[Messages, Writes], "entries of the same index and term are equal"),
     rule("hard-state", &[Start, Messages], "a member's term, vote and commit index never go back"),
     rule("log-contiguous", &[Messages, Writes], "a log has no gap"),
-    rule("checkpoint-durable", &[Writes], "the log names a checkpoint only when all of it is durable"),
+    rule("checkpoint-durable", &[Writes], "the WAL names a checkpoint only when all of it is durable"),
     rule("forgets-safely", &[Writes], "a member keeps the files that its next start could need"),
     rule("recovery", &[Start], "a member starts with all that was durable on a sound disk"),
-    rule("damage", &[Start], "a member with a damaged log refuses to start"),
+    rule("damage", &[Start], "a member with a damaged WAL refuses to start"),
     rule("lost-tail", &[Messages, Writes], "a member that lost committed entries takes no part in elections"),
     rule("corruption", &[Compaction, Start], "the members' own comparison of hashes finds no difference"),
     rule("panic", &[Start, Messages], "no assertion of a member fails"),
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_promise_names_a_check_and_every_scenario_is_described() {
+    fn every_promise_names_a_check() {
         let promises = detcd_testkit::source::read("docs/testing/promises.md");
         for row in promises.lines().filter(|line| line.starts_with("| ")).skip(1) {
             let checks = Vec::from_iter(row.split('`').skip(1).step_by(2));
@@ -156,24 +156,28 @@ mod tests {
             let page = format!("operating/{}", page.unwrap().file_name().display());
             assert!(!page.ends_with(".md") || promises.contains(&page), "{page}");
         }
-        let manual = detcd_testkit::source::read("docs/testing/scenarios.md");
-        for scenario in crate::check::scenarios::all() {
-            assert!(manual.contains(&format!("### `{}`", scenario.name)), "{}", scenario.name);
-        }
     }
 
     #[test]
-    fn every_checker_of_the_manual_has_a_rule() {
-        let manual = include_str!("../../../../docs/testing/simulator-checks.md");
-        let (_, table) = manual.split_once("## Names in failures").expect("the manual has this section");
-        let rows =
-            table.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
-        let names: Vec<&str> = rows
-            .filter_map(|row| row.split('|').nth(1))
-            .flat_map(|cell| cell.split('`').skip(1).step_by(2))
-            .collect();
-        assert!(names.len() > 40, "{names:?}");
-        let missing: Vec<&str> = names.into_iter().filter(|name| of(name).is_none()).collect();
-        assert_eq!(missing, [""; 0]);
+    fn the_list_of_checks_is_current() {
+        let checkers = Vec::from_iter(RULES.iter().map(|rule| (rule.checker, rule.sentence)));
+        let scenarios = Vec::from_iter(crate::check::scenarios::all().map(|it| (it.name, it.rule)));
+        assert!(checkers.len() > 40, "{checkers:?}");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/CHECKS.md");
+        let found = std::fs::read_to_string(path).unwrap();
+        let (introduction, _) = found.split_once("\n## ").expect("the page has sections");
+        let expected =
+            format!("{introduction}{}{}", table("Checkers", checkers), table("Scenarios", scenarios));
+        if std::env::var_os("UPDATE").is_some() {
+            std::fs::write(path, expected).unwrap();
+        } else {
+            assert_eq!(found, expected, "UPDATE=1 rewrites simtests/CHECKS.md");
+        }
+    }
+
+    fn table(title: &str, mut rules: Vec<(&str, &str)>) -> String {
+        rules.sort_unstable();
+        let rows = Vec::from_iter(rules.iter().map(|(name, rule)| format!("| `{name}` | {rule} |\n")));
+        format!("\n## {title}\n\n| name | rule |\n|---|---|\n{}", rows.concat())
     }
 }
