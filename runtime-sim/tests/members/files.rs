@@ -13,7 +13,7 @@ use detcd_runtime_sim::file_system::{Features, MemoryFileSystem};
 use std::{collections::BTreeMap, fs, ops::Range, path::Path};
 
 pub const BACKEND: &str = "member/snap/db";
-const PAGE: &str = "../docs/operating/damage.md";
+const PAGE: &str = "tests/members/damage.md";
 
 #[derive(Clone)]
 pub struct Files(pub BTreeMap<String, Vec<u8>>);
@@ -171,7 +171,7 @@ pub fn contents(loaded: &LoadedState) -> (i64, BTreeMap<String, String>) {
     (keyspace.revision(), pairs.map(|pair| (text(pair.key()), text(pair.value()))).collect())
 }
 
-/// Compares a section of docs/operating/damage.md with `table`, or rewrites it.
+/// Compares a section of [`PAGE`] with `table`, or rewrites it.
 pub fn page(title: &str, head: &str, rows: &[String]) {
     let section = format!("## {title}\n\n{head}\n{}\n", rows.join("\n"));
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);
