@@ -1,7 +1,8 @@
-//! Tests that plans and properties give two values to each argument of `Node`'s methods and to each field of `Config`.
+//! Tests that plans and properties exercise each argument of `Node`'s methods, and each field of `Config`, with at
+//! least two values.
 //!
-//! The names come from the source, so a new argument or field fails until it varies or has a reason in [`EXEMPT`]. The
-//! fields of protobuf requests have their own test, in `api_fields`.
+//! The names are read from the source, so a new argument or field fails the test until it varies or has a reason in
+//! [`EXEMPT`]. The fields of protobuf requests have their own test, in `api_fields`.
 use crate::plan::profile::Profile;
 use detcd_core::SeededBugs;
 use detcd_driver_properties::api::{PROPERTIES, RECORD_ARGUMENT};
@@ -26,7 +27,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("trusts_page_cache.keyspace", "every read passes the member's own keyspace"),
 ];
 
-/// Up to two values of each name.
+/// Up to two distinct values seen for each argument or field.
 static VALUES: Mutex<BTreeMap<String, BTreeSet<String>>> = Mutex::new(BTreeMap::new());
 
 fn record(name: &str, value: &dyn Debug) {

@@ -118,7 +118,7 @@ fn read_request(schema: &Schema, request: &Request, sent: &mut Sent) {
     }
 }
 
-/// Lets one client work alone on a model of etcd, and reads its requests.
+/// Runs one client against a model of etcd, and returns the fields that its requests set.
 fn sent_by(schema: &Schema, mix: Mix) -> Sent {
     let (mut sent, mut store) = (Sent::new(), Keyspace::new());
     let rng = &mut Rng::new(1, Concern::Workload);

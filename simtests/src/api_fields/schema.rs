@@ -1,4 +1,4 @@
-//! The messages of .proto files, as far as it takes to name the fields of an encoded message.
+//! A minimal .proto parser: just enough to name the fields of an encoded message.
 use prost::encoding::{WireType, decode_key, decode_varint};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +19,13 @@ pub struct Schema {
     pub requests: Vec<String>,
 }
 
-/// Fields that were set, by message and name, with the name of the value if it is an enum's. A message without fields
-/// has one without a name.
+/// The fields that were set, as (message, field, enum value). A message without fields is listed with an empty field
+/// name.
 pub type Sent = BTreeSet<(String, String, Option<String>)>;
 
 impl Schema {
     pub fn add(&mut self, text: &str) {
-        // The blocks around the line: the name of a message or an enum, or nothing.
+        // The blocks that enclose the current line. Only messages and enums have a name.
         let mut blocks: Vec<(&str, &str)> = Vec::new();
         for line in text.lines() {
             let line = line.split("//").next().unwrap_or_default().trim();
@@ -66,12 +66,12 @@ impl Schema {
         }
     }
 
-    /// The values of an enum but the first, which is not sent.
+    /// The values of an enum except the default, which protobuf does not encode.
     pub fn values(&self, kind: &str) -> impl Iterator<Item = &String> {
         self.enums.get(kind).into_iter().flatten().filter(|(value, _)| **value > 0).map(|(_, name)| name)
     }
 
-    /// Adds the fields that are set in an encoded message, and in those inside it.
+    /// Adds the fields that are set in an encoded message and in its nested messages.
     pub fn read(&self, message: &str, mut bytes: &[u8], sent: &mut Sent) {
         while !bytes.is_empty() {
             let (number, wire_type) = decode_key(&mut bytes).unwrap();

@@ -1,4 +1,4 @@
-//! Values of flags that several commands have, and their parsers.
+//! Types and parsers of the flags that several commands share.
 use crate::{
     plan::token::parse_seed,
     report::{Failure, Summary},

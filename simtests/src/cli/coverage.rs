@@ -11,7 +11,7 @@ use crate::{
 use clap::Args;
 use std::path::PathBuf;
 
-/// From this number of seeds on, everything expected must have happened.
+/// With at least this many seeds, an expected fault or moment that never happened is a failure.
 const SEEDS_ENOUGH: u64 = 1_000;
 
 /// Show which faults and moments happened, and which never did

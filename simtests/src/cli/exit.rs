@@ -26,7 +26,7 @@ impl Error {
     }
 }
 
-/// A plain text means wrong usage.
+/// A bare message is a usage error.
 impl From<String> for Error {
     fn from(text: String) -> Error {
         Error { code: UNKNOWN, text }

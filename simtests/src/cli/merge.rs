@@ -43,7 +43,7 @@ impl Merge {
     }
 }
 
-/// Reads and merges these files, and every summary.json in these folders.
+/// Reads and merges summaries. A directory stands for every summary.json in it.
 pub(super) fn read(paths: &[PathBuf]) -> Result<Summary, String> {
     let mut found = Vec::new();
     for path in paths {

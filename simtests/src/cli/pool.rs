@@ -42,7 +42,7 @@ impl Task {
 }
 
 pub struct TaskResult {
-    /// The number of the task, in the order in which they began.
+    /// The task's sequence number, in start order.
     pub number: u64,
     pub options: Options,
     pub outcome: Outcome,
@@ -63,7 +63,7 @@ pub struct Pool {
 }
 
 impl Pool {
-    /// The first SIGINT or SIGTERM stops the pool after the current seeds, the second one ends the process.
+    /// The first SIGINT or SIGTERM stops the pool after the running seeds; a second signal exits the process.
     pub fn new(jobs: usize) -> Result<Pool, String> {
         let interrupted = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
@@ -93,7 +93,7 @@ impl Pool {
         self.interrupted.load(Ordering::Relaxed)
     }
 
-    /// Runs tasks, and calls `each` with every result in the order in which they end.
+    /// Runs tasks, and calls `each` with every result, in completion order.
     pub fn run(
         &self,
         task: impl Fn(u64) -> Option<Task> + Sync,
@@ -142,7 +142,7 @@ impl Pool {
     }
 }
 
-/// Whether a seed belongs to this share of all seeds. The answer is the same in every process.
+/// Whether a seed is in a sample of `millionths` of all seeds. Every process picks the same sample.
 fn is_chosen(seed: u64, millionths: u32) -> bool {
     StableHasher::of(&seed.to_le_bytes()) % 1_000_000 < u64::from(millionths)
 }

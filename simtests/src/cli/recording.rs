@@ -77,7 +77,7 @@ pub fn replay(options: &ReplayOptions<'_>) -> Result<u8, Error> {
     Ok(code)
 }
 
-/// Refuses a stop before the first turn. Tells of one behind the last, and returns whether it is.
+/// Rejects a stop before the first recorded turn. For a stop after the last turn, prints a notice and returns true.
 fn check_stop(stop: Stop, folders: &[Folder], incident: &Incident<'_>) -> Result<bool, String> {
     let heads = || folders.iter().flat_map(|folder| &folder.files).map(|(_, head)| head);
     let summaries = || incident.replays.iter().map(|replay| &replay.summary);
@@ -164,7 +164,8 @@ fn print_summary(head: &GroupHeader, folder: &Folder, summary: &ReplaySummary) {
     }
 }
 
-/// The verdict and its exit code. A violation goes before a difference, which a later version can have on purpose.
+/// The verdict and its exit code. A violation takes precedence over a difference from the recording, since a later
+/// version may differ on purpose.
 fn verdict(incident: &Incident<'_>) -> (Verdict, u8) {
     let fail = |checker: &str, text: String| Verdict::Fail { checker: checker.to_owned(), text };
     if let Some(Violation { rule, text, at }) = incident.violation() {

@@ -215,7 +215,7 @@ impl Reporter {
     }
 }
 
-/// The folder for summaries and failures.
+/// The directory for summaries and failures.
 struct OutputFolder(PathBuf);
 
 impl OutputFolder {
@@ -228,7 +228,6 @@ impl OutputFolder {
         files::write(&self.0.join(name), format!("{}\n", text.trim_end()))
     }
 
-    /// Shrinks and saves a failure.
     fn save_shrunk(
         &self,
         plan: &Plan,

@@ -20,7 +20,7 @@ use std::{
 const SEED: u64 = 1;
 const PEER_URL: &str = "http://m1:2380";
 const BUDGET: u64 = 100_000_000;
-/// Requests in flight, so that some share a write to the log, as under load.
+/// Concurrent requests, so that some share a WAL write, as under real load.
 const CLIENTS: u32 = 10;
 const KEYS: u32 = 1_000;
 /// Keys in the response to a range request.
@@ -64,7 +64,7 @@ pub(super) fn run() -> Result<u8, Error> {
     Ok(CLEAN)
 }
 
-/// A mark for tools such as callgrind, which writes its counts when this is called.
+/// A marker for profilers: callgrind dumps its counters on each call.
 #[inline(never)]
 fn phase_begins(name: &str) {
     black_box(name);

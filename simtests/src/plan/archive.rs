@@ -17,17 +17,18 @@ pub struct Archive {
     pub slice_entries: usize,
     /// This member uploads besides the leader.
     pub second_uploader: Option<Slot>,
-    /// The archive has a chain of an earlier cluster with the same ids, with so many entries behind its full copy.
+    /// If set, the archive starts with the chain of an earlier cluster that had the same IDs. The value is the number
+    /// of entries after that chain's full copy.
     pub predecessor: Option<u64>,
     pub store: StoreFaults,
 }
 
-/// They end with the storm.
+/// Faults of the object store. They end with the storm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreFaults {
     pub latency: Latency,
-    /// Thousandths of the requests that fail without effect, that take effect and lose their answer, and that fail and
-    /// take effect later.
+    /// Thousandths of the requests that fail without effect. The next two fields are for requests that take effect but
+    /// lose their response, and requests that fail but take effect later.
     pub failed_permille: u64,
     pub unanswered_permille: u64,
     pub overdue_permille: u64,

@@ -1,4 +1,4 @@
-//! Branches: a run that is equal to another one up to a time, and then makes other choices.
+//! Branches: a run repeats another run up to a point in time, and then makes different random choices.
 use super::profile::Profile;
 use detcd_runtime_sim::{Event, World, choices};
 use serde::{Deserialize, Serialize};
@@ -9,8 +9,8 @@ use std::{fmt, ops::Deref, str::FromStr};
 pub struct Branch {
     pub at_us: u64,
     pub seed: u64,
-    /// The new faults wait for something to be in flight, instead of a random time. Those that the plan had after this
-    /// time make room for them, or come earlier.
+    /// Whether the added faults are triggered by work in flight, instead of beginning at random times. In a branch
+    /// after time 0, the plan's later triggered faults are dropped, and its later timed faults may begin earlier.
     #[serde(default)]
     pub aims: bool,
 }
@@ -30,7 +30,7 @@ impl Branch {
     }
 }
 
-/// The branches of a run, in the order of their times. A run without any follows its seed alone.
+/// The branches of a run, in time order. A run without any follows its seed alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<Branch>", into = "Vec<Branch>")]
 pub struct Branches {
@@ -39,20 +39,20 @@ pub struct Branches {
 }
 
 impl Branches {
-    /// The most branches of a run. The limit keeps tokens short.
+    /// Maximum number of branches in a run, to keep tokens short.
     pub const MAX: usize = 8;
     pub const NONE: Branches = Branches { all: [Branch::NONE; Branches::MAX], len: 0 };
 
-    /// The branch that `run --explore` gives a seed: it begins at once, with more faults. A quarter of the seeds get
-    /// none, since faults hide some bugs.
+    /// The branch that `run --explore` gives a seed: it begins immediately, with more faults. A quarter of the seeds
+    /// get none, since faults hide some bugs.
     pub fn exploring(seed: u64, profile: Profile) -> Branches {
-        // Faults that aim can need more members and a longer storm than a quick run has.
+        // Triggered faults can need more members and a longer storm than a quick run has.
         let aims = seed % 4 > 1 && profile != Profile::Quick;
         let branches = Branches::NONE.with(Branch { at_us: 0, seed, aims });
         branches.filter(|_| !seed.is_multiple_of(4)).unwrap_or_default()
     }
 
-    /// Adds a branch after the others. None if there are too many, or if it is not the last.
+    /// Appends a branch. None if the list is full, or if the branch would be out of time order.
     #[must_use]
     pub fn with(mut self, branch: Branch) -> Option<Branches> {
         if self.last().is_some_and(|last| last.at_us >= branch.at_us) {

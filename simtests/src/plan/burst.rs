@@ -1,8 +1,8 @@
-//! The burst of requests with which the pace of a healed cluster is measured.
+//! A burst of requests that measures how fast the healed cluster serves.
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The requests sent at once.
+/// Requests that are sent concurrently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Burst {
     /// The number of requests; 0 if the pace is not checked.
@@ -16,7 +16,7 @@ impl fmt::Display for Burst {
     }
 }
 
-/// The size of a put beyond its value: names of fields, key, header, and the entry around it.
+/// The overhead of a put beyond its value: field tags, key, request header and log entry.
 pub const PUT_BYTES: u64 = 64;
 
 impl Burst {

@@ -62,7 +62,7 @@ impl fmt::Display for ClientSettings {
     }
 }
 
-/// The work of a client during its turn.
+/// The primitive that lock clients compete for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Contest {

@@ -1,4 +1,4 @@
-//! Many writers at once, during the storm. They make logs long enough to show whether recovery keeps its pace.
+//! Waves of concurrent puts during the storm. They make logs long enough to expose slow recovery.
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -12,8 +12,8 @@ pub struct Crowd {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Aim {
-    /// One wave goes to a leader that is cut off, and one to its successor, which then crashes. The next leader must
-    /// find where its log and that of the first part.
+    /// One wave goes to a partitioned leader, and one to its successor, which then crashes. The third leader must find
+    /// where the first leader's log diverges from its own.
     LongTail,
     /// One wave is compacted, and two more follow while its records are removed.
     Compaction,

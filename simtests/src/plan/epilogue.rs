@@ -16,7 +16,7 @@ pub enum Epilogue {
 }
 
 impl Epilogue {
-    /// Whether the plan's cluster can have it.
+    /// Whether this epilogue can be played on the plan's cluster.
     pub fn fits(self, plan: &Plan) -> bool {
         let members = plan.settings.members;
         // A second history would continue the archive of the first.

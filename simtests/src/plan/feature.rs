@@ -61,7 +61,8 @@ pub const PRESETS: &[Preset] = &[
 ];
 
 impl Feature {
-    /// The name of its generator, and the thousandths of the seeds of middling density that have it. Tokens depend on both.
+    /// The name of the feature's generator, and its probability in thousandths at medium density. Tokens depend on
+    /// both.
     const fn draw(self) -> (&'static str, u64) {
         match self {
             Archive => ("archive", 150),
@@ -96,7 +97,7 @@ impl Feature {
     pub fn of_seed(self, seed: u64, forced: &[Feature]) -> Option<Rng> {
         let (name, permille) = self.draw();
         let mut rng = Rng::named(seed, Concern::Plan, name);
-        // A few seeds with many features hold far more pairs than the same features spread evenly.
+        // Vary the density: a few seeds with many features cover far more feature pairs than an even spread does.
         let halves = *Rng::named(seed, Concern::Plan, "density").pick(&[1, 1, 2, 4, 6]);
         (rng.permille((permille * halves / 2).min(700)) || forced.contains(&self)).then_some(rng)
     }

@@ -4,14 +4,14 @@ use detcd_runtime_sim::Latency;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The keys of the heavy client are in this interval, apart from those of other clients.
+/// The prefix of the heavy client's keys, which separates them from other clients' keys.
 pub const PREFIX: &[u8] = b"h";
 pub const PREFIX_END: &[u8] = b"i";
 
-/// The puts in one transaction that creates them. No request of a run has more operations.
+/// Puts per transaction when the heavy client creates its keys. No request of a run has more operations.
 pub const PUTS_PER_TXN: u64 = 16;
 
-/// The time to live of a lease with many keys, in seconds: enough to attach them.
+/// The TTL of a lease with many keys, in seconds: enough to attach them.
 pub const LARGE_LEASE_TTL: i64 = 5;
 
 /// The greatest value of a limit on a slice of work, in plans with heavy clients.
@@ -26,7 +26,7 @@ pub struct Heavy {
     pub keys: u64,
     /// Leases that are renewed on one stream during the load.
     pub leases: u64,
-    /// Their time to live, in seconds.
+    /// The TTL of the leases, in seconds.
     pub ttl: i64,
 }
 
@@ -34,9 +34,9 @@ pub struct Heavy {
 pub enum Load {
     /// Sorted and filtered ranges, also in transactions, and comparisons of ranges.
     Reads,
-    /// Such reads, whose callers leave before the response.
+    /// Like `Reads`, but the callers cancel before the response.
     AbandonedReads,
-    /// Many small reads at once, at the leader.
+    /// Many concurrent small reads at the leader.
     Volleys,
     /// All keys are deleted at once, with their previous values.
     Deletes,

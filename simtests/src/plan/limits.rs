@@ -15,7 +15,7 @@ const RETIRED: [(&str, usize); 5] = [
     ("backup_buffered_blobs", 8),
 ];
 
-/// Only what differs from the defaults is saved.
+/// A plan's limits. Only values that differ from the defaults are serialized.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "BTreeMap<String, usize>", into = "BTreeMap<String, usize>")]
 pub struct PlannedLimits {

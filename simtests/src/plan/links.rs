@@ -4,7 +4,7 @@ use detcd_driver::transport::Settings;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// With these, streams can also stay half-open when a cut ends.
+/// Tight transport limits. In plans that have them, a stream can also stay half-open after a partition heals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TightLinks {
     pub stream_queue: usize,

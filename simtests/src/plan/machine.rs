@@ -6,7 +6,7 @@ use std::fmt;
 /// A member's files may always take this much.
 pub const DISK_FLOOR_BYTES: u64 = 200_000;
 
-/// `None` is endless.
+/// A machine's disk and memory capacity. `None` is unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineSize {
     pub disk_bytes: Option<u64>,
@@ -19,7 +19,7 @@ impl MachineSize {
             config.disk = Some(DiskBudget { floor: DISK_FLOOR_BYTES, reserve: 48_000 });
         }
         if let Some(limit) = self.memory_bytes {
-            // A simulated process has no memory beside what it counts.
+            // A simulated process has no overhead beyond the memory that it accounts for.
             config.memory = Some(MemoryBudget { state: limit / 10 * 7, ..MemoryBudget::from_limit(limit) });
         }
     }

@@ -29,11 +29,11 @@ pub enum MembershipChange {
     AddTaken,
     /// A removed member is started again with its old disk.
     Zombie,
-    /// More learners than allowed are added at once, and promoted at once.
+    /// More learners than allowed are added concurrently, and promoted concurrently.
     TooManyLearners,
-    /// One machine is added several times at once.
+    /// One machine is added several times concurrently.
     SameUrls,
-    /// Every voter is removed at once.
+    /// Every voter is removed concurrently.
     RemoveAll,
     /// All machines but one are lost, and a new cluster is forced from that one.
     LoseOthers,

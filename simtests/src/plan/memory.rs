@@ -5,12 +5,12 @@ use std::fmt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
-    /// From this size of the keyspace on, small values leave the heap.
+    /// The keyspace size from which small values move from the heap to disk.
     pub cold_from_bytes: u64,
     pub budget: Option<Budget>,
 }
 
-/// The parts of a [`MemoryBudget`]. The limit itself is one that no request reaches.
+/// The parts of a [`MemoryBudget`] that a plan sets. The overall limit is out of reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Budget {
     pub index_bytes: u64,
@@ -32,7 +32,7 @@ impl Memory {
     pub fn budget(&self) -> Option<MemoryBudget> {
         self.budget.map(|budget| MemoryBudget {
             limit: Memory::PLENTY,
-            // Plans give the memory at rest, and a state must leave room for its deletion.
+            // `index_bytes` is the steady-state size. The budget must also leave room for deleting all keys.
             state: budget.index_bytes * 2,
             writes: Memory::PLENTY,
             unread: Memory::PLENTY,

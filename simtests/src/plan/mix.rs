@@ -31,7 +31,7 @@ pub struct Mix {
     pub update: u64,
     #[serde(default)]
     pub delete_interval: u64,
-    /// Transactions inside each other, with comparisons of every kind.
+    /// Nested transactions, with comparisons of every kind.
     #[serde(default)]
     pub nested: u64,
 }

@@ -75,7 +75,7 @@ pub struct Plan {
     /// Users with restricted permissions. Authentication is enabled if there are any.
     #[serde(default)]
     pub users: u32,
-    /// If there are users, a client tries every kind of request without the right to it.
+    /// If there are users, a client tries every kind of request without permission.
     #[serde(default)]
     pub has_intruder: bool,
     #[serde(rename = "manners")]
@@ -96,7 +96,7 @@ pub struct Plan {
     /// Members are compared with a reference model.
     #[serde(default)]
     pub has_model: bool,
-    /// Clients that renew a lease late, when its remaining time is being noted.
+    /// Clients that renew a lease late, while the leader checkpoints its remaining TTL.
     #[serde(default)]
     pub lease_keepers: u32,
     /// Measures the pace after everything has healed.
@@ -127,14 +127,14 @@ pub struct Plan {
     /// Members account and queue requests by client, as they do behind a real transport.
     #[serde(default)]
     pub accounts_calls: bool,
-    /// The storm goes on until this many requests have succeeded, and every checker has had work. 0: it ends on time.
+    /// The storm continues until this many requests have succeeded, and every checker has had work. 0: it ends on time.
     #[serde(default)]
     pub answers_min: u64,
     #[serde(default)]
     pub operations: Vec<operation::PlannedOperation>,
     #[serde(default)]
     pub lasting_fault: Option<faults::LastingFault>,
-    /// Clients use lease IDs and lock keys again after their end.
+    /// Clients reuse the IDs of ended leases and the keys of released locks.
     #[serde(default)]
     pub has_stale_handles: bool,
     /// Clients make the calls that plans before version 16 lack: the workload as any user, physical compactions, repeated and

@@ -42,7 +42,7 @@ impl PlanPart {
 /// A setting that makes a run harsher than it need be.
 pub struct Setting {
     pub name: &'static str,
-    /// Sets its mildest value.
+    /// Changes the setting to its mildest value.
     pub relax: fn(&mut Plan),
 }
 
@@ -160,9 +160,9 @@ fn retain<T>(list: &mut Vec<T>, is_kept: impl Fn(usize) -> bool) {
     list.retain(|_| i.next().is_some_and(&is_kept));
 }
 
-/// Leaves out as many items as it can while `fails` accepts the rest: all at once, then halves, quarters, and so on
-/// down to single ones, which it tries until none can go. Late items go first, because leaving them out changes less of
-/// a run.
+/// Removes as many items as possible while `fails` holds for the rest, as in delta debugging: first all items, then
+/// halves, quarters, and finally single items until none can be removed. Later items are tried first, because removing
+/// them changes less of a run.
 pub fn reduce<T: Clone>(mut items: Vec<T>, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut size = items.len();
     while size > 0 {

@@ -20,7 +20,7 @@ pub enum Profile {
     Auth,
     /// Members are added, removed and replaced.
     Members,
-    /// Little space, and leaders that compact by themselves.
+    /// A small quota, and automatic compaction.
     Space,
     /// Clusters that start from restored or imported data, with membership changes.
     Restore,

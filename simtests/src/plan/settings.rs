@@ -73,7 +73,7 @@ pub struct Settings {
     /// The records that are visited in one turn while values move to a file.
     #[serde(default = "relocation_batch")]
     pub relocation_batch: usize,
-    /// Replicated entries beyond this size leave the memory.
+    /// Bytes of log entries to keep in memory. Beyond it, replicated entries are evicted.
     #[serde(default = "log_memory_bytes")]
     pub log_memory_bytes: u64,
     /// Records that a compaction visits in one turn, and the time between two such turns.
@@ -83,7 +83,7 @@ pub struct Settings {
     pub compaction_pause: Span,
     #[serde(default)]
     pub limits: PlannedLimits,
-    /// By slot. Machines without an entry are endless.
+    /// Machine sizes by slot. Machines without an entry are unlimited.
     #[serde(default)]
     pub sizes: Vec<MachineSize>,
     #[serde(default)]
@@ -212,7 +212,7 @@ impl fmt::Display for Settings {
 }
 
 impl Settings {
-    /// The first members, with the names and URLs that they will publish.
+    /// The initial members, with the names and URLs that they will publish.
     pub fn founders(&self) -> Vec<Member> {
         (0..self.members).map(founder).collect()
     }
@@ -226,7 +226,7 @@ impl Settings {
         self.members + self.spares
     }
 
-    /// The configuration of the member on a machine. `joined` is its id if it joined an existing cluster.
+    /// The configuration of the member on a machine. `joined` is its ID if it joined an existing cluster.
     pub fn config(&self, slot: Slot, joined: Option<MemberId>) -> Config {
         let named = self.founders();
         let me = founder(slot);

@@ -47,7 +47,7 @@ pub struct Token {
     pub profile: Profile,
     pub engine: Engine,
     pub version: u32,
-    /// Where the run leaves that of its seed.
+    /// The points at which the run branches off its seed's plain run.
     pub branches: Branches,
 }
 

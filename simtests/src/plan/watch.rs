@@ -33,9 +33,9 @@ pub struct WatchOptions {
     pub after_ns: u64,
     pub fragment: bool,
     pub progress_notify: bool,
-    /// Shares the stream of the watcher before it.
+    /// Whether the watcher shares the previous watcher's stream.
     pub joins: bool,
-    /// Is cancelled now and then, and created again on the same stream.
+    /// Whether the watch is occasionally cancelled and recreated on the same stream.
     #[serde(default)]
     pub recreates: bool,
 }
@@ -47,7 +47,7 @@ pub enum Reading {
     AtOnce,
     /// The time between two replies.
     Slowly(u64),
-    /// Pauses after every so many replies.
+    /// Reads `replies` replies, pauses, and repeats.
     InGulps { replies: u64, pause_ns: u64 },
 }
 
@@ -135,7 +135,7 @@ impl WatchOptions {
         inside && !(if is_delete { self.no_deletes } else { self.no_puts })
     }
 
-    /// Every request about the watch, for the table of fields.
+    /// Every kind of request for this watch, for the coverage test in `api_fields`.
     #[cfg(test)]
     pub(crate) fn requests(&self, watch_id: i64, start_revision: i64) -> [WatchRequest; 3] {
         [self.create(watch_id, start_revision), cancel(watch_id), progress()]

@@ -1,4 +1,4 @@
-//! A replay as the events of a simulated run, for the same page, exports and transcript.
+//! Converts a replay into the events of a simulated run, so that both share the page, exports and transcript.
 use super::{show, time};
 use crate::{
     check::verdict::Verdict,
@@ -16,10 +16,10 @@ use detcd_proto::{Message as _, raftpb::Message};
 use detcd_runtime_sim::{Event, Recorded, Slot, transcript::StableHasher};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The number of last events that are kept. A page with more is slow.
+/// Maximum number of recent events to keep. A page with more is slow.
 const EVENTS: usize = 20_000;
 
-/// Gives each member a slot of the page, in the order of their names. Those that join later follow.
+/// The members in the page's order: sorted by name, followed by members that join later.
 #[derive(Clone, Debug, Default)]
 struct Slots(Vec<MemberId>);
 
@@ -32,7 +32,7 @@ impl Slots {
     }
 }
 
-/// Collects the last events, and prints the first.
+/// Keeps the most recent events for the page, and prints the earliest for `--trace`.
 #[derive(Default)]
 pub struct Events {
     slots: Slots,
@@ -54,11 +54,11 @@ pub struct Events {
     calls_dropped: usize,
     raft_statuses: VecDeque<RaftStatus>,
     last_status: BTreeMap<Slot, RaftStatus>,
-    /// The log segment of the last write of each member.
+    /// The WAL segment of the last write of each member.
     segments: BTreeMap<Slot, usize>,
     lives: BTreeMap<Slot, u64>,
     names: BTreeMap<MemberId, String>,
-    /// The roles that the dropped events have left.
+    /// Each member's role just before the oldest kept event.
     first_roles: BTreeMap<Slot, Role>,
 }
 
@@ -140,7 +140,7 @@ impl Events {
         let (client, id) = self.waiting.remove(&(member, ticket)).unwrap_or_default();
         self.idle.extend((client > 0).then_some(client));
         let call = id.checked_sub(self.calls_dropped).and_then(|index| self.calls.get_mut(index));
-        // Requests that histories do not have share the number of the next call.
+        // A request that is not in the history has the same number as the next call, so compare the client too.
         if let Some(call) = call.filter(|call| call.client == client && call.ret.is_none())
             && let Some(outcome) = requests::outcome(answer)
         {
@@ -250,7 +250,7 @@ impl Events {
         let view = &update.view;
         let members = || config.bootstrap.iter().chain([&config.me]).chain(view.members.iter());
         self.learn_names(members());
-        // The first members of a cluster may be gone.
+        // The cluster's initial members may have been removed.
         let is_founded = view.members.iter().next().is_some();
         let current = members().skip(if is_founded { config.bootstrap.len() } else { 0 });
         let mut ids: Vec<MemberId> = current.map(|member| member.id).collect();

@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// An upper bound for the size of a file's head.
+/// An upper bound on the size of a file's header.
 const HEAD_BYTES: u64 = 4096;
 
 pub struct Folder {
@@ -16,19 +16,19 @@ pub struct Folder {
     pub files: Vec<(PathBuf, GroupHeader)>,
     /// Files without a turn, as a power failure can leave them.
     pub short: Vec<PathBuf>,
-    /// Files whose head is damaged.
+    /// Files whose header is damaged.
     pub damaged: Vec<PathBuf>,
     /// Files of an earlier member, or of a version with another layout.
     pub others: Vec<PathBuf>,
 }
 
-/// Whether this is the path of a recording, and no token or saved failure.
+/// Whether the path names a recording, rather than a token or a saved failure.
 pub fn is_recording(path: &Path) -> bool {
     path.is_dir() || path.file_name().and_then(|name| name.to_str()).is_some_and(is_file_name)
 }
 
 impl Folder {
-    /// Reads the heads of the files. `path` is a directory that `etcd --record` wrote, or one of its files.
+    /// Reads the file headers. `path` is a directory that `etcd --record` wrote, or one of its files.
     pub fn open(path: &Path) -> Result<Folder, String> {
         let mut paths = vec![path.to_owned()];
         if path.is_dir() {
@@ -67,7 +67,7 @@ impl Folder {
         Ok(Folder { files, short, damaged, others })
     }
 
-    /// Reads a whole file. The outer error is one of the file system.
+    /// Reads a whole file. The outer error is an I/O error; the inner error means that the content is unreadable.
     pub fn group(path: &Path) -> Result<Result<TurnGroup, UnreadableRecording>, String> {
         let bytes = fs::read(path).map_err(|error| error_at(path, error))?;
         Ok(TurnGroup::read(&Bytes::from(bytes)))

@@ -1,4 +1,4 @@
-//! The recordings of one or several members, replayed together in the order of their times.
+//! The recordings of one or several members, replayed together in time order.
 use super::{
     events::Events,
     folder::Folder,
@@ -8,7 +8,7 @@ use super::{
 use detcd_core::MemberId;
 use std::{collections::BTreeMap, fmt};
 
-/// The number of last terms that are printed.
+/// The number of most recent terms that are printed.
 const TERMS: usize = 20;
 
 pub struct Incident<'a> {

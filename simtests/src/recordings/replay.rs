@@ -36,15 +36,15 @@ pub struct Observers<'a> {
 pub enum Ending {
     #[default]
     Complete,
-    /// The last record is not whole, as after a power failure.
+    /// The last record is incomplete, as after a power failure.
     Torn,
     Stopped,
-    /// In this turn, the core decides otherwise than the recorded one did.
+    /// In this turn, the core's decisions differ from the recording.
     Differs {
         turn: u64,
         differences: Vec<Difference>,
     },
-    /// An assertion of the core fails in this turn. `is_recorded`: the member ended there, too.
+    /// An assertion of the core fails in this turn. `is_recorded`: the recorded member died in the same turn.
     Panics {
         turn: u64,
         text: String,
@@ -66,7 +66,7 @@ pub struct ReplaySummary {
     pub at: u64,
 }
 
-/// The wall clock at a moment since this start of the member.
+/// Converts the member's monotonic time to wall-clock time.
 fn wall(head: &GroupHeader, now: Moment) -> u64 {
     (head.wall_ns + now.0).saturating_sub(head.now.0)
 }

@@ -24,13 +24,13 @@ pub struct Violation {
 pub struct Rules {
     leaders: BTreeMap<u64, MemberId>,
     members: BTreeMap<MemberId, Disk>,
-    /// Term and sum of each committed entry, and the member that had it first.
+    /// The term and checksum of each committed entry, and the first member seen to commit it.
     committed: BTreeMap<u64, (u64, u64, MemberId)>,
-    /// The revision after each applied entry, and the member that was there first.
+    /// The revision after each applied entry, and the first member seen to apply it.
     revisions: BTreeMap<u64, (i64, MemberId)>,
     /// The log of each member by terms.
     terms: BTreeMap<u64, InMembers>,
-    /// Whether a recording has stand-ins for values. They differ between members, so only lengths are compared.
+    /// Whether a recording has redacted values. Redaction differs between members, so only lengths are compared.
     hides_values: bool,
     pub broken: Option<Violation>,
 }
@@ -219,7 +219,7 @@ impl Rules {
         }
     }
 
-    /// Compares the entries that the member takes for committed with those of the other members.
+    /// Compares the member's committed entries with the other members' committed entries.
     fn check_commits(&mut self, at: u64, member: MemberId, replayer: &Replayer) {
         let commit = replayer.replica().status().commit;
         let Some(disk) = self.members.get_mut(&member) else { return };

@@ -13,7 +13,7 @@ use detcd_proto::{
 use detcd_runtime_sim::event::kind_name;
 use std::fmt::Write as _;
 
-/// The number of last log entries that are shown.
+/// The number of most recent log entries that are shown.
 const ENTRIES: usize = 20;
 
 fn message(message: &Message) -> String {

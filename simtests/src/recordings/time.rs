@@ -1,9 +1,9 @@
-//! Times of the wall clock as logs have them: `2026-01-31T03:04:05.678Z`.
+//! Wall-clock timestamps in the format of the logs: `2026-01-31T03:04:05.678Z`.
 
 const DAY: u64 = 86_400;
 const SECOND: u64 = 1_000_000_000;
 
-/// Nanoseconds since 1970 as text, in milliseconds.
+/// Formats nanoseconds since 1970, with millisecond precision.
 pub fn format(wall_ns: u64) -> String {
     let (seconds, ms) = (wall_ns / SECOND, wall_ns / 1_000_000 % 1_000);
     let (mut days, second) = (seconds / DAY, seconds % DAY);

@@ -8,7 +8,7 @@ const AFTER: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Divergence {
-    /// The number of equal events before it.
+    /// The number of equal events before the first difference.
     pub same: usize,
     pub before: Vec<String>,
     /// The next events of each run; empty at its end.

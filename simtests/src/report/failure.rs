@@ -140,7 +140,7 @@ impl Failure {
         Failure { plan: plan.to_string(), run, ..self }
     }
 
-    /// Sets the command that replays the file in which it is saved.
+    /// Sets the replay command to use `file`, in which this failure is saved.
     pub fn replayed_from(self, file: &Path) -> Failure {
         Failure { replay: format!("{} replay {}", self.flags.tool(), file.display()), ..self }
     }

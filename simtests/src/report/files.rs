@@ -21,7 +21,7 @@ pub fn create_folder(path: &Path) -> Result<(), String> {
     fs::create_dir_all(path).map_err(|error| error_at(path, error))
 }
 
-/// The paths in a folder, sorted.
+/// The paths in a directory, sorted.
 pub fn list(folder: &Path) -> Result<Vec<PathBuf>, String> {
     let paths: io::Result<Vec<PathBuf>> =
         fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());

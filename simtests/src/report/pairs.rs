@@ -2,7 +2,7 @@
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt};
 
-/// Each topic, with the beginnings of the counters that show it.
+/// Each topic, with the prefixes of its counters.
 const TOPICS: &[(&str, &[&str])] = &[
     ("watches", &["judged: watch events"]),
     ("leases", &["judged: ends of leases"]),
@@ -60,7 +60,7 @@ const TOPICS: &[(&str, &[&str])] = &[
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pairs(BTreeMap<String, u64>);
 
-/// Each topic with itself and with those before it.
+/// The rows of a triangular matrix: each topic paired with itself and with every earlier topic.
 fn rows(topics: &[&str]) -> Vec<Vec<String>> {
     let row = |(at, topic)| topics[..=at].iter().map(|other| format!("{other} + {topic}")).collect();
     topics.iter().enumerate().map(row).collect()

@@ -95,7 +95,7 @@ pub struct Summary {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shards {
     pub of: u64,
-    /// Counted from 1.
+    /// The numbers of the shards that are included, from 1.
     pub present: BTreeSet<u64>,
 }
 
@@ -211,7 +211,7 @@ impl Summary {
         serde_json::to_string_pretty(self).expect("numbers, strings and maps of them can be written")
     }
 
-    /// A line for each divided run of which shards are missing.
+    /// One line for each sharded run that lacks shards.
     pub fn missing_shards(&self) -> Vec<String> {
         let describe = |(run, Shards { of, present }): (&String, &Shards)| {
             let first = (1..=*of).find(|shard| !present.contains(shard))?;
@@ -230,7 +230,7 @@ impl Summary {
     }
 }
 
-/// Whether a counter is of a fault, and not of work.
+/// Whether a counter counts faults rather than work.
 pub fn is_fault(what: &str) -> bool {
     !matches!(
         what,

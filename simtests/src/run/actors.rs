@@ -21,7 +21,7 @@ use crate::{
 };
 use detcd_runtime_sim::{Concern, Rng};
 
-/// Each starts the actors of one kind that the plan wants. Seeds depend on the order: add new kinds at the end.
+/// Each function starts one kind of actor, if the plan has it. Seeds depend on the order: add new kinds at the end.
 const ACTORS: [fn(&Harness); 18] = [
     workload_clients,
     status_poller,

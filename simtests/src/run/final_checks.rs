@@ -1,5 +1,5 @@
-//! The end of a run: everything heals, then every member must answer, all must hold the same, and watchers must have
-//! heard all there is to hear. To add a check, write a function that does it, and list it.
+//! The end of a run: after all faults heal, every member must respond, all members must have the same state, and
+//! watchers must have received every event. To add a check, write a function and list it in `CHECKS`.
 use super::{
     actors::{FIRST_WATCHER, OPERATOR},
     harness::Harness,
@@ -73,7 +73,7 @@ struct FinalChecks<'a> {
     /// How long the cluster may need to recover from a fault.
     patience_ns: u64,
     healed_ns: u64,
-    /// The highest applied index at that time.
+    /// The highest applied index at `healed_ns`.
     healed_index: u64,
     /// How long a request of a check may take.
     timeout_ns: u64,
@@ -90,7 +90,7 @@ impl std::ops::Deref for FinalChecks<'_> {
 /// Ends the storm, lets the cluster recover, and checks it.
 pub async fn check(harness: &Harness) -> Verdict {
     let (cluster, auto_compaction) = (&harness.cluster, harness.plan.settings.auto_compaction);
-    // The load ends: under it, a member with a narrow window and a slow disk might lag for ever.
+    // Stop the load: under load, a member with a small replication window and a slow disk might never catch up.
     harness.clients_stop.set(true);
     end_storm(harness);
     if harness.changes_members() {
@@ -99,10 +99,10 @@ pub async fn check(harness: &Harness) -> Verdict {
             .spawn(membership::keep_members_running(cluster.clone(), harness.observers_stop.reader()));
     }
     let election_ns = cluster.settings().election.as_nanos();
-    // Lost requests take the room of others until they time out.
+    // Lost requests count against the limit of pending requests until they time out.
     let has_little_room = cluster.settings().limits.requests.pending < Limits::default().requests.pending;
-    // A member whose name was lost on its way to the log retries only after a request would have timed out. So does
-    // automatic compaction, which full members wait for.
+    // If the proposal that publishes a member's name is lost, it is retried only after the request timeout. So is an
+    // automatic compaction, which members without free space wait for.
     let waits_for_timeout = harness.changes_members()
         || cluster.serves_when_ready
         || has_little_room
@@ -134,8 +134,8 @@ pub async fn check(harness: &Harness) -> Verdict {
     Verdict::Clean
 }
 
-/// The time that a snapshot may be delayed. Its sender waits up to two seconds for the peer to say which part it has,
-/// and that answer can be lost.
+/// How long a snapshot may be delayed. The sender waits up to two seconds for the peer to report which part it has, and
+/// that response can be lost.
 fn snapshot_ns(harness: &Harness) -> u64 {
     if harness.plan.weather.loss_permille > 0 { 2_000_000_000 } else { 0 }
 }
@@ -221,7 +221,7 @@ async fn members_answer(run: &FinalChecks<'_>) -> Option<Finding> {
     Some(("liveness", format!("m{} did not answer in time after everything healed", silent + 1)))
 }
 
-/// The first of these voters that answers no write of this value, or no read, until the deadline.
+/// The first of `members` that fails to serve a write or a read by the deadline.
 async fn first_silent(run: &FinalChecks<'_>, members: Vec<Slot>, value: &str) -> Option<Slot> {
     let (cluster, deadline) = (&run.cluster, run.deadline.get());
     let handle = cluster.handle();
@@ -263,7 +263,8 @@ async fn first_silent(run: &FinalChecks<'_>, members: Vec<Slot>, value: &str) ->
 /// While one voter has a lasting fault, the other voters serve. Afterwards it catches up.
 async fn quorum_outlasts_fault(run: &FinalChecks<'_>) -> Option<Finding> {
     let (fault, cluster, handle) = (run.plan.lasting_fault?, &run.cluster, run.cluster.handle());
-    // The end of an earlier fault would heal a part of this one. A triggered partition may last half as long again as planned.
+    // The end of an earlier fault would heal a part of this one. A triggered partition may last 1.5 times as long as
+    // planned.
     let triggered = run
         .plan
         .triggered_faults
@@ -273,7 +274,8 @@ async fn quorum_outlasts_fault(run: &FinalChecks<'_>) -> Option<Finding> {
     handle
         .sleep_until(triggered.fold(run.plan.faults_end_ns().max(handle.now()), u64::max) + LINKS_RECHECK_NS)
         .await;
-    // A member that lost entries votes again once its log has its old length, even if they were never committed.
+    // A member that lost entries abstains until its log regains its old length, even if the entries were never
+    // committed.
     let lacks_vote = || cluster.living().into_iter().any(|slot| run.lost_tails.has_lost_tail(slot));
     for round in (0..REFILL_ROUNDS_MAX).take_while(|_| lacks_vote()) {
         run.deadline.set(handle.now() + run.patience_ns);
@@ -465,7 +467,8 @@ async fn compactions_end(run: &FinalChecks<'_>) -> Option<Finding> {
     named("compaction", checkers::all_removed(&run.cluster).await)
 }
 
-/// Tools read `member/snap/db` without a stop, so it must get the storm's entries by itself.
+/// Tools copy `member/snap/db` from running members, so the file must catch up with the storm's entries without a
+/// shutdown.
 async fn backends_catch_up(run: &FinalChecks<'_>) -> Option<Finding> {
     let (cluster, handle) = (&run.cluster, run.cluster.handle());
     let deadline = run.plan.faults_end_ns().max(handle.now()) + run.patience_ns;
@@ -491,7 +494,7 @@ async fn archive_restores(run: &FinalChecks<'_>) -> Option<Finding> {
     let log = run.written_logs.log(&run.cluster);
     let late = check.await_entries(&run.cluster).await;
     let text = late.or_else(|| check.judge(&run.cluster, &run.model_comparison, log.as_ref()).err())?;
-    // Restores apply entries with the core, so they share a bug of all members.
+    // A restore applies entries with the core, so a bug in the core fails it too. Report that cause first.
     state_follows_from_log(run, true).or(Some((archive::CHECKER, text)))
 }
 

@@ -111,7 +111,7 @@ impl Harness {
         }
     }
 
-    /// A client with a generator of its own, at a random member.
+    /// A client with a dedicated generator, at a random member.
     pub fn client(&self, number: u32) -> Client {
         let mut rng = Rng::split(self.plan.seed, Concern::Workload, u64::from(number));
         let member = rng.index(self.cluster.len());
@@ -188,7 +188,7 @@ impl Harness {
         }
     }
 
-    /// Whether the plan asks for more judged work than there is so far.
+    /// Whether the checkers have had less to check than the plan requires.
     pub fn lacks_work(&self) -> bool {
         let writes = || self.revisions.records().range(self.initial.revision + 1..).count() as u64;
         self.plan.answers_min > 0

@@ -79,7 +79,7 @@ pub enum Choices {
     Draw,
     /// Choices are drawn from the seed, and recorded.
     Record,
-    /// From a recording, and from the seed where the run asks for other choices.
+    /// Choices come from a recording. Any that it lacks are drawn from the seed.
     Replay(RecordedChoices),
 }
 
@@ -134,7 +134,7 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
     };
     let (mut outcome, evidence, recorded) = match ran {
         Ok(ran) => ran,
-        // A checker has read the value from a member's view, as a client could have.
+        // A checker read a corrupt value from a member's view, so a client could have read it too.
         Err(text) if text.contains(detcd_core::store::CORRUPT_VALUE_MESSAGE) => {
             return ended(Verdict::Fail { checker: "damage".into(), text });
         }
@@ -150,7 +150,7 @@ pub fn run_plan_with(mut plan: Plan, options: Options, source: Choices) -> Recor
         for property in options.properties(seed) {
             let checked = check_property(property, seed, options);
             if checked.verdict != Verdict::Clean {
-                // The token, the event and the digest stay those of the run, which saved failures hold.
+                // Keep the cluster run's token, event and digest, because saved failures contain them.
                 outcome = Outcome {
                     verdict: checked.verdict,
                     text: checked.text,
@@ -218,7 +218,7 @@ async fn simulate(plan: Plan, options: Options) -> (Outcome, Evidence) {
     let mut cluster = Cluster::new(plan.seed, settings, clocks, plan.weather, keep, BUDGET);
     let handle = cluster.handle().clone();
     let initial_data = InitialData::of(plan.origin, &cluster.settings().founders(), &cluster.config(0));
-    // A member that has not caught up yet would show less than there was at the beginning.
+    // A member that has not caught up would serve reads that lack the initial data.
     cluster.serves_when_ready = initial_data.is_some();
     cluster.has_full_grammar = plan.has_full_grammar;
     cluster.connections = plan.accounts_calls.then(Default::default);
@@ -395,7 +395,7 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
 /// Counts violations that no member can be blamed for; see [`World::is_excused`].
 const LOSS: &str = "loss by a lying disk";
 
-/// Counts runs in which a disk lost what a sync had promised.
+/// Counts runs in which a disk lost fsynced data.
 const BROKEN_PROMISE: &str = "disk: promise broken";
 
 fn excuse(verdict: &mut Verdict, world: &mut World) {
@@ -408,11 +408,12 @@ fn excuse(verdict: &mut Verdict, world: &mut World) {
     }
 }
 
-/// A cluster that cannot serve gets this many more election timeouts, and this time for requests that wait.
+/// If the checkers lack work, the storm is extended by at most this many election timeouts, plus `OVERTIME_NS` for
+/// waiting requests.
 const OVERTIME_ELECTIONS: u64 = 30;
 const OVERTIME_NS: u64 = 6_000_000_000;
 
-/// Waits until the faults are over and enough is judged, or for the first violation.
+/// Waits until the storm is over and the checkers have enough work, or until the first violation.
 async fn storm(harness: &Harness) {
     const STEP_NS: u64 = 50_000_000;
     let (handle, plan) = (harness.cluster.handle(), &harness.plan);

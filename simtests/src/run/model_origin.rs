@@ -1,4 +1,4 @@
-//! Adds to a difference from the reference model the entry that made it.
+//! Traces a difference from the reference model back to the log entry that caused it.
 use super::{
     harness::Harness,
     recording::{blame::ALL_ALIKE, derive::mentioned, entries::EntryTexts},
@@ -6,7 +6,8 @@ use super::{
 use detcd_proto::raftpb::Entry;
 use std::collections::BTreeMap;
 
-/// `found` names the member and the state in which the difference was found. It stays as it is if no entry made it.
+/// Adds the causing entry to `found`, which names the member and state that differ. Returns `found` unchanged if no
+/// entry caused the difference.
 pub fn with_entry(harness: &Harness, log: &BTreeMap<u64, Entry>, found: String) -> String {
     let cluster = &harness.cluster;
     let first = harness.model_comparison.first_entry(cluster, &harness.written_logs, log);

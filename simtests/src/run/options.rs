@@ -1,4 +1,4 @@
-//! The options of a run: all that decides it besides the seed.
+//! The options of a run. Together with the seed, they determine it completely.
 use crate::{
     check::scenarios,
     plan::{
@@ -33,7 +33,7 @@ pub struct Options {
 
     /// The property of `--scenario`. A cluster runs before it only if it has a preset.
     pub property: Option<&'static Property>,
-    /// Follow a clean run with the properties that have the seed in their share.
+    /// After a clean run, also run the properties whose share of seeds includes this seed.
     pub with_properties: bool,
 }
 

@@ -40,7 +40,7 @@ pub struct Outcome {
     pub text: Option<String>,
     /// Everything that happened, with `Options::record`; it lacks the command that replays it.
     pub recording: Option<Box<Recording>>,
-    /// Where the run left that of its seed.
+    /// The points at which the run branched off its seed's plain run.
     pub branches: Branches,
 }
 
@@ -50,7 +50,7 @@ impl Outcome {
         Token { branches: self.branches, ..options.token(self.seed) }
     }
 
-    /// Whether a run is clean only because some checker saw next to nothing of what the plan meant it to check.
+    /// Whether the run is clean, but some checker had almost none of the work that the plan intended.
     pub fn is_vacuous(&self) -> bool {
         !self.idle().is_empty()
     }

@@ -15,7 +15,7 @@ pub fn check_property(property: &Property, seed: u64, options: Options) -> Outco
         worlds.iter().flat_map(|(_, events)| events).map(|kept| line(kept.at, &kept.event) + "\n").collect()
     });
     let recording = options.record.then(|| {
-        // A failure ends the property, so it is in the last world.
+        // A property stops at its first failure, so the last world contains the failure.
         let (members, events) = worlds.pop().unwrap_or_default();
         let lines = [("property", property.name), ("rule", property.rule)];
         let mut recording = Recording {

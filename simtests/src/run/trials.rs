@@ -17,13 +17,13 @@ const OTHER_SEEDS: u64 = 4;
 /// Seeds to try for each plan besides its own, in a first, quick pass.
 const FEW_OTHER_SEEDS: u64 = 1;
 
-/// A failure, as far as another run must repeat it to count as the same.
+/// The properties of a failure that another run must reproduce to count as the same failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     checker: String,
     /// None if the failure blames no member: then the checker decides alone.
     member: Option<Slot>,
-    /// The number of first members in the plan that failed. The machines of later members follow theirs.
+    /// The number of initial members in the failing plan. Members that join later have higher slots.
     founders: usize,
 }
 
@@ -33,8 +33,8 @@ impl Target {
         Target { checker: recording.verdict.checker.clone(), member, founders: plan.settings.members }
     }
 
-    /// The blamed member in a plan with this number of first members. None if that plan has dropped it: any member may
-    /// take its place then.
+    /// The blamed member's slot in a plan with `founders` initial members. None if that plan has dropped the member;
+    /// blaming any member then counts.
     fn member_among(&self, founders: usize) -> Option<Slot> {
         let member = self.member?;
         match member.checked_sub(self.founders) {

@@ -1,7 +1,7 @@
-//! A corpus: a folder of runs that once failed, each with a description.
+//! A corpus: a directory of runs that once failed, each with a description.
 //!
 //! Its files end in `.txt`. Lines that begin with `#` describe the bug; every other line is a run: a token, or the name
-//! of a saved failure in the same folder (`.json`). Saved failures hold their plan and choices, and stay valid when
+//! of a saved failure in the same directory (`.json`). Saved failures hold their plan and choices, and stay valid when
 //! seeds change their meaning. Tokens do not.
 use crate::{
     plan::token::Token,
@@ -33,7 +33,7 @@ impl Entry {
 
 /// Reads every run of a corpus, by file and line.
 ///
-/// Errors: an unreadable folder or file, an invalid line, or a file without a description.
+/// Errors: an unreadable directory or file, an invalid line, or a file without a description.
 pub fn read(folder: &Path) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
     for file in lists(folder)? {

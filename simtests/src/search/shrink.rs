@@ -29,7 +29,7 @@ pub struct Shrunk {
     pub tried: u64,
     /// Whether two more runs gave the same digest.
     pub is_stable: bool,
-    /// For the failure of a property test: its events before and after.
+    /// For a property test: the number of events before and after shrinking.
     pub property_events: Option<(u64, u64)>,
 }
 
@@ -229,7 +229,7 @@ impl<P: FnMut(&Plan, u64)> Shrinker<P> {
         });
     }
 
-    /// Leaves out as many as it can of the parts that `is_meant` names.
+    /// Removes as many as possible of the parts that `is_meant` selects.
     fn leave_out(&mut self, is_meant: impl Fn(PlanPart) -> bool) {
         let base = self.best.clone();
         let all: Vec<PlanPart> = parts(&base).into_iter().filter(|&part| is_meant(part)).collect();

@@ -24,7 +24,7 @@ use std::sync::Arc;
 /// The harness's view of a machine.
 #[derive(Clone, Copy, Debug, Default)]
 struct Machine {
-    /// The id with which its member joined.
+    /// The ID with which its member joined.
     joined: Option<MemberId>,
     /// The machine is kept down for now.
     held: bool,
@@ -50,7 +50,7 @@ pub struct Cluster {
     pub serves_when_ready: bool,
     /// See [`Plan::has_full_grammar`](crate::plan::Plan::has_full_grammar).
     pub has_full_grammar: bool,
-    /// Set when the storm goes on only because too little was judged.
+    /// Set while the storm is extended because the checkers have had too little work.
     pub overtime: Flag,
 }
 
@@ -64,7 +64,7 @@ impl Cluster {
         keep: Keep,
         budget: u64,
     ) -> Cluster {
-        // Placeholder ids for machines that have no member yet.
+        // Placeholder IDs for machines that have no member yet.
         let id = |slot| {
             if slot < settings.members { founder(slot).id } else { MemberId(slot as u64 + 1) }
         };
@@ -114,7 +114,7 @@ impl Cluster {
         config
     }
 
-    /// Takes effect at the member's next boot.
+    /// Doubles the machine's memory, with effect from the member's next boot.
     pub fn double_memory(&self, slot: Slot) {
         self.edit_machine(slot, |machine| machine.memory_doublings += 1);
     }
@@ -145,13 +145,13 @@ impl Cluster {
         (0..self.len()).find(|&slot| member.peer_urls.contains(&peer_url(slot)))
     }
 
-    /// Whether the member has its machine, running or not.
+    /// Whether the member has been assigned to its machine, running or not.
     pub fn is_settled(&self, member: &ListedMember) -> bool {
         let slot = self.slot_at(member);
         slot.is_some_and(|slot| self.handle.enter(|world| world.id_of(slot) == member.id))
     }
 
-    /// Gives a machine to this member, with an empty disk unless it has it already, and starts it.
+    /// Assigns a machine to the member and starts it. The disk is wiped if it belonged to another member.
     pub fn settle(&self, slot: Slot, id: MemberId) {
         self.edit_machine(slot, |machine| {
             *machine = Machine { joined: Some(id), used: true, ..Machine::default() }
@@ -170,7 +170,7 @@ impl Cluster {
     /// While `held`, the machine does not start.
     pub fn hold(&self, slot: Slot, held: bool) {
         self.edit_machine(slot, |machine| machine.held = held);
-        // A machine that was never settled has no identity yet, and would found a cluster.
+        // An unassigned machine has no member ID yet, and would bootstrap a new cluster.
         let stays_down = held || !self.machine(slot).used;
         self.handle.enter(|world| world.keep_down(slot, stays_down));
     }
@@ -179,7 +179,7 @@ impl Cluster {
     /// log removes its own member does not count.
     fn most_complete(&self) -> Option<Slot> {
         if self.handle.enter(|world| (0..world.len()).any(|slot| world.disk(slot).flipped().is_some())) {
-            // The log with the flipped bit may be the one.
+            // The WAL with the flipped bit may be the most complete.
             return None;
         }
         let listed = self.membership_log.newest();
@@ -187,7 +187,7 @@ impl Cluster {
         let ends = voters.filter_map(|member| {
             let slot = self.slot_at(member)?;
             let log = self.handle.enter(|world| wal::read(world.disk(slot).durable(FOLDER)))??;
-            // A forced start takes the whole log for committed, and a removed member cannot come back.
+            // `--force-new-cluster` treats the whole log as committed, and a removed member cannot come back.
             if log.entries.iter().any(|entry| removes(entry, member.id)) {
                 return None;
             }
@@ -315,8 +315,8 @@ impl Cluster {
         self.booted(slot).map(|(node, _)| node.latest())
     }
 
-    /// Whether values of the member may have changed on their way from the disk. Reading one ends the reader, so checkers
-    /// leave its state alone. It is restarted before the final checks.
+    /// Whether a fault may have corrupted the member's mmapped values. Reading such a value panics, so checkers skip
+    /// the member's state. The member is restarted before the final checks.
     pub fn has_changed_pages(&self, slot: Slot) -> bool {
         self.handle.enter(|world| world.disk(slot).has_changed_pages())
     }
@@ -362,9 +362,9 @@ fn removes(entry: &Entry, id: MemberId) -> bool {
     change.is_some_and(|it| it.r#type == ConfChangeType::ConfChangeRemoveNode as i32 && it.node_id == id.0)
 }
 
-/// Every member's clock, put forward by all jumps of the others. A leader may count a part of a lease's time, note the
-/// rest in a checkpoint, and leave it to the next leader: the jumps of both clocks count. Time counts twice, too, if
-/// the second clock stood still when that leader began, and catches up.
+/// Every member's clock, advanced by the jumps of all other clocks. A leader may use up part of a lease's TTL and hand
+/// the rest to its successor in a checkpoint, so jumps of both clocks shorten the lease. Time also counts twice if the
+/// successor's clock was frozen when it took over, and then catches up.
 pub fn read_clocks(world: &World) -> Vec<Moment> {
     let clocks = || (0..world.len()).map(|slot| world.clock_of(slot));
     let jumped = clocks().fold(Span::ZERO, |sum, clock| sum + clock.jumped());

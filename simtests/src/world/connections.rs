@@ -16,14 +16,14 @@ use std::{
     task::Poll,
 };
 
-/// By member and life of the member.
+/// The listeners, by member and life.
 pub type Connections = Shared<BTreeMap<(Slot, u64), Listener>>;
 
 #[derive(Default)]
 pub struct Listener {
     by_client: BTreeMap<u32, Connection>,
     limit: Option<clients::ClientLimit>,
-    /// At least the open and the recent ones, each with its beginning on the member's clock.
+    /// All open or recent calls, with their start times on the member's clock. Older calls are pruned lazily.
     calls: Vec<(Moment, Weak<CallName>)>,
 }
 
@@ -38,7 +38,7 @@ impl Listener {
         self.calls.push((now, Arc::downgrade(name)));
     }
 
-    /// Whether all calls together reach a limit. Streams and calls that wait for a turn are not in flight.
+    /// Whether all clients' calls together reach a limit. Streams, Lock and Campaign do not count as in flight.
     fn may_be_at_limit(&self, now: Moment) -> bool {
         let recent = self.calls.iter().rev().take_while(|(at, _)| now - *at <= RATE_WINDOW);
         let open = self.calls.iter().filter_map(|(_, call)| call.upgrade());

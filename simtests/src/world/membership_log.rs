@@ -23,7 +23,7 @@ pub struct ListedMember {
 
 type List = Arc<Vec<ListedMember>>;
 
-/// A membership change that an operator was told has succeeded.
+/// A membership change that was acknowledged to the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acknowledged {
     Added(MemberId),
@@ -70,7 +70,7 @@ impl fmt::Display for Change {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Effects {
     pub all: usize,
-    /// Without the entries that `--force-new-cluster` has committed: it makes changes of its own.
+    /// The count without entries committed by `--force-new-cluster`, which makes membership changes itself.
     pub unforced: usize,
 }
 
@@ -79,12 +79,12 @@ pub struct MembershipLog(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// The most learners that a cluster accepts.
+    /// Maximum number of learners in the cluster.
     learners_max: usize,
 
     /// A member that goes on alone with `--force-new-cluster`: all entries of its log count as committed.
     alone: Option<Slot>,
-    /// The list from each index on, ascending by id.
+    /// The list from each index on, ascending by ID.
     lists: BTreeMap<u64, List>,
     removed: BTreeSet<MemberId>,
     effects: BTreeMap<Change, Effects>,
@@ -121,8 +121,8 @@ impl MembershipLog {
         self.0.lock().newest()
     }
 
-    /// The voters for the entry at this index: by all changes before it, and without the last of them, which the leader
-    /// need not have applied yet.
+    /// The two possible voter sets for the entry at `index`: with all earlier changes, and without the last change,
+    /// which the leader may not have applied yet.
     pub fn voters_of(&self, index: u64) -> [Vec<MemberId>; 2] {
         self.0.with(|inner| {
             let mut lists = inner.lists.range(..index).rev().map(|(_, list)| list.clone());
@@ -160,7 +160,7 @@ impl MembershipLog {
         self.0.lock().effects.get(change).copied().unwrap_or_default()
     }
 
-    /// A member is about to go on alone, or no longer is the only one.
+    /// Sets the member that is about to start with `--force-new-cluster`, or clears it.
     pub fn leave_alone(&self, slot: Option<Slot>) {
         self.0.with(|inner| inner.alone = slot);
     }

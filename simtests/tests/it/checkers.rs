@@ -67,7 +67,7 @@ fn entry(term: u64, index: u64, data: &'static [u8]) -> Entry {
     Entry { term, index, data: Some(bytes::Bytes::from_static(data)), ..Entry::default() }
 }
 
-/// Each member's log writer. All records go to the first segment.
+/// Each member's WAL writer. All records go to the first segment.
 struct LogWriters([Writer; 3]);
 
 impl LogWriters {

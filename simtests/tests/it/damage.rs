@@ -1,4 +1,4 @@
-//! Damage to synced log entries is found at boot, whichever bit it hits. Checkers rely on that, so the format must
+//! Damage to fsynced log entries is found at boot, whichever bit it hits. Checkers rely on that, so the format must
 //! provide it.
 use detcd_core::wal::{Reader, SegmentName, Writer};
 use detcd_proto::{etcdserverpb::Metadata, raftpb};

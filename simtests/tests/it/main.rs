@@ -1,4 +1,4 @@
-//! All integration tests of this crate are one program: each more would link everything once more.
+//! All integration tests of this crate form one binary, because each further binary would link everything again.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod branches;

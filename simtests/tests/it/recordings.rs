@@ -38,7 +38,7 @@ fn every_life_under_faults_is_replayed_with_equal_decisions() {
         for seed in 0..3 {
             let options = Options { engine: Engine::Replica, profile, record: true, ..Options::default() };
             let recording = run::run(seed, options).recording.expect("it was asked for");
-            // The files of a life follow each other, and have the same beginning of their names.
+            // The files of one life are adjacent, and share a name prefix.
             let life = |file: &&MemberFile| (file.member, file.name.split('-').next().map(str::to_owned));
             let files: Vec<&MemberFile> = recording.lives.iter().collect();
             for files in files.chunk_by(|a, b| life(a) == life(b)) {
@@ -105,7 +105,7 @@ fn a_flipped_bit_is_named_and_never_clean() {
         let output = etcdsim(&["replay", &folder.file("")]);
         (output.status.code(), text(&output.stdout) + &text(&output.stderr))
     };
-    // The length of the head, the head, the state, and turns.
+    // The offsets hit the header's length, the header, the state, and the turns.
     for at in [13, 30, 200].into_iter().chain((1..8).map(|part| content.len() * part / 8)) {
         let mut damaged = content.clone();
         damaged[at] ^= 0x10;

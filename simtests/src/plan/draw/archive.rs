@@ -9,7 +9,7 @@ use detcd_runtime_sim::{Concern, Latency, Rng};
 
 /// Thousandths of the default profile's seeds that have an archive.
 const ARCHIVE_PERMILLE: u64 = 100;
-/// Wall clocks that are kept in step differ by less than this.
+/// Maximum skew between synchronized wall clocks.
 const WALL_SPREAD_NS: u64 = 20_000_000;
 
 pub fn add_to_some(plan: &mut Plan) {

@@ -1,4 +1,5 @@
-//! Mixed plans up to version 15: seeds take turns among the areas of the other profiles, and combine them.
+//! Mixed plans up to version 15. An area is the focus of another profile, such as leases. Each seed gets a main area
+//! round-robin, and may get side areas.
 use super::profiles;
 use crate::plan::{Plan, profile::Profile};
 use detcd_runtime_sim::{Concern, Rng};
@@ -31,7 +32,7 @@ const SIDES: [(Profile, u64); 8] = [
     (Profile::Space, 60),
 ];
 
-/// Thousandths of the seeds with the area of members that get standing learners instead of many changes.
+/// Thousandths of the seeds in the `Members` area that get long-lived learners instead of many membership changes.
 const LEARNERS_PERMILLE: u64 = 250;
 
 /// The areas of a seed, in the order in which they change its plan.

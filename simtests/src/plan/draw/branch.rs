@@ -11,8 +11,8 @@ use detcd_runtime_sim::{Concern, Rng};
 const TRIES: u64 = 8;
 /// Thousandths of the branches that get permanent failures, if there are none yet.
 const PERMANENT_PERMILLE: u64 = 300;
-/// How often faults are added to a plan whose run branches at its beginning. Rare failures need several faults, and
-/// faults make a run cheaper, because clients get fewer answers. With more, too little happens between them.
+/// Rounds of faults added by a branch at time 0. Rare failures need several faults, and faults make a run cheaper,
+/// because clients get fewer responses. With more rounds, the cluster does too little between faults.
 const DRAWS_AT_START: u64 = 2;
 
 impl Plan {
@@ -53,7 +53,7 @@ impl Plan {
         self
     }
 
-    /// Moves the faults after a time forward, so that the first begins at once.
+    /// Shifts the faults after `from_ns` earlier, so that the first begins at `from_ns`.
     fn advance_faults(&mut self, from_ns: u64) {
         let first_ns = self.faults.iter().map(|fault| fault.at_ns).filter(|&at_ns| at_ns >= from_ns).min();
         let early_ns = first_ns.map_or(0, |first_ns| first_ns - from_ns);
@@ -84,7 +84,7 @@ impl Plan {
         }
     }
 
-    /// Adds faults after a time, as a plan of the remaining length would have them.
+    /// Adds faults after `from_ns`, drawn as for a storm of the remaining length.
     fn add_faults(&mut self, rng: &mut Rng, from_ns: u64) {
         let scale =
             Scale { members: self.settings.slots(), storm_ns: self.storm_ns - from_ns, ..Scale::of(self) };

@@ -10,8 +10,8 @@ use detcd_runtime_sim::{Concern, Rng};
 /// The queue length that a burst needs: several times its number of requests.
 const ROOM: usize = 500;
 
-/// Draws a burst only for clusters that end the run complete: lost members, membership changes and full quotas have a
-/// pace of their own.
+/// Draws a burst only for clusters that end the run intact: lost members, membership changes and full quotas
+/// legitimately slow a cluster down.
 pub fn draw(plan: &mut Plan) -> Burst {
     let rng = &mut Rng::split(plan.seed, Concern::Plan, 40);
     let settings = &mut plan.settings;
@@ -20,7 +20,7 @@ pub fn draw(plan: &mut Plan) -> Burst {
         return Burst::default();
     }
     if rng.permille(150) {
-        // A window that shrinks shows only if the burst fills it several times, and nothing else is narrower.
+        // A shrinking replication window shows only if the burst fills it several times, and it is the only bottleneck.
         (settings.max_message_bytes, settings.max_inflight_messages) = (300, 16);
         settings.max_uncommitted_bytes = UNBOUNDED_BYTES;
         settings.snapshot_catchup_entries = settings.snapshot_catchup_entries.max(1_000);
@@ -37,12 +37,12 @@ pub fn draw(plan: &mut Plan) -> Burst {
     // A leader would reject more uncommitted requests.
     let most = settings.max_uncommitted_bytes / 2 / (value_bytes + PUT_BYTES);
     let requests = most.min(*rng.pick(&[16, 64, 64]));
-    // A follower that lags behind a truncated log needs a snapshot, which takes its time.
+    // A follower that falls behind the compacted log needs a snapshot, which would distort the measurement.
     let keeps_log = settings.snapshot_count.max(settings.snapshot_catchup_entries) > 4 * requests;
     if keeps_log && requests > 1 { Burst { requests, value_bytes } } else { Burst::default() }
 }
 
-/// A burst has as many requests as a whole storm, and serves a single check.
+/// Removes the burst from some plans: it costs as many requests as a whole storm, and serves a single check.
 pub fn drop_some(plan: &mut Plan) {
     if Rng::named(plan.seed, Concern::Plan, "no burst").permille(400) {
         plan.burst = Burst::default();

@@ -1,4 +1,4 @@
-//! Draws the faults that begin at a time.
+//! Draws timed faults.
 use super::{
     Scale,
     kinds::{self, Draw, KINDS},
@@ -34,8 +34,8 @@ pub fn draw(rng: &mut Rng, scale: Scale) -> (Vec<Fault>, Vec<TriggeredFault>) {
     (faults, triggered_faults)
 }
 
-/// Draws faults of checkpoints that no member may die of: a full disk for a while, or a flipped bit in the newest
-/// checkpoint of some members. The one before it, or the log, stays sound.
+/// Draws checkpoint faults that every member must survive: a temporarily full disk, or a flipped bit in the newest
+/// checkpoint of some members. The previous checkpoint, or the WAL, stays intact.
 pub fn draw_for_checkpoints(rng: &mut Rng, scale: Scale, faults: &mut Vec<Fault>) {
     let Scale { members, storm_ns, election_ns } = scale;
     let (rots, fills) = (rng.permille(200), rng.permille(150));
@@ -64,7 +64,7 @@ pub fn lose_checkpoints(rng: &mut Rng, scale: Scale, faults: &mut Vec<Fault>) {
     if minority == 0 || faults.iter().any(|fault| matches!(fault.kind, FaultKind::ImagesRot { .. })) {
         return;
     }
-    // The damage comes late enough for the log to be truncated behind a checkpoint.
+    // The damage comes late, so that the log has already been compacted up to a checkpoint.
     let during = scale.storm_ns / 2..=scale.storm_ns - 1;
     rot_and_boot(
         rng,

@@ -1,4 +1,4 @@
-//! The default profile: each feature is drawn by itself, so that any two can meet.
+//! The default profile: features are drawn independently, so that any two can occur in one run.
 use super::{
     archive, burst, epilogue, flips, heavy, in_flight, intruder, leaks, learners, limits, links, memory,
     profiles, size, swarm, two_steps, unsafe_changes,
@@ -29,8 +29,8 @@ const ANSWERS_MIN: u64 = 50;
 
 type Add = fn(&mut Plan, &mut Rng);
 
-/// These decide on the machines and the workload, for which faults are drawn afterwards. Of the first three, the last
-/// that a seed has sets the machines.
+/// Features that determine the machines and the workload, and so must be added before faults are drawn. Each of the
+/// first three sets the machines; if a seed has several, the last wins.
 const BEFORE_FAULTS: &[(Feature, Add)] = &[
     (MembershipChanges, |plan, rng| profiles::adapt(plan, Profile::Members, rng)),
     (Restored, |plan, rng| {
@@ -112,11 +112,11 @@ pub fn with_features(seed: u64, forced: &[Feature]) -> Plan {
     }
     size::thin_checkpoints(&mut plan);
     if plan.operations.iter().any(|planned| matches!(planned.operation, Operation::Idle { .. })) {
-        // Idle hours would let the backoff of failing checkpoints outgrow the patience of the final checks.
+        // During idle hours, the backoff of failing checkpoints would grow beyond the deadline of the final checks.
         plan.settings.limits.backend.backoff_doublings = 1;
     }
     if plan.burst.requests > 0 {
-        // A burst that counts as an overload is slowed on purpose.
+        // Members throttle an overload on purpose, so the burst must not count as one.
         plan.settings.limits.load.overload_cost = Limits::default().load.overload_cost;
     }
     Plan {
@@ -148,7 +148,8 @@ fn add_faults_and_limits(plan: &mut Plan) {
     heavy::add_cost_to_some(plan);
 }
 
-/// A quota fits only the small values of a new cluster's workload. Automatic compaction must suffice for those.
+/// Marks plans whose live data may exceed a limit. Quotas are sized for the small values of a new cluster's workload;
+/// with only that data, automatic compaction must free enough space.
 fn allow_overfilling(plan: &mut Plan) {
     let has_more_data = plan.large_permille > 0
         || plan.mix.lease > 5
@@ -157,11 +158,11 @@ fn allow_overfilling(plan: &mut Plan) {
         || !plan.operations.is_empty();
     plan.may_overfill = !plan.settings.sizes.is_empty() || plan.settings.quota_bytes > 0 && has_more_data;
     if plan.may_overfill {
-        // Writes may wait for room, so the pace is not judged.
+        // Writes may wait for free space, so their speed is not checked.
         plan.burst = Burst::default();
-        // The way out of NOSPACE compacts thousands of records.
+        // Recovery from NOSPACE compacts thousands of records.
         plan.settings.compaction_pause = plan.settings.compaction_pause.min(Span::micros(200));
-        // A memory budget in the quota's place is smaller than one large request.
+        // A memory budget that replaces the quota would not fit one large request, so restore the quota.
         if let Some(budget) = plan.settings.memory.budget.take()
             && budget.index_bytes < Memory::PLENTY
         {
@@ -253,7 +254,7 @@ fn add_fill(plan: &mut Plan, rng: &mut Rng) {
     schedule(plan, Operation::Fill { keys, value_bytes, deletes: rng.coin() }, rng);
 }
 
-/// With the intervals of production, which only such a run outlasts.
+/// Adds long idle periods, and sets production's timer intervals: no other run lasts long enough to reach them.
 fn add_idle_hours(plan: &mut Plan, rng: &mut Rng) {
     let settings = &mut plan.settings;
     (settings.lease_checkpoint, settings.watch_progress) = (Span::secs(300), Span::secs(600));

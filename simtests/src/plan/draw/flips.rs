@@ -1,5 +1,5 @@
-//! Draws damage that a member could take for sound data: flipped bits in each kind of field, and mapped pages that
-//! change.
+//! Draws corruption that a member could mistake for valid data: flipped bits in each kind of field, and in mmapped
+//! pages.
 use super::{Scale, kinds};
 use crate::plan::{
     Plan,
@@ -11,7 +11,7 @@ use detcd_testkit::origin::plan::Origin;
 /// Thousandths of the plans that get flipped bits.
 const FLIPS_PERMILLE: u64 = 150;
 
-/// The fields with their weights. Lengths and types lead, because no checksum covers them.
+/// The fields with their weights. Lengths and types weigh most, because no checksum covers them.
 const FIELDS: [(Field, u64); 22] = [
     (Field::Length, 20),
     (Field::PaddingSize, 3),
@@ -46,8 +46,8 @@ pub fn add(plan: &mut Plan) {
     plan.faults.sort_by_key(|fault| fault.at_ns);
 }
 
-/// A minority lags, so the damaged member is needed for every write. Then its bits flip, one after the other, while all
-/// members are away that have these writes too: the lagging ones can win an election only with its vote.
+/// Partitions a minority, so that every write needs the victim's acknowledgement. Then flips bits on the victim's disk
+/// while the other up-to-date members are down. The lagging members can win an election only with the victim's vote.
 fn flip_bits(plan: &mut Plan, rng: &mut Rng) {
     let Scale { members, storm_ns, election_ns } = Scale::of(plan);
     let order = rng.shuffled((0..members).collect::<Vec<Slot>>());
@@ -74,7 +74,7 @@ fn flip_bits(plan: &mut Plan, rng: &mut Rng) {
         if at_ns < storm_ns {
             plan.faults.push(Fault { at_ns, lasting_ns: 0, kind });
         }
-        // A refused start and the next one take this long on most disks.
+        // On most disks, this is enough time for a failed start and a retry.
         at_ns += rng.between(20_000_000, 20_000_000 + election_ns / 2);
     }
 }
@@ -88,7 +88,7 @@ fn has_other_damage(plan: &Plan, member: Slot) -> bool {
     plan.permanent.damaged.contains(&member) || plan.permanent.liar.is_some() || plan.faults.iter().any(rots)
 }
 
-/// Large values are mapped in every plan.
+/// Adds a fault that corrupts mmapped pages. Large values are mmapped in every plan.
 fn change_pages(plan: &mut Plan, rng: &mut Rng) {
     let Scale { members, storm_ns, election_ns } = Scale::of(plan);
     let permille = match plan.large_permille {
@@ -99,7 +99,7 @@ fn change_pages(plan: &mut Plan, rng: &mut Rng) {
     if plan.settings.snapshot_count > 40 || !rng.permille(permille) {
         return;
     }
-    // Most large values begin a page, behind its header and their key.
+    // Most large values start near the top of a page, after the page header and their key.
     let bit = rng.between(8 * 256, 8 * 2048);
     // Without a reboot, the values that move to the member's next checkpoint are hit.
     let kind = FaultKind::ChangedPages { member: rng.index(members), bit, reboots: rng.permille(300) };

@@ -1,7 +1,7 @@
-//! Draws the cost of work, and heavy clients.
+//! Draws the simulated CPU cost of work, and heavy clients.
 //!
-//! A plan with heavy clients either keeps its faults and gets a mix of all loads, or is replaced by one without faults and
-//! with a single load. The cost of a record is then as high as that load allows without harm to a correct cluster.
+//! A plan with heavy clients either keeps its faults and gets a mix of all loads, or is replaced by a fault-free plan
+//! with a single load. The cost per record is then the highest that a correct cluster tolerates under that load.
 use super::swarm;
 use crate::plan::{
     Plan, UNBOUNDED_BYTES,
@@ -17,7 +17,7 @@ use detcd_runtime_sim::{Concern, Latency, Rng, disk::Knobs, links::Weather};
 const COST_PERMILLE: u64 = 150;
 /// Thousandths of the seeds with heavy clients.
 const HEAVY_PERMILLE: u64 = 100;
-/// Thousandths of these that keep their faults, if they can.
+/// Thousandths of the heavy seeds that keep their faults, where possible.
 const FAULTS_PERMILLE: u64 = 400;
 
 /// The election timeout of plans without faults. It is the longest that allows leases of one second.
@@ -36,7 +36,7 @@ pub fn add_cost_to_some(plan: &mut Plan) {
 /// Machines differ in speed, so that a follower can apply an entry before its leader does.
 fn set_cost(plan: &mut Plan, record_ns: u64, rng: &mut Rng) {
     plan.record_ns = (0..plan.settings.slots()).map(|_| rng.between(record_ns * 2 / 3, record_ns)).collect();
-    // Each batch of revocations takes a turn. With tiny ones, slow turns would delay the end of a lease without bound.
+    // Each batch of revocations takes a turn. With tiny batches, slow turns would delay a lease's expiry without bound.
     plan.settings.limits.leases.revocations = Limits::default().leases.revocations;
 }
 
@@ -68,7 +68,7 @@ pub fn add_mixed_load(plan: &mut Plan, rng: &mut Rng) {
     add_watchers(plan, watchers, rng);
 }
 
-/// A plan with a few polite clients, in which nothing fails and nothing is slow.
+/// A plan with a few light clients, no faults, and no slow links or disks.
 pub fn fault_free(drawn: &Plan, rng: &mut Rng) -> Plan {
     let mut plan = swarm::draw(drawn.seed, Profile::All);
     (plan.has_model, plan.checks_raft_spec) = (drawn.has_model, drawn.checks_raft_spec);
@@ -96,7 +96,7 @@ pub fn fault_free(drawn: &Plan, rng: &mut Rng) -> Plan {
 }
 
 pub fn add_single_load(plan: &mut Plan, rng: &mut Rng) {
-    // The load, its keys, the leases with their time to live, the cost of a record, and the storm in milliseconds.
+    // Columns: load, keys, leases, their TTL, cost per record, and storm length in milliseconds.
     let (load, keys, leases, ttl, record_ns, storm_ms) = *rng.pick(&[
         (Load::Reads, 256, 2, 1, HIGH_RECORD_NS, 6_000),
         (Load::AbandonedReads, 64, 2, 1, HIGH_RECORD_NS, 3_000),
@@ -121,7 +121,7 @@ pub fn add_single_load(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
-/// Makes every slice of work a small part of the heavy client's keys, so that a request which is not sliced shows.
+/// Makes each slice of work much smaller than the heavy client's key set, to expose requests that are not sliced.
 fn shrink_slices(plan: &mut Plan, rng: &mut Rng) {
     let settings = &mut plan.settings;
     let limits = &mut *settings.limits;

@@ -52,7 +52,7 @@ pub fn add_to_some(plan: &mut Plan) {
 }
 
 /// Adds a series of one kind. A new run also gets the settings and the load that make its moments happen; in a branch
-/// of another run, the first fault is armed at once.
+/// of another run, the first fault is armed immediately.
 pub fn add(plan: &mut Plan, rng: &mut Rng, from_ns: u64, is_new: bool) {
     let election_ns = plan.settings.election.as_nanos();
     if is_new && plan.settings.members == 5 && rng.permille(FIGURE_8_PERMILLE) {
@@ -81,14 +81,14 @@ pub fn add(plan: &mut Plan, rng: &mut Rng, from_ns: u64, is_new: bool) {
     }
 }
 
-/// How long a fault disturbs the cluster, with all repetitions. A stall lasts half as long again.
+/// How long a fault disturbs the cluster, with all repetitions. A stall lasts 1.5 times its planned duration.
 fn duration_ns(fault: &TriggeredFault) -> u64 {
     let then = fault.then.map_or(0, |then| then.delay_ns + then.lasting_ns);
     fault.times * (fault.delay_ns + fault.lasting_ns * 3 / 2 + then)
 }
 
-/// Settings and load that let a fault do harm. Leases and large values would break what a plan with a small quota
-/// counts on.
+/// Sets up the settings and load under which the fault can do harm. Plans with a small quota have no room for leases or
+/// large values.
 fn prepare(plan: &mut Plan, rng: &mut Rng, fault: &TriggeredFault) {
     if plan.settings.quota_bytes > 0 {
         return;
@@ -96,7 +96,7 @@ fn prepare(plan: &mut Plan, rng: &mut Rng, fault: &TriggeredFault) {
     // The burst was drawn for other settings.
     plan.burst = Burst::default();
     plan.clients = plan.clients.max(3);
-    // Every new leader goes on with leases that have lost a part of their time.
+    // Each new leader then inherits leases with part of their TTL used up.
     plan.mix.lease = plan.mix.lease.max(15);
     plan.settings.lease_checkpoint = Span::millis(300);
     // A stale read shows only if its key has changed, and if the client still waits.
@@ -107,7 +107,7 @@ fn prepare(plan: &mut Plan, rng: &mut Rng, fault: &TriggeredFault) {
         Moment::NotingLeases if plan.lease_keepers == 0 => two_steps::add_load(plan, fault.moment),
         Moment::Asking => add_members(plan),
         Moment::Replicating if fault.action == Action::HoldOtherDisks => {
-            // Impatient clients leave so many writes behind that the leader takes no more.
+            // With short timeouts, abandoned writes pile up until the leader rejects proposals.
             plan.client_settings.timeout_ns = election_ns / 4;
             plan.clients = plan.clients.max(5);
             plan.mix.lease = plan.mix.lease.max(60);
@@ -119,7 +119,7 @@ fn prepare(plan: &mut Plan, rng: &mut Rng, fault: &TriggeredFault) {
     }
 }
 
-/// Adds two members. With three, the others cannot elect a leader while a follower sleeps and its leader is cut off.
+/// Adds two members. A cluster of three cannot elect a leader while a follower is paused and the leader is partitioned.
 fn add_members(plan: &mut Plan) {
     if plan.settings.members == 3 && plan.settings.spares == 0 && plan.origin == Origin::New {
         let clock = plan.clocks[0];
@@ -138,7 +138,7 @@ fn prepare_figure_8(plan: &mut Plan) {
     }
 }
 
-/// Only a disk that lies loses a tail. No other member may lose data then.
+/// Adds a disk that lies about fsync, the only way to lose a log's tail. No other member may then lose data.
 fn add_liar(plan: &mut Plan, rng: &mut Rng) {
     let loses_checkpoints = plan.faults.iter().any(|fault| matches!(fault.kind, FaultKind::ImagesRot { .. }));
     if plan.permanent == PermanentFailures::default() && plan.settings.spares == 0 && !loses_checkpoints {
@@ -157,7 +157,7 @@ fn soon(rng: &mut Rng) -> u64 {
     if rng.coin() { 0 } else { rng.below(300_000) }
 }
 
-/// The leader is deposed soon after the moment, whichever member showed it.
+/// Deposes the leader soon after any member reaches the moment.
 fn then_depose(
     rng: &mut Rng,
     moment: Moment,
@@ -176,46 +176,46 @@ fn then_depose(
     TriggeredFault { times, then: Some(then), ..once(moment, Action::Nothing, 0, 0, 0) }
 }
 
-/// A follower has asked for a read index, and goes on when another member leads.
+/// A follower stalls while requesting a read index, and resumes after a leader change.
 fn asked(rng: &mut Rng, election_ns: u64) -> TriggeredFault {
     let (skip, delay_ns) = (rng.below(10), soon(rng));
     let lasting_ns = rng.between(election_ns * 2, election_ns * 4);
     once(Moment::Asking, Action::StallAndDepose, skip, delay_ns, lasting_ns)
 }
 
-/// A leader asks a quorum for reads, and goes on when another member leads.
+/// A leader stalls during a ReadIndex round, and resumes after another member was elected.
 fn polled(rng: &mut Rng, election_ns: u64) -> TriggeredFault {
     let (skip, delay_ns) = (rng.below(10), soon(rng));
     let lasting_ns = rng.between(election_ns * 2, election_ns * 4);
     once(Moment::Polling, Action::Stall, skip, delay_ns, lasting_ns)
 }
 
-/// The confirmation of a read arrives after half of the time: when others have elected a leader, and before the old one
-/// steps down.
+/// A ReadIndex acknowledgement arrives halfway through a partition: after the other members have elected a leader, and
+/// before the old leader steps down.
 fn confirmed(rng: &mut Rng, election_ns: u64) -> TriggeredFault {
     let (skip, lasting_ns) = (rng.below(10), rng.between(election_ns * 2, election_ns * 4));
     once(Moment::Confirming, Action::LateInIsolation, skip, 0, lasting_ns)
 }
 
-/// The next leader has to go on with the remaining time of leases.
+/// The leader is deposed after a lease checkpoint. Its successor must continue from the remaining TTLs.
 fn noted(rng: &mut Rng, election_ns: u64) -> TriggeredFault {
     then_depose(rng, Moment::NotingLeases, election_ns, 1, election_ns)
 }
 
-/// A member without the end of its log is asked for its vote before a leader has sent it what is missing.
+/// A member that lost its log's tail is asked for its vote before a leader has resent the missing entries.
 fn lost_tail(rng: &mut Rng, election_ns: u64) -> TriggeredFault {
     then_depose(rng, Moment::LostTail, 100_000, 16, election_ns)
 }
 
-/// Leases end, and leadership transfers begin, while the leader can commit nothing.
+/// Leases expire, and leadership transfers begin, while the leader cannot commit.
 fn uncommitted(rng: &mut Rng, election_ns: u64) -> TriggeredFault {
     let (skip, delay_ns) = (rng.below(60), rng.below(election_ns));
-    // Leases have whole seconds.
+    // TTLs are whole seconds.
     let lasting_ns = rng.between(election_ns * 2, (election_ns * 8).max(1_500_000_000));
     once(Moment::Replicating, Action::HoldOtherDisks, skip, delay_ns, lasting_ns)
 }
 
-/// A new leader cannot commit its first entry for a while. Later it is deposed, and the next one has the same fate.
+/// A new leader cannot commit its first entry for a while, and is then deposed. The same happens to its successor.
 fn elected(rng: &mut Rng, election_ns: u64) -> TriggeredFault {
     let lasting_ns = rng.between(election_ns / 2, election_ns * 3);
     let mut fault = then_depose(rng, Moment::Elected, election_ns * 2, 8, election_ns);

@@ -22,7 +22,7 @@ pub fn add(plan: &mut Plan) {
 
 fn add_crowd(plan: &mut Plan, rng: &mut Rng) {
     let settings = &mut plan.settings;
-    // A member that lags behind a truncated log gets a snapshot instead.
+    // A member that falls behind the compacted log gets a snapshot instead of entries.
     let keeps_log = settings.snapshot_count.max(settings.snapshot_catchup_entries) >= 1_000;
     if rng.permille(LONG_TAIL_PERMILLE) && keeps_log && settings.members >= 3 {
         let at_ns = rng.between(plan.storm_ns / 5, plan.storm_ns / 3);

@@ -14,7 +14,7 @@ pub fn let_some_read(plan: &mut Plan) {
     plan.settings.learner_reads |= is_drawn && plan.settings.spares > 0;
 }
 
-/// Three voters, and two learners that join at once and serve reads. Few other changes follow.
+/// Three voters, and two learners that join immediately and serve reads. Few other changes follow.
 pub fn add_two(plan: &mut Plan, rng: &mut Rng) {
     let settings = &mut plan.settings;
     (settings.members, settings.spares, settings.strict_reconfig) = (3, 2, false);

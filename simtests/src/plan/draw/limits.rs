@@ -1,4 +1,5 @@
-//! Draws the members' internal limits: small ones reach the ends of batches that large ones never fill.
+//! Draws the members' internal limits. Small limits exercise batch boundaries that a short run never reaches with the
+//! defaults.
 use crate::plan::{Plan, limits::PlannedLimits};
 use detcd_core::Span;
 use detcd_runtime_sim::{Concern, Rng};
@@ -7,7 +8,7 @@ use detcd_runtime_sim::{Concern, Rng};
 /// `Limits` changes no plan.
 type Drawn = (&'static str, usize, usize);
 
-/// These share one generator, so plans depend on their order.
+/// These limits share one generator, so reordering them changes plans.
 const OF_VERSION_7: &[Drawn] = &[
     ("inbox", 4, 80),
     ("inputs_per_turn", 1, 20),
@@ -124,7 +125,7 @@ fn draw_in_order(plan: &mut Plan, skipped: &[&str], compaction_pauses_ms: &[u64]
     }
 }
 
-/// Draws each limit from a generator of its own, so that none depends on which others exist.
+/// Draws each limit from a dedicated generator, so that adding a limit does not change the other limits.
 pub fn draw_by_name(plan: &mut Plan, limits: &[Drawn]) {
     let permille = small_permille(&mut Rng::named(plan.seed, Concern::Plan, "small limits"));
     for &drawn in limits {

@@ -1,7 +1,7 @@
 //! Draws the plan of a seed, by the steps of its version.
 //!
-//! A released step never changes, since tokens depend on it. Draw something new only in a new version, and from
-//! a generator of its own ([`Rng::named`]), and raise `Profile::versions`. `tests/it/tokens.rs` pins every version.
+//! A released step never changes, since tokens depend on it. Draw something new only in a new version, and from a
+//! dedicated generator ([`Rng::named`]), and raise `Profile::versions`. `tests/it/tokens.rs` pins every version.
 mod archive;
 mod areas;
 mod branch;
@@ -48,7 +48,7 @@ struct Scale {
 }
 
 impl Scale {
-    /// The scale of a plan's first members, without the machines that may join.
+    /// The scale of a plan's initial members, without the machines that may join.
     fn of(plan: &Plan) -> Scale {
         let election_ns = plan.settings.election.as_nanos();
         Scale { members: plan.settings.members, storm_ns: plan.storm_ns, election_ns }

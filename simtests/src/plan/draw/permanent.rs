@@ -55,7 +55,7 @@ pub fn draw(rng: &mut Rng, scale: Scale, pre_vote: bool, faults: &mut Vec<Fault>
     permanent
 }
 
-/// The disk of a member lies several times. Each time, a power loss shows what is missing.
+/// Makes a member's disk lie about fsync several times. Each lie ends in a power loss, which drops the data.
 pub fn lie(rng: &mut Rng, member: Slot, times: u64, scale: Scale, faults: &mut Vec<Fault>) {
     let Scale { storm_ns, election_ns, .. } = scale;
     for _ in 0..times {

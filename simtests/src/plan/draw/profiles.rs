@@ -11,7 +11,7 @@ use crate::plan::{
 use detcd_runtime_sim::{Concern, Rng, links::Weather};
 use detcd_testkit::origin::plan::{Origin, Past};
 
-/// The number of the last generator that may draw faults for a plan that has none on its disks.
+/// A plan without disk faults is redrawn with further generators, up to this number.
 const LAST_DISK_GENERATOR: u64 = 16;
 
 pub fn adapt(plan: &mut Plan, profile: Profile, rng: &mut Rng) {
@@ -82,7 +82,7 @@ fn limit_space(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
-/// Membership changes during the storm. No disk destroys synced data: every change would alter which members may be
+/// Membership changes during the storm. No disk destroys fsynced data: every change would alter which members may be
 /// lost.
 fn change_members(plan: &mut Plan, rng: &mut Rng) {
     plan.settings.spares = rng.between(2, 3) as usize;
@@ -130,8 +130,8 @@ fn restore(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
-/// Large values that move to the newest checkpoint one by one, while compactions remove some of them. Entries leave the
-/// memory early, so that members that lag need checkpoints.
+/// Large values that move to the newest checkpoint one by one, while compactions remove some of them. Log entries are
+/// evicted from memory early, so that lagging members need snapshots.
 fn enlarge_values(plan: &mut Plan, rng: &mut Rng) {
     plan.large_permille = rng.between(500, 1_000);
     plan.mix.compact = rng.between(2, 12);
@@ -156,7 +156,7 @@ pub fn draw_for_machines(plan: &mut Plan, rng: &mut Rng) {
     plan.lock_clients.clear();
 }
 
-/// Whether a fault is one of disks, or shows what a disk kept.
+/// Whether a fault hits a disk, or tests what a disk has persisted.
 fn is_of_disks(name: &str) -> bool {
     ["disk", "power", "crash", "restart", "failing", "rot", "misdirected"]
         .iter()

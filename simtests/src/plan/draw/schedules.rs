@@ -1,4 +1,4 @@
-//! Schedules: several triggered faults in an order, for bugs that one fault at the worst moment does not show.
+//! Schedules: sequences of triggered faults, for bugs that no single fault exposes.
 use super::Scale;
 use crate::plan::faults::{Action, Moment, TriggeredFault};
 use detcd_runtime_sim::Rng;
@@ -18,10 +18,11 @@ pub fn draw(rng: &mut Rng, scale: Scale, triggered_faults: &mut Vec<TriggeredFau
     }
 }
 
-/// Figure 8 of the Raft paper: an entry of an earlier term reaches a majority and is overwritten all the same. A leader
-/// and its neighbour are partitioned from the others, who elect another leader; that one is isolated before it has sent
-/// anything. The pair returns, one of it is elected and replicates its old entries. As soon as it announces a commit,
-/// the pair is partitioned again, and the isolated leader returns.
+/// Figure 8 of the Raft paper: an entry of an earlier term reaches a majority and is still overwritten.
+///
+/// A leader and its neighbour are partitioned. The other members elect a second leader, which is isolated before it
+/// sends anything. The pair returns, and one of the two is elected and replicates its old entries. As soon as it
+/// announces a commit, the pair is partitioned again, and the second leader returns.
 pub fn figure_8(rng: &mut Rng, election_ns: u64, triggered_faults: &mut Vec<TriggeredFault>) {
     let triggered = TriggeredFault {
         moment: Moment::Replicating,

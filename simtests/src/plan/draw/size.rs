@@ -4,7 +4,7 @@ use crate::plan::{Plan, auto_compaction::AutoCompaction};
 use detcd_core::Span;
 use detcd_runtime_sim::{Concern, Latency, Rng};
 
-/// Thousandths of the seeds that keep their full size, for bugs that need long logs or many requests at once.
+/// Thousandths of the seeds that keep their full size, for bugs that need long logs or many concurrent requests.
 const FULL_PERMILLE: u64 = 40;
 
 fn is_full(plan: &Plan) -> bool {
@@ -17,7 +17,8 @@ pub fn shorten(plan: &mut Plan) {
         return;
     }
     let rng = &mut Rng::split(plan.seed, Concern::Plan, 220);
-    // Requests overlap more with short timeouts. But leases have whole seconds, which cost hundreds of heartbeats then.
+    // Short election timeouts make requests overlap more. But TTLs are whole seconds, so each lease then costs hundreds
+    // of heartbeats.
     let election_ms = [60, 100, 250, 500][rng.weighted(&[1, 4, 5, 1])];
     let before_ms = plan.settings.election.as_millis();
     plan.settings.election = Span::millis(election_ms);
@@ -27,7 +28,7 @@ pub fn shorten(plan: &mut Plan) {
     resize_storm(plan, (election_ms * rng.between(10, 20)).clamp(1_000, 6_000));
 }
 
-/// Leaves CPU time to the scenarios.
+/// Shortens the storm by another 30 %, to leave CPU time for the scenarios.
 pub fn shorten_further(plan: &mut Plan) {
     if !is_full(plan) {
         resize_storm(plan, plan.storm_ns / 1_000_000 * 7 / 10);
@@ -62,7 +63,7 @@ pub fn thin_load(plan: &mut Plan) {
     }
 }
 
-/// Spares most long logs a checkpoint or a spill after every few entries: hundreds of them in one run repeat each other.
+/// Makes checkpoints and spills rarer in most runs with long logs: hundreds in one run add cost but no coverage.
 pub fn thin_checkpoints(plan: &mut Plan) {
     let has_many_writers = plan.burst.requests > 0 || plan.crowd.is_some() || plan.heavy.is_some();
     let has_long_log = is_full(plan) || has_many_writers || plan.lease_keepers > 0 || plan.users > 0;
@@ -75,7 +76,7 @@ pub fn thin_checkpoints(plan: &mut Plan) {
     }
 }
 
-/// Begins most runs with users with a calm while. A short storm can end before authentication is enabled.
+/// Delays the faults of most runs with users. Otherwise a short storm can end before authentication is enabled.
 pub fn make_room_for_users(plan: &mut Plan) {
     if plan.users == 0 || !Rng::split(plan.seed, Concern::Plan, 224).permille(700) {
         return;

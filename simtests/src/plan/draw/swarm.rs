@@ -140,7 +140,7 @@ fn client_settings(rng: &mut Rng, election_ms: u64, storm_ns: u64) -> ClientSett
     ClientSettings {
         link: Latency::new(50, 300, 10, 10_000),
         loss_permille: *rng.pick(&[0, 0, 10, 50]),
-        // Impatient clients leave many writes behind at a partitioned leader.
+        // With short timeouts, abandoned writes pile up at a partitioned leader.
         timeout_ns: election_ms * *rng.pick(&[250, 1_000, 2_000, 4_000, 8_000]) * 1_000,
         think: Latency::new(100, storm_ns / 1000 / rng.between(50, 250), 50, 50_000),
         stay_permille: *rng.pick(&[0, 300, 900]),

@@ -27,7 +27,7 @@ const MOMENTS: [Moment; 21] = [
     Moment::Committed,
 ];
 
-/// The steps of a snapshot transfer. Drawn apart, since few runs have one.
+/// The steps of a snapshot transfer. They are drawn separately, since few runs transfer a snapshot.
 const INSTALL_MOMENTS: [Moment; 4] = [Moment::Shipping, Moment::Arriving, Moment::Restored, Moment::Jumped];
 
 const ACTIONS: [Action; 13] = [
@@ -62,7 +62,7 @@ pub fn draw(rng: &mut Rng, scale: Scale) -> Vec<TriggeredFault> {
     let mut triggered_faults = Vec::new();
     for _ in 0..n {
         let moment = *rng.pick(&MOMENTS);
-        // A run has hundreds of syncs and answers, but a dozen elections.
+        // A run has hundreds of fsyncs and responses, but only a dozen elections.
         let skip_max = match moment {
             Moment::Repairing => 1,
             Moment::Elected
@@ -80,7 +80,7 @@ pub fn draw(rng: &mut Rng, scale: Scale) -> Vec<TriggeredFault> {
         };
         let single = [Action::Crash, Action::PowerLoss, Action::Pause];
         if moment == Moment::Repairing {
-            // A log needs repair only after a power loss that cut a write short.
+            // The WAL needs repair only after a power loss has torn a write.
             let (lasting_ns, times) = (rng.between(1_000_000, election_ns), 5);
             let short = TriggeredFault {
                 moment: Moment::SyncIssued,
@@ -105,7 +105,7 @@ pub fn draw(rng: &mut Rng, scale: Scale) -> Vec<TriggeredFault> {
         }
         let delivery = matches!(moment, Moment::Questioned | Moment::Confirming);
         let action = match (members, delivery) {
-            // Only a power loss reverts a name that is not durable.
+            // Only a power loss undoes a rename or removal that is not durable.
             _ if matches!(moment, Moment::Named | Moment::DraftNamed | Moment::Forgotten) => {
                 *rng.pick(&[Action::PowerLoss, Action::Blackout])
             }

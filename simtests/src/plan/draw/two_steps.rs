@@ -10,7 +10,7 @@ use detcd_runtime_sim::{Concern, Rng};
 /// Adds a fault with two steps to some plans, with the settings and the load that make its moments happen.
 pub fn add(plan: &mut Plan) {
     let rng = &mut Rng::split(plan.seed, Concern::Faults, 40);
-    // Leases and compactions would break what a plan with a small quota counts on.
+    // Plans with a small quota assume a workload without leases and compactions.
     if plan.settings.quota_bytes > 0 || !rng.permille(300) {
         return;
     }
@@ -26,7 +26,8 @@ pub fn add_load(plan: &mut Plan, moment: Moment) {
             plan.mix.lease = plan.mix.lease.max(30);
             plan.clients = plan.clients.max(3);
             plan.lease_keepers = 4;
-            // Only a lease that has lost a whole second is noted, and the next leader must have time to end it.
+            // A lease is checkpointed only after a whole second of its TTL, and the next leader needs time to expire
+            // it.
             plan.settings.lease_checkpoint = Span::millis(300);
             plan.storm_ns += 3_000_000_000;
         }
@@ -56,17 +57,17 @@ fn when(moment: Moment, action: Action, lasting_ns: u64, times: u64, then: Secon
     TriggeredFault { moment, action, armed_at_ns: 0, skip: 0, delay_ns: 0, lasting_ns, times, then }
 }
 
-/// The remaining time of a lease is being noted while the lease is renewed; then another leader counts.
+/// A lease is renewed while its checkpoint is uncommitted, and then the leader changes.
 pub fn lease_checkpoint(rng: &mut Rng, election_ns: u64) -> TriggeredFault {
     // Shorter than the time after which a leader with a stuck disk steps down.
     let held_ns = rng.between(election_ns / 2, election_ns * 3 / 2);
     let then = SecondStep {
         moment: Some(Moment::Renewed),
-        // A correct leader answers only when the disks go on, and the note is cleared.
+        // A correct leader responds only after the disks resume and the lease checkpoint is cleared.
         within_ns: held_ns + election_ns / 2,
         action: *rng.pick(&[Action::Crash, Action::PowerLoss, Action::Isolate, Action::Pause]),
         hits_leader: false,
-        // The client has to hear of the renewal.
+        // Let the renewal's response reach the client first.
         delay_ns: rng.between(1_000, 1_000_000),
         lasting_ns: rng.between(election_ns * 3, election_ns * 8),
     };
@@ -118,7 +119,7 @@ fn vote(rng: &mut Rng, election_ns: u64) -> TriggeredFault {
     TriggeredFault { delay_ns, ..when(Moment::Voting, action, down_ns, rng.between(1, 4), then) }
 }
 
-/// A follower has received a part of a snapshot when its sender loses the lead.
+/// A follower has received part of a snapshot when the sender is deposed.
 fn snapshot(rng: &mut Rng, election_ns: u64) -> TriggeredFault {
     let then = SecondStep {
         moment: None,

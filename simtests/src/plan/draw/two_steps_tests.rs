@@ -65,7 +65,7 @@ fn the_second_step_needs_its_moment_in_time_and_at_the_same_member() {
     assert!(!counts(sample(), |_| {}, 9 * MS, |world| solicit(world, 1)).contains(&acted), "no first step");
 }
 
-/// The first member sends the remaining time of a lease to a follower.
+/// The first member sends the remaining TTL of a lease to a follower.
 fn note(world: &mut World, index: u64, id: i64, remaining_ttl: i64) {
     let checkpoints = vec![LeaseCheckpoint { id, remaining_ttl }];
     let lease_checkpoint = Some(LeaseCheckpointRequest { checkpoints });

@@ -9,7 +9,7 @@ use detcd_runtime_sim::{Concern, Rng};
 /// Thousandths of the plans with membership changes.
 const PERMILLE: u64 = 500;
 
-/// The strict check relies only on connections that have stood for this long, which is longer than most storms.
+/// The strict reconfiguration check counts only connections at least this old. Most storms are shorter.
 const HEALTHY_AFTER_NS: u64 = 5_000_000_000;
 
 pub fn add(plan: &mut Plan) {
@@ -28,8 +28,8 @@ pub fn add(plan: &mut Plan) {
         }
         plan.faults.sort_by_key(|fault| fault.at_ns);
     }
-    // The operator takes one step after the other, and repeats ordinary changes that are refused. These come early, so
-    // that it gets to them.
+    // The operator works sequentially, and retries refused ordinary changes. Schedule the unsafe changes early, so that
+    // it reaches them.
     let mut steps = Vec::new();
     for _ in 0..rng.between(2, 4) {
         let weights = if plan.settings.strict_reconfig { [4, 3, 1, 3, 2] } else { [0, 0, 0, 3, 2] };

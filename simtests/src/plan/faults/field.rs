@@ -3,13 +3,13 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Field {
-    /// The length in the word before a record of the log.
+    /// The length in the word that precedes a WAL record.
     Length,
-    /// The bits of that word that tell the size of the padding.
+    /// The padding size in a record's length word.
     PaddingSize,
-    /// The bits of that word that tell which write the record belongs to.
+    /// The bits of the length word that identify the record's write.
     Stamp,
-    /// The zeros behind a record.
+    /// The zeros after a record.
     Padding,
     RecordType,
     Checksum,
@@ -20,7 +20,7 @@ pub enum Field {
     EntryData,
     HardState,
     Metadata,
-    /// The mark of a checkpoint in the log.
+    /// A checkpoint's mark in the WAL.
     Mark,
     /// A meta page of a checkpoint's image.
     MetaPage,
@@ -29,11 +29,11 @@ pub enum Field {
     Element,
     Key,
     Value,
-    /// The bytes behind the last row of a page.
+    /// The bytes after the last row of a page.
     Unused,
     /// The checksums beside an image.
     Sums,
-    /// etcd's small file beside an image. Only the sender of a snapshot reads it.
+    /// etcd's `TERM-INDEX.snap` file. Only the sender of a snapshot reads it.
     SnapFile,
     /// A meta page of the file `db` that a restore wrote. The rest of that file has no checksums.
     Backend,
@@ -41,7 +41,7 @@ pub enum Field {
     Leftover,
 }
 
-/// The file that has a field.
+/// The kind of file that contains a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
     Log,
@@ -60,8 +60,8 @@ impl Field {
         }
     }
 
-    /// Whether each bit of this field is a part of what the log says. Padding is not, stamps matter only behind a torn
-    /// write, and protobuf has several encodings of one record.
+    /// Whether every flip in this field changes the WAL's decoded content. Padding is ignored, stamps matter only after
+    /// a torn write, and protobuf has several encodings of one record.
     pub fn has_meaning(self) -> bool {
         self.file() == FileKind::Log && !matches!(self, Self::Stamp | Self::Padding | Self::Framing)
     }

@@ -26,8 +26,8 @@ pub enum FaultKind {
     Weather { weather: Weather },
     /// A link goes up and down every few milliseconds, as with a bad switch port.
     Flapping { a: Slot, b: Slot, down_ns: u64, up_ns: u64 },
-    /// In a cluster `of` so many members, the links of one member after the other are clogged, and unclogged in another
-    /// order. Messages are not lost, but arrive late and all at once.
+    /// Clogs the members' links one member at a time, then unclogs them in another order. Messages are not lost, but
+    /// arrive late and in a burst. `of` is the cluster size.
     Swizzle { clogged: Vec<Slot>, unclogged: Vec<Slot>, of: usize },
     /// One link, or one direction of it, is much slower than the others.
     SlowLink { from: Slot, to: Slot, both_ways: bool, slowness_ns: u64 },
@@ -52,13 +52,13 @@ pub enum FaultKind {
     SlowDisk { member: Slot, slowness: u64 },
     /// A disk finishes no operation.
     StuckDisk { member: Slot, for_ns: u64 },
-    /// Syncs fail and drop their pages. With `stay_readable`, these pages can be read until the process dies.
+    /// Some fsyncs fail and drop their dirty pages. With `stay_readable`, the pages can be read until the process dies.
     FailingSyncs { member: Slot, permille: u64, stay_readable: bool },
     /// The disk is `full`, or some of its writes fail.
     FailingWrites { member: Slot, full: bool, permille: u64 },
-    /// Latent sector errors: a member cannot boot, and ends if it has mapped a checkpoint.
+    /// Latent sector errors: a member cannot boot, and dies if it has mmapped a checkpoint.
     FailingReads { member: Slot, reboots: bool },
-    /// A bit flips in a synced entry of the log.
+    /// A bit flips in a durable WAL entry.
     BitRot { member: Slot, place: u64 },
     /// The last record of a segment is written a second time, over an older entry.
     Misdirected { member: Slot, place: u64 },
@@ -66,15 +66,16 @@ pub enum FaultKind {
     ImageRot { member: Slot, place: u64 },
     /// A bit flips in every checkpoint. The member must fetch from the others what its log no longer has.
     ImagesRot { member: Slot, place: u64 },
-    /// Checkpoints are on a disk of their own, which is full.
+    /// Checkpoints are on a separate disk, which is full.
     FullFolder { member: Slot },
-    /// Another program takes all free space of a small disk but these bytes.
+    /// Another program fills a small disk, until only `leaves_bytes` are free.
     OtherProgram { member: Slot, leaves_bytes: u64 },
-    /// A disk reports syncs that it has not done, as a write cache does that ignores flushes. Then the power fails.
+    /// A disk acknowledges fsyncs without persisting the data, like a write cache that ignores flushes. Then the power
+    /// fails.
     LyingDisk { member: Slot },
     /// A bit flips in a field of this kind, and the member restarts. If it refuses to, the bit is corrected.
     FlippedBit { member: Slot, field: Field, place: u64 },
-    /// This bit flips in each page of the checkpoints that a member maps, and not in their files.
+    /// This bit flips in each mmapped page of a member's checkpoints. The files stay intact.
     ChangedPages { member: Slot, bit: u64, reboots: bool },
 }
 
@@ -146,7 +147,7 @@ impl FaultKind {
         }
     }
 
-    /// The members that the fault involves. A smaller cluster cannot have it.
+    /// The members that the fault involves. A plan is invalid if it lacks one of them.
     pub fn members(&self) -> Vec<Slot> {
         match self {
             Self::Crash { members }

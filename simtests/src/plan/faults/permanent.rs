@@ -12,26 +12,26 @@ pub enum FinalFault {
     /// The leader fails permanently.
     #[serde(rename = "Beheads")]
     KillLeader,
-    /// The leader hears nothing any more, and is still heard.
+    /// The leader permanently stops receiving messages, but can still send.
     #[serde(rename = "Deafens")]
     DeafenLeader,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PermanentFailures {
-    /// Members whose disks may destroy synced data. A member that finds such damage fails permanently.
+    /// Members whose disks may destroy fsynced data. A member that finds such damage fails permanently.
     pub damaged: Vec<Slot>,
     /// Members that fail permanently at the end of the storm.
     pub leaving: Vec<Slot>,
     #[serde(rename = "last_blow", default)]
     pub final_fault: FinalFault,
-    /// A member whose disk may report a sync that did not happen. Such a disk can lose committed entries of the whole
+    /// A member whose disk may report an fsync that did not happen. Such a disk can lose committed entries of the whole
     /// cluster, so these runs have no other permanent failures, and most rules do not apply to them.
     pub liar: Option<Slot>,
 }
 
 impl PermanentFailures {
-    /// Checks that a majority is left, and that only these members have faults that destroy synced data.
+    /// Checks that a majority is left, and that only these members have faults that destroy fsynced data.
     pub fn check(&self, members: usize, faults: &[Fault]) -> Result<(), String> {
         let forgetful = faults.iter().filter(|fault| matches!(fault.kind, FaultKind::ImagesRot { .. }));
         let forgetful: Vec<Slot> = forgetful.flat_map(|fault| fault.kind.members()).collect();

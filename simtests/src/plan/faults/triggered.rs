@@ -16,25 +16,25 @@ pub enum Moment {
     Replicating,
     /// A follower is about to acknowledge entries.
     Acknowledging,
-    /// A member has asked its disk to sync.
+    /// A member has issued an fsync.
     SyncIssued,
     /// The data is durable, and the member does not know it yet.
     Synced,
     /// A member is about to answer a client's write.
     Answering,
-    /// A new segment of the log is about to be written under its temporary name.
+    /// A new WAL segment is about to be written under its temporary name.
     Rotating,
-    /// A new segment was renamed, and the name is not durable.
+    /// A new WAL segment was renamed, and the rename is not durable yet.
     Named,
     /// A part of a checkpoint is about to be written.
     Drafting,
-    /// A part of a checkpoint was renamed, and the name is not durable.
+    /// A part of a checkpoint was renamed, and the rename is not durable yet.
     DraftNamed,
     /// An obsolete file was removed, and the removal is not durable.
     Forgotten,
     /// A member boots again.
     Booting,
-    /// A member has truncated the torn end of its log and not synced that yet.
+    /// A member has truncated its WAL's torn tail, and has not fsynced yet.
     Repairing,
     /// A follower's MsgReadIndex is about to reach the leader.
     Questioned,
@@ -54,17 +54,17 @@ pub enum Moment {
     Shipping,
     /// A part of a leader's checkpoint is about to be written by its receiver.
     Arriving,
-    /// A follower's log restarts behind a leader's checkpoint, and that is not durable.
+    /// A follower has reset its log to start after a leader's snapshot, and the reset is not durable yet.
     Restored,
     /// A follower has replaced its state with a leader's checkpoint.
     Jumped,
-    /// A leader is about to send an entry that notes the remaining time of a lease which had its whole time.
+    /// A leader is about to replicate a lease checkpoint for a lease that had its full TTL.
     NotingLeases,
-    /// A client is about to be told that such a lease is renewed.
+    /// The renewal of a checkpointed lease is about to be acknowledged.
     Renewed,
     /// A candidate's MsgVote is about to reach a member.
     Solicited,
-    /// The mark that makes a checkpoint count is about to be written to the log.
+    /// The mark that makes a checkpoint valid is about to be written to the WAL.
     Marking,
     /// A member has found that its log ends before the commit index.
     LostTail,
@@ -90,19 +90,19 @@ pub enum Action {
     Murmur,
     /// As `Murmur`, but the crash comes within milliseconds: the first entries are replicated, later ones are not.
     Gasp,
-    /// The member is paused and, before it resumes, partitioned: it goes on with stale state.
+    /// The member is paused and, before it resumes, partitioned: it continues with stale state.
     Stall,
     /// The member is paused and its leader partitioned: another leader is elected before it resumes.
     StallAndDepose,
     /// The member is partitioned, and loses power half-way through the partition.
     IsolateThenPowerLoss,
-    /// The message that is being delivered is delayed, behind those sent after it.
+    /// The message being delivered is delayed, so that later messages overtake it.
     Late,
-    /// The message is delayed, and its receiver is partitioned meanwhile: a stale answer reaches a stale leader.
+    /// The message is delayed, and its receiver is partitioned meanwhile: a stale response reaches a stale leader.
     LateInIsolation,
-    /// No disk finishes anything: entries are sent and not committed.
+    /// All disks stall: entries are sent but not committed.
     HoldDisks,
-    /// No other disk finishes anything: a leader stays in touch with a quorum, and cannot commit.
+    /// All other members' disks stall: a leader still hears from a quorum, but cannot commit.
     HoldOtherDisks,
     /// No action, for a first step that only waits for its moment.
     Nothing,
@@ -169,7 +169,7 @@ pub fn neighbour(member: Slot, members: usize) -> Slot {
 pub struct SecondStep {
     /// The moment to wait for, at the same member; None: the action follows by time alone.
     pub moment: Option<Moment>,
-    /// How long after the first step the moment counts.
+    /// The moment must occur within this time after the first step.
     pub within_ns: u64,
     pub action: Action,
     /// The action hits the leader instead of the member at which the moment was seen.

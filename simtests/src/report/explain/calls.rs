@@ -78,7 +78,7 @@ pub fn keys(request: &Request) -> BTreeSet<Vec<u8>> {
     }
 }
 
-/// The first write that had been acknowledged before `read` was sent, and is above the revision of its answer.
+/// The first write that was acknowledged before `read` was sent, and whose revision is above `seen`.
 pub fn missed_by<'a>(read: &Call, seen: i64, calls: &'a [Call]) -> Option<&'a Call> {
     let is_missed = |call: &&Call| {
         is_write(&call.operation.request)

@@ -1,5 +1,5 @@
-//! Events that a kind of violation depends on, whether or not its text names them. They are steps to it, and no fault
-//! displaces them.
+//! Causes: events that a kind of violation depends on, even if the verdict does not name them. They outweigh faults, so
+//! they stay among the steps shown.
 use super::{
     calls::impossible,
     clue::{CAUSE, Clue},
@@ -94,7 +94,7 @@ impl<'a> Causes<'a> {
     }
 }
 
-/// When one of the members lost data before it missed a part of its log for the last time. 0 if it lost none.
+/// The time of the data loss that preceded the last report of missing entries by one of `members`; 0 if there was none.
 fn last_loss(recording: &Recording, members: &BTreeSet<Slot>) -> u64 {
     let before = recording.events.iter().rev().filter(|kept| kept.at <= recording.verdict.at);
     let misses = |kept: &&Recorded| {

@@ -24,8 +24,8 @@ pub const NEEDED: u32 = 15;
 /// The weight of a fault that the failure may need.
 pub const PERHAPS_NEEDED: u32 = 6;
 
-/// Splits off the events that belong to the violation: the proofs, the causes, the faults that it needs, and what links
-/// them. Both parts hold at most `count` events, the heaviest, in the order of time.
+/// Splits the clues into the steps to the violation (proofs, causes, needed faults and the links between them) and the
+/// rest. Each list keeps its `count` heaviest clues, in time order.
 pub fn split(clues: Vec<Clue>, count: usize) -> (Vec<Clue>, Vec<Clue>) {
     let first = clues.iter().find(|clue| clue.weight >= CAUSE).map_or(u64::MAX, |clue| clue.at);
     let last = clues.iter().rfind(|clue| clue.weight >= CAUSE).map_or(0, |clue| clue.at);
@@ -34,7 +34,7 @@ pub fn split(clues: Vec<Clue>, count: usize) -> (Vec<Clue>, Vec<Clue>) {
     (heaviest(merged(steps), count), heaviest(merged(others), count))
 }
 
-/// Merges repeated clues into one, with their number. Proofs stay apart, since their order matters.
+/// Merges repeated clues into one clue with a count. Proofs are not merged, since their order matters.
 fn merged(clues: Vec<Clue>) -> Vec<Clue> {
     let mut times: BTreeMap<String, usize> = BTreeMap::new();
     for clue in &clues {

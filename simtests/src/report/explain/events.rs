@@ -20,7 +20,7 @@ use detcd_jepsen_like::history::Request;
 use detcd_runtime_sim::{Event, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The beginnings of unusual notes of members, with their weights.
+/// Prefixes of unusual log lines of members, with their weights.
 const NOTES: [(&str, u32); 20] = [
     ("became leader", LINK),
     ("quorum lost", 4),
@@ -51,7 +51,7 @@ const WARNING: u32 = 4;
 const OF_NAMED_MEMBER: u32 = 2;
 const OF_NAMED_NUMBER: u32 = 5;
 
-/// All clues up to the violation, in the order of time.
+/// All clues up to the violation, in time order.
 pub fn events(recording: &Recording, named: &Named, relevance: &Relevance) -> Vec<Clue> {
     let names = member_names(recording);
     let mut causes = Causes::of(recording, named);
@@ -118,7 +118,7 @@ fn fault_weight(faults: &[Fault], i: usize, relevance: &Relevance, members: &BTr
     match relevance.of_fault(i) {
         Some(false) => None,
         Some(true) if hits(&faults[i]) => Some(NEEDED + OF_NAMED_MEMBER),
-        // A trigger can hit several members, and the failure hardly needs all of these faults.
+        // A trigger can hit several members, and the failure is unlikely to need every hit.
         Some(true) if faults.iter().filter(is_same).any(hits) => Some(PERHAPS_NEEDED),
         Some(true) => Some(NEEDED),
         None if hits(&faults[i]) => Some(LINK),
@@ -146,7 +146,7 @@ fn event_clue(
             Some((Some(*member), 5, format!("m{} loses {lost} that were not synced", member + 1)))
         }
         Event::Halted { member, .. } | Event::Panicked { member, .. } => {
-            // Advice for operators follows the first sentence.
+            // Keep only the first sentence: the rest is advice for operators.
             let text = event.to_string();
             let reason = text.split_once(". ").map_or(text.as_str(), |(reason, _)| reason);
             Some((Some(*member), LINK, reason.to_owned()))
@@ -243,7 +243,7 @@ fn call_clue(call: &Call, named: &Named, violation_ns: u64) -> Option<Clue> {
     Some(Clue { at, weight, text: call_text(call) })
 }
 
-/// Whether a note such as `became leader term=5` has a number of the violation.
+/// Whether a note such as `became leader term=5` contains a number that the verdict names.
 fn carries_named(note: &str, named: &Named) -> bool {
     note.split(' ').filter_map(|word| word.split_once('=')).any(|(name, value)| {
         let of = |numbers: &BTreeSet<u64>| value.parse().is_ok_and(|number| numbers.contains(&number));

@@ -1,4 +1,4 @@
-//! The last steps before a violation that no request shows.
+//! The last steps before a violation that is not visible in any client request.
 use super::{
     clue::{Clue, PROOF},
     named::Named,

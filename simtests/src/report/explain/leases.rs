@@ -1,4 +1,4 @@
-//! Renewals and ends of leases.
+//! Clues from the renewal and expiry of leases.
 use super::{
     clue::{CAUSE, Clue},
     named::Named,
@@ -7,7 +7,7 @@ use super::{
 use crate::run::recording::renewals::{self, Renewal};
 use detcd_runtime_sim::Recorded;
 
-/// How many renewals of each lease to show. The last ones decide when it has to end.
+/// How many renewals of each lease to show. The last renewals determine when it must expire.
 const LAST_RENEWALS: usize = 3;
 
 pub fn renewals(before: &[Recorded], named: &Named) -> Vec<Clue> {

@@ -22,21 +22,21 @@ pub const SEEDS: u64 = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Need {
     pub part: PlanPart,
-    /// How many of [`SEEDS`] runs fail without it; None if the budget was spent before.
+    /// How many of [`SEEDS`] runs fail without this part; None if the budget ran out first.
     pub failures: Option<u64>,
 }
 
 /// The result of the search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Needed {
-    /// The needed parts; the one on which the failure depends most comes first.
+    /// The needed parts, most important first.
     pub needs: Vec<Need>,
-    /// Without all of these together, the run still fails.
+    /// Parts that can all be removed together without losing the failure.
     pub superfluous: Vec<PlanPart>,
     /// How many of [`SEEDS`] runs fail with only the needed parts.
     pub failures: Option<u64>,
     pub runs: u64,
-    /// False if the budget was spent before every part had been left out alone.
+    /// False if the budget ran out before each part's removal had been tried individually.
     pub is_complete: bool,
 }
 
@@ -111,8 +111,8 @@ impl<const N: usize> From<[Option<bool>; N]> for Relevance {
 impl Relevance {
     pub fn of(plan: &Plan, recording: &Recording, needed: Option<&Needed>) -> Relevance {
         let Some(needed) = needed else { return Relevance::default() };
-        // After a search that ended early, a part that is left may be one that was not left out yet. Where many seeds fail,
-        // one run that passes without a part proves little.
+        // After an incomplete search, a remaining part may just be untested. And if many seeds fail, a single passing
+        // run without the part proves little.
         let is_sure = |need: &Need| {
             let without = need.failures.unwrap_or(0);
             needed.is_complete && (without == 0 || needed.failures.is_none_or(|with| without < with))

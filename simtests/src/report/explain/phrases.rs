@@ -20,7 +20,7 @@ pub fn without_padding(text: &str) -> String {
     text
 }
 
-/// The names of members by the ids that they boot with.
+/// The names of members by the IDs that they boot with.
 pub fn member_names(recording: &Recording) -> BTreeMap<String, String> {
     let booted = recording.events.iter().filter_map(|kept| {
         let Event::Note { member, line } = &kept.event else { return None };
@@ -30,7 +30,7 @@ pub fn member_names(recording: &Recording) -> BTreeMap<String, String> {
     booted.collect()
 }
 
-/// Replaces the ids of members by their names.
+/// Replaces the IDs of members by their names.
 pub fn with_names(text: &str, names: &BTreeMap<String, String>) -> String {
     let mut out = String::new();
     let mut word = String::new();

@@ -1,5 +1,5 @@
-//! Finds the leader that a read relied on. A member needs a read index that it asked a leader for after the read was
-//! sent, and a leader needs others that have confirmed since then that it leads.
+//! Finds the leader that a linearizable read relied on. The serving member must request a read index after the read was
+//! sent, and the leader must have its leadership confirmed after that time too.
 use super::{calls::is_write, phrases::milliseconds};
 use crate::run::recording::{
     Call, Recording,
@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub leader: Slot,
-    /// When that leader was elected.
+    /// When the leader that the read relied on was elected.
     pub led_from: u64,
     pub text: String,
 }
 
-/// Describes how a read was confirmed. None for a write, a read that needs no confirmation, and one without an answer.
+/// Describes how a read was confirmed. None for a write, a read that needs no confirmation, and one without a response.
 pub fn answer(recording: &Recording, read: &Call) -> Option<Answer> {
     let (member, until) = (read.member?, read.ret?);
     let request = &read.operation.request;

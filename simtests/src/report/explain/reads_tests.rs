@@ -12,7 +12,7 @@ fn message(at: u64, from: Slot, to: Slot, kind: MessageType, sum: u64) -> [Recor
     [Recorded { at: at * MS, event: sent }, Recorded { at: (at + 1) * MS, event: delivered }]
 }
 
-/// A request from one member, and another's answer.
+/// A request from one member, and another's response.
 fn exchange(at: u64, members: (Slot, Slot), kinds: (MessageType, MessageType), sum: u64) -> Vec<Recorded> {
     let (from, to) = members;
     [message(at, from, to, kinds.0, sum), message(at + 1, to, from, kinds.1, sum)].concat()
@@ -30,7 +30,7 @@ fn answered(leader: Slot, messages: Vec<Vec<Recorded>>) -> Option<(Slot, u64, St
 #[test]
 fn a_leader_needs_answers_to_new_heartbeats() {
     let old = || exchange(160, (0, 1), HEARTBEAT, 7);
-    // The answer to an earlier heartbeat arrives again.
+    // The response to an earlier heartbeat arrives again.
     let late = message(202, 1, 0, MessageType::MsgHeartbeatResp, 7).to_vec();
     assert_eq!(
         answered(0, vec![old(), late]),

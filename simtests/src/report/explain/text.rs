@@ -117,7 +117,7 @@ impl Explanation<'_> {
                 Role::Booting => return format!("{name} boots"),
                 Role::Down => return format!("{name} is down"),
             };
-            // A leader's own entries are behind those that it had when it was elected.
+            // A leader's own entries follow the entries that it had when elected.
             let before =
                 statuses().rfind(|status| status.at < span.from).map_or(0, |status| status.last_index);
             let is_new = span.is == Role::Leader && commit <= before;
@@ -147,7 +147,7 @@ impl Explanation<'_> {
             };
             wrapped(f, "  ", "    ", &format!("{}{without}", self.fault(need.part)))?;
         }
-        // The options of a few watchers may matter, those of many only fill the screen.
+        // The options of a few watchers may matter, but a long list only fills the screen.
         let is_long = others.len() > 4;
         let others = others.iter().map(|need| match need.part {
             PlanPart::Watcher(i) if is_long => format!("watcher {}", FIRST_WATCHER + i),

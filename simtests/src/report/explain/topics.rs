@@ -70,13 +70,13 @@ fn flips(before: &[Recorded], named: &Named) -> Option<Clue> {
 
 /// The last entries of a kind that were applied before the violation, the newest first.
 pub fn entries(recording: &Recording, is_meant: impl Fn(&LoggedEntry) -> bool) -> impl Iterator<Item = Clue> {
-    // Entries behind the one that the verdict is about cannot have caused it.
+    // Entries after the one that the verdict names cannot have caused the violation.
     let last = blame::entry(recording).map_or(u64::MAX, |entry| entry.index);
     let is_before = move |entry: &&LoggedEntry| entry.at <= recording.verdict.at && entry.index <= last;
     recording.log.iter().rev().filter(is_before).filter(move |entry| is_meant(entry)).take(LAST).map(applied)
 }
 
-/// The last membership changes after the first members, and what the operator tried last.
+/// The latest membership changes since bootstrap, and the operator's last attempts.
 fn membership(recording: &Recording, before: &[Recorded]) -> Vec<Clue> {
     let until = blame::entry(recording).map_or(u64::MAX, |entry| entry.at);
     let operator =
@@ -92,7 +92,7 @@ fn membership(recording: &Recording, before: &[Recorded]) -> Vec<Clue> {
     entries(recording, is_change).chain([operator]).collect()
 }
 
-/// The last restart of a member: how its life before ended, what it found, and its warnings meanwhile.
+/// A member's last restart: how the previous process ended, what recovery found, and the warnings in between.
 fn start(recording: &Recording, before: &[Recorded], of: Slot) -> Vec<Clue> {
     // Later restarts cannot have caused a wrong state.
     let until =
@@ -150,7 +150,8 @@ fn lost_entries(recording: &Recording, before: &[Recorded]) -> Option<Clue> {
                     let text = format!(
                         "m{name} starts with a log that ends at {last}, and had acknowledged entries up to {index}"
                     );
-                    // Where the verdict is about something else, the member may have had all entries back in time.
+                    // If the verdict is not about the log, the loss proves nothing: the member may have caught up in
+                    // time.
                     let is_of_log = !rules::topics(&recording.verdict.checker).contains(&Topic::Traffic);
                     return Some(Clue { at: kept.at, weight: if is_of_log { PROOF } else { CAUSE }, text });
                 }
@@ -161,7 +162,7 @@ fn lost_entries(recording: &Recording, before: &[Recorded]) -> Option<Clue> {
     None
 }
 
-/// The last things that the blamed member did to the files that the verdict names.
+/// The blamed member's last operations on the files that the verdict names.
 fn files(before: &[Recorded], named: &Named) -> Vec<Clue> {
     let touches = |kept: &Recorded| match &kept.event {
         Event::Disk { member, what, name }

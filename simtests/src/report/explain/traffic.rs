@@ -1,4 +1,4 @@
-//! Messages in sums: who has acknowledged what, and what members that make no progress send each other.
+//! Summaries of peer traffic: each follower's acknowledgements, and the messages between members that make no progress.
 use super::{
     clue::{CAUSE, Clue, PROOF, ROOT},
     named::Named,
@@ -9,7 +9,7 @@ use detcd_proto::raftpb::MessageType;
 use detcd_runtime_sim::{Event, Recorded, Slot, event::kind_name};
 use std::collections::BTreeMap;
 
-/// The last answer to entries that each follower has given the blamed member.
+/// Each follower's last append response to the blamed member.
 pub fn acknowledgements(recording: &Recording, before: &[Recorded], named: &Named) -> Vec<Clue> {
     let mut last: BTreeMap<Slot, Clue> = BTreeMap::new();
     let mut flights = derive::flights(before);
@@ -31,7 +31,7 @@ pub fn acknowledgements(recording: &Recording, before: &[Recorded], named: &Name
     last.into_values().collect()
 }
 
-/// The last answer to a heartbeat that the blamed member has from each peer, and the last leader change.
+/// Each peer's last heartbeat response to the blamed member, and the last leader change.
 pub fn heartbeats(recording: &Recording, before: &[Recorded], named: &Named) -> Vec<Clue> {
     let mut last: BTreeMap<Option<Slot>, Clue> = BTreeMap::new();
     for kept in before {
@@ -97,7 +97,7 @@ pub fn sums(recording: &Recording, before: &[Recorded], named: &Named) -> Vec<Cl
             let sum = pairs.entry((from, to)).or_default().entry(kind).or_default();
             sum.sent += 1;
             sum.rejecting += usize::from(recording.rejections.contains(&(kept.at, from, to, index)));
-            // The event of a loss follows that of the message.
+            // A drop event follows the send event of its message.
             sum.lost +=
                 usize::from(since.get(i + 1).is_some_and(|next| matches!(next.event, Event::Drop { .. })));
         }

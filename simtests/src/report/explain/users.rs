@@ -1,4 +1,4 @@
-//! Steps to a violation about users: the entries that gave and ended a token, and the last changes of rights.
+//! Steps to an auth violation: the entries that issued and invalidated a token, and the last permission changes.
 use super::{
     clue::{Clue, ROOT},
     named::Named,
@@ -7,7 +7,7 @@ use super::{
 use crate::run::recording::{EntryKind, LoggedEntry, Recording};
 use std::collections::BTreeSet;
 
-/// The beginnings of the requests that end the tokens of the user whose name follows.
+/// Prefixes of the requests that invalidate a user's tokens. The user's name follows the prefix.
 const ENDINGS: [&str; 2] = ["change the password of ", "delete user "];
 
 pub fn clues(recording: &Recording, named: &Named) -> Vec<Clue> {
@@ -41,9 +41,10 @@ fn applied_entries(line: &str) -> Option<u64> {
     line.split_once(" entries applied")?.0.rsplit(' ').next()?.parse().ok()
 }
 
-/// The login that gave the token in the verdict, the entry that ended it, and how that entry reached the blamed member.
+/// The login that issued the verdict's token, the entry that invalidated it, and how that entry reached the blamed
+/// member.
 fn ended_token(recording: &Recording, named: &Named, line: &str) -> Option<Vec<Clue>> {
-    // A token ends with the index before its login.
+    // A token's suffix is the log index before its login.
     let token = line.split_once("token \"")?.1.split('"').next()?;
     let index = token.rsplit_once('.')?.1.parse::<u64>().ok()?.checked_add(1)?;
     let mut later = recording.log.iter().skip_while(|entry| entry.index < index);

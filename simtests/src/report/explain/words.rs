@@ -1,4 +1,4 @@
-//! The triggered faults of a recording in plain words. Transcripts and saved failures keep the names of the code.
+//! The triggered faults of a recording in plain words. Transcripts and saved failures keep the enum variants' names.
 use super::phrases::relative;
 use crate::{
     plan::faults::TriggeredFault,
@@ -58,7 +58,7 @@ fn lasting_ns(recording: &Recording, fault: &Fault) -> u64 {
     planned_us.map_or(fault.upto.saturating_sub(fault.from), |us| us * 1_000)
 }
 
-/// An action or a moment by its name in the code.
+/// Parses the name of an `Action` or `Moment` variant.
 fn by_name<T: DeserializeOwned>(name: &str) -> Option<T> {
     T::deserialize(StrDeserializer::<Error>::new(name)).ok()
 }

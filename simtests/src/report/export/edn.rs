@@ -1,7 +1,7 @@
 //! The history in Jepsen's EDN format.
 //!
 //! Jepsen's checkers know registers, so each key is one: `:value` is a pair of key and value, as in
-//! `jepsen.independent`. A process ends with a request of unknown outcome, and its client goes on as another process.
+//! `jepsen.independent`. A process ends with a request of unknown outcome, and its client continues as another process.
 use crate::run::recording::Recording;
 use detcd_jepsen_like::{
     formats::{

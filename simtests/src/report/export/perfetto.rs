@@ -31,7 +31,7 @@ pub fn perfetto(recording: &Recording) -> String {
     messages(recording, &mut trace);
     clients(recording, &mut trace);
     for (id, fault) in recording.faults.iter().enumerate() {
-        // Faults overlap, which slices of one thread may not.
+        // Use async events: faults can overlap, and the slices of one thread cannot.
         for (phase, at) in [("b", fault.from), ("e", fault.upto)] {
             trace.0.push(
                 json!({"ph": phase, "cat": "fault", "name": fault.text, "id": id, "pid": FAULTS, "tid": 0,

@@ -59,7 +59,7 @@ fn lines(values: &[Value]) -> Vec<u8> {
 }
 
 /// The operations of each client. The validators allow no concurrent operations in one stream. An operation without a
-/// response lasts to the end, so its client goes on in a new stream.
+/// response lasts to the end, so its client continues in a new stream.
 fn operations(recording: &Recording, left_out: &mut LeftOut) -> BTreeMap<u32, Vec<Value>> {
     let calls = || recording.calls.iter().filter(|call| call.client != READER);
     let mut next_stream = calls().map(|call| call.client).max().map_or(0, |client| client + 1);

@@ -185,7 +185,7 @@ fn robustness_has_the_shape_of_etcds_reports() {
     let put = &operations[0]["Input"]["Txn"]["OperationsOnSuccess"][0];
     assert_eq!((&put["Type"], &put["Put"]["Key"]), (&Value::from("put-operation"), &Value::from("a")));
     assert_eq!(operations[0]["Output"]["Revision"], 2);
-    // Without a response it lasts to the end, and the client goes on in another stream.
+    // An operation without a response lasts to the end, and its client continues in another stream.
     assert_eq!(
         (&operations[1]["Output"]["Error"], &operations[1]["Return"]),
         (&NASTY.into(), &1_000_001_000_u64.into())

@@ -49,8 +49,8 @@ struct Writer {
     names: BTreeMap<u64, String>,
     starts: Vec<String>,
     lines: Vec<String>,
-    /// The specification's messages in flight, with their counts: requests, and its answers to them. Its network
-    /// repeats none while a trace is validated.
+    /// The specification's requests and responses in flight, with their counts. Its network duplicates no message
+    /// during trace validation.
     in_flight: BTreeMap<String, u64>,
 }
 
@@ -135,7 +135,7 @@ impl Writer {
         if self.members.contains_key(&member) {
             return Err("it restarts, and the specification writes to the disk all at once".into());
         }
-        // The founders' entries may have left the memory already. The specification needs only their number.
+        // The bootstrap entries may have been evicted from memory. The specification needs only their number.
         let is_founder = after.ballot.term == 1 && (after.base.1 == 1 || !after.entries.is_empty());
         if !is_founder || after.entries.iter().any(|entry| entry.term != 1) {
             return Err("it does not begin with a new cluster".into());
@@ -202,7 +202,7 @@ impl Writer {
                 self.put_in_flight(answer_key("vote", (m.to, m.from), term, u64::from(!rejects)));
                 "ReceiveRequestVoteRequest"
             }
-            // The specification does nothing with rejections and with answers of earlier terms.
+            // The specification does nothing with rejections and with responses of earlier terms.
             _ if m.term < before.term || (m.reject && !is_newer) => return Ok(()),
             MessageType::MsgVoteResp => {
                 if !self.take_in_flight(&answer_key("vote", (m.from, m.to), m.term, u64::from(!m.reject))) {
@@ -326,9 +326,10 @@ impl Writer {
 
     fn message(&self, m: &Message) -> Value {
         let end = m.index + m.entries.len() as u64;
-        // A follower commits no more than it was sent, so the specification's leader does not say more.
+        // A follower commits no further than the entries that it was sent, so the specification's leader caps the
+        // commit index.
         let commit = if kind(m) == MessageType::MsgApp { m.commit.min(end) } else { m.commit };
-        // An answer to an old leader says no more than the term. The specification calls that a rejection.
+        // A response to a stale leader carries only the term. The specification models it as a rejection.
         let reject = m.reject || (kind(m) == MessageType::MsgAppResp && m.index == 0);
         json!({
             "type": kind(m).as_str_name(),
@@ -382,12 +383,12 @@ fn kind(m: &Message) -> MessageType {
     MessageType::try_from(m.r#type).unwrap_or(MessageType::MsgHup)
 }
 
-/// Identifies an answer in flight. `value`: the match index, or 1 for a vote.
+/// Identifies a response in flight. `value`: the match index, or 1 for a vote.
 fn answer_key(name: &str, (from, to): (u64, u64), term: u64, value: u64) -> String {
     format!("{name} {from:x} {to:x} {term} {value}")
 }
 
-/// The specification's answer to an append request or a heartbeat.
+/// The specification's response to an append request or a heartbeat.
 fn answer(server: &Server, m: &Message) -> String {
     let term = m.term.max(server.ballot.term);
     let (name, matched) = if m.term < term {

@@ -1,5 +1,5 @@
-//! The counters that only the default profile promises: those of the other areas, of their combinations, and of its own
-//! faults and checks.
+//! Counters that only the default profile must reach: for the other profiles' areas, their combinations, and the
+//! default profile's own faults and checks.
 
 pub const OF_ALL: &[&str] = &[
     "aimed twice: sender of a checkpoint loses the lead",
@@ -185,7 +185,7 @@ pub const OF_ALL: &[&str] = &[
     "store: request failed",
 ];
 
-/// The further counters of plans with features.
+/// Additional counters that plans with features must reach.
 pub const OF_FEATURES: &[&str] = &[
     "seen: a member catches up from its leader's WAL",
     "another program fills the disk",

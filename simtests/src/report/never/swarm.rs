@@ -1,4 +1,4 @@
-//! The counters that a thousand seeds of `swarm` must reach, and those of the default profile too.
+//! Counters that a thousand seeds must reach, both in `swarm` and in the default profile.
 
 /// Counters of faults that any thousand seeds must reach.
 pub const FAULTS: [&str; 110] = [

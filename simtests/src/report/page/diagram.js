@@ -1,11 +1,11 @@
-// The space-time diagram: a canvas that draws what is between two times, and answers what is at a place.
+// The space-time diagram: draws a time range on a canvas, and hit-tests the pointer.
 //
 // Time runs from left to right. From top to bottom: faults, members, clients, watchers.
 
 const GUTTER = 78;
 const HEIGHTS = { axis: 26, fault: 18, member: 62, client: 24, watcher: 20 };
 const FAULT_ROWS = 6;
-// Above so many messages in sight they are no more than a tint, and are left out.
+// With more messages than this in view, arrows blur together and are not drawn.
 const ARROWS_MAX = 1500;
 
 class Diagram {
@@ -170,7 +170,7 @@ class Diagram {
     return true;
   }
 
-  // A text that fits, with an ellipsis where its end was.
+  // Truncates a string to `width`, with an ellipsis.
   shortened(text, width) {
     if (this.pen.measureText(text).width <= width) return text;
     let length = Math.floor(text.length * width / this.pen.measureText(text).width);
@@ -185,7 +185,7 @@ class Diagram {
     for (const times of [1, 2, 5, 10]) if (span / (step * times) <= 8) { step *= times; break; }
     const digits = Math.max(0, Math.ceil(9 - Math.log10(step) - 1e-9));
     this.font(11);
-    // The ticks of real members stand at round times of day.
+    // For recordings of real members, align the ticks to round times of day.
     const offset = this.recording.origin ? (this.recording.origin.wall_us % 86400e6) * 1e3 % step : 0;
     for (let at = Math.ceil((this.view.from + offset) / step) * step - offset; at <= this.view.upto; at += step) {
       const x = this.x(at);
@@ -490,7 +490,7 @@ class Diagram {
     const event = this.recording.events[flight.send_event].event;
     const label = `${this.hooks.messageName(flight.send_event)} ${event.index || ""}`.trim();
     const width = this.pen.measureText(label).width;
-    // At one of several places along the arrow, or nowhere.
+    // Try several positions along the arrow, and omit the label if none is free.
     for (const along of [0.4, 0.6, 0.25, 0.75]) {
       const box = [x1 + (x2 - x1) * along + 5, y1 + (y2 - y1) * along - 6, width, 12];
       const meets = ([x, y, w, h]) => box[0] < x + w && x < box[0] + box[2] && box[1] < y + h && y < box[1] + box[3];

@@ -130,7 +130,7 @@ function copy(text) {
     getSelection().addRange(range);
     if (document.execCommand("copy")) done();
   };
-  // A page opened from a file may have no clipboard of its own.
+  // The Clipboard API may be unavailable to a page opened from a file.
   if (navigator.clipboard) navigator.clipboard.writeText(text).then(done, byHand); else byHand();
 }
 
@@ -173,7 +173,7 @@ function orderTable() {
     })));
 }
 
-// ---- The log: only the rows in sight exist.
+// ---- The log: only the visible rows are in the DOM.
 
 let shown = [];
 let cursor = 0;
@@ -243,7 +243,7 @@ function step(by) {
   if (next !== undefined) go(next, true);
 }
 
-// ---- What is under the pointer, in words.
+// ---- Tooltips.
 
 let picked = null;
 
@@ -302,7 +302,7 @@ function click(what, at, lane) {
   go(event, false);
 }
 
-// The event of this lane that is next to a time, among those the log shows.
+// The lane's event nearest to `at`, among the events that the log shows.
 function nearest(at, lane) {
   const here = lowerBound(shown, at, (i) => events[i].at);
   for (let far = 0; far < 400; far++) {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 /// Follows a member's name in a verdict that is true of all members.
 pub const ALL_ALIKE: &str = "and all members that apply the log";
 
-/// Checkers whose verdicts are about a state, or about an answer from it.
+/// Checkers whose verdicts are about a member's state, or a response served from that state.
 const OF_STATES: [&str; 5] = ["same-state", "equal-state", "state-of-log", "reference-model", "corruption"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +73,7 @@ pub fn entry(recording: &Recording) -> Option<&LoggedEntry> {
         .strip_prefix("entry ")
         .or_else(|| Some(line.split_once(" at entry ")?.1))
         .and_then(number::<u64>);
-    // Ids of members have up to 16 hexadecimal digits.
+    // IDs of members have up to 16 hexadecimal digits.
     let ids: Vec<&str> =
         line.split(|c: char| !c.is_ascii_hexdigit()).filter(|word| word.len() > 12).collect();
     let is_change = |entry: &LoggedEntry| {
@@ -113,21 +113,21 @@ fn laggard(line: &str) -> Option<Slot> {
     }
 }
 
-/// The stream that a verdict about a watcher means: the one that brought or skipped the revision that it names.
+/// The stream that a watch verdict refers to: the stream that delivered or skipped the named revision.
 pub fn stream(recording: &Recording) -> Option<(&Watcher, &WatchStream)> {
     let verdict = &recording.verdict;
     let named: usize = number(verdict.text.strip_prefix("watcher ")?)?;
     let watcher = recording.watchers.iter().find(|watcher| watcher.number == named)?;
     let mut streams = watcher.streams.iter().filter(|stream| stream.at <= verdict.at);
     let last = streams.clone().next_back();
-    // A violation during the run is one of the newest stream.
+    // A violation reported during the run always concerns the newest stream.
     let revision = verdict.text.split_once("revision ").filter(|_| verdict.event.is_none());
     let revision: Option<i64> = revision.and_then(|(_, rest)| number(rest));
     let passed = revision.and_then(|revision| streams.find(|stream| passing(stream, revision).is_some()));
     Some((watcher, passed.or(last)?))
 }
 
-/// The place of the first reply with which a stream has reached this revision.
+/// The index of the stream's first reply that reaches `revision`.
 pub fn passing(stream: &WatchStream, revision: i64) -> Option<usize> {
     stream.replies.iter().position(|reply| match reply.events.last() {
         Some(change) => change.kv.mod_revision >= revision,

@@ -6,7 +6,7 @@ use detcd_runtime_sim::{Event, Recorded, Slot};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
-/// A message with its arrival. A repeated one is listed twice.
+/// A message and its arrival. A duplicated message is listed twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flight {
     pub from: Slot,
@@ -46,7 +46,7 @@ pub fn flights(events: &[Recorded]) -> Vec<Flight> {
                 });
                 continue;
             }
-            // The event of a loss follows that of the message.
+            // A drop event follows the send event of its message.
             Event::Drop { from, to, ref why } if why == "cut" || why == "lost" => {
                 if let Some((name, flight)) = just_sent.filter(|(name, _)| (name.0, name.1) == (from, to)) {
                     under_way.entry(name).or_default().retain(|&other| other != flight);
@@ -121,7 +121,7 @@ pub enum Role {
 #[serde(rename_all = "snake_case")]
 pub enum DiskState {
     Unsynced,
-    /// A sync failed, and its data is lost.
+    /// An fsync failed, and its data is lost.
     Failed,
 }
 
@@ -299,7 +299,7 @@ pub fn faults(events: &[Recorded]) -> Vec<Fault> {
             let mut members: Vec<Slot> = mentioned(&text).collect();
             members.sort_unstable();
             members.dedup();
-            // The newest one is meant: a first step that does nothing leaves its fault pending.
+            // Match the newest trigger: a first step without an action leaves an older trigger pending.
             let begun = pending.iter().rposition(|&(member, _)| members == [member] && line.ends_with(" us"));
             if let Some(i) = begun {
                 let fault = &mut faults[pending.remove(i).1];

@@ -18,7 +18,7 @@ const CHARS_MAX: usize = 80;
 struct Asked {
     operation: usize,
     client: u32,
-    /// The revision of its answer.
+    /// The revision of its response.
     revision: Option<i64>,
 }
 
@@ -78,7 +78,7 @@ impl EntryTexts {
         (kind, if from.is_empty() { text } else { format!("{text}; {}", from.join(", ")) })
     }
 
-    /// The operation that became this entry. Equal requests are told apart by the revisions of their answers.
+    /// The operation that became this entry. Equal requests are told apart by the revisions of their responses.
     fn client(&self, request: &InternalRaftRequest, revision: i64) -> Option<String> {
         let mut equal: Vec<&Asked> = self.asked.get(&request.encode_to_vec())?.iter().collect();
         if equal.len() > 1 {
@@ -94,7 +94,7 @@ impl EntryTexts {
         }
     }
 
-    /// A request's id begins with the low 16 bits of the id of the member that proposed it.
+    /// A request's ID begins with the low 16 bits of the ID of the member that proposed it.
     fn proposer(&self, request: u64) -> Option<String> {
         let slot = self.ids.iter().position(|id| request != 0 && id.0 & 0xffff == request >> 48)?;
         Some(format!("proposed by m{}", slot + 1))

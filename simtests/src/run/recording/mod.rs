@@ -49,7 +49,7 @@ pub struct Recording {
     /// The entries that some member has applied.
     #[serde(default)]
     pub log: Vec<LoggedEntry>,
-    /// The entries that members did not apply themselves.
+    /// The ranges of entries that members skipped by installing snapshots.
     #[serde(default)]
     pub skips: Vec<Skip>,
     /// The first state of a member that does not follow from the log.
@@ -61,7 +61,7 @@ pub struct Recording {
     /// Only for the replay of real members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
-    /// The durable files of the members' logs at the end.
+    /// The members' durable WAL files at the end of the run.
     #[serde(skip)]
     pub files: Vec<MemberFile>,
     /// The recordings of the members' lives, as `etcd --record` writes them.
@@ -71,26 +71,26 @@ pub struct Recording {
     pub raft_steps: RaftSteps,
 }
 
-/// The facts that a replay of real members has, and a simulated run has not.
+/// Metadata that only a replay of real members has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// Time 0, in microseconds since 1970.
     pub wall_us: u64,
     /// The name of each slot's member, or its ID.
     pub names: Vec<String>,
-    /// The role of each before the first event.
+    /// Each member's role before the first event.
     pub roles: Vec<derive::Role>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoggedEntry {
     pub index: u64,
-    /// When the first member was seen to have applied it.
+    /// When a member was first seen to have applied the entry.
     pub at: u64,
     pub kind: EntryKind,
-    /// Its request ended with an error.
+    /// Whether applying the entry's request returned an error.
     pub is_refused: bool,
-    /// Its index, term, request and client.
+    /// The entry's index, term, request and client.
     pub text: String,
 }
 
@@ -113,7 +113,7 @@ pub struct Skip {
     pub upto: u64,
 }
 
-/// The step in which a member's state left the one that its log leads to.
+/// The step in which a member's state diverged from a replay of its log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Divergence {
     pub at: u64,
@@ -165,7 +165,7 @@ pub struct Fault {
     pub upto: u64,
     pub text: String,
     pub members: Vec<Slot>,
-    /// The event that announces it.
+    /// The index of the event that announces the fault.
     pub event: usize,
 }
 
@@ -182,9 +182,9 @@ pub struct Call {
     pub response: String,
     #[serde(rename = "fate")]
     pub result: CallResult,
-    /// When it took effect, if revisions tell.
+    /// The call's linearization point, if revisions determine one.
     pub point: Option<Point>,
-    /// Whether it proves that the history is not linearizable.
+    /// The call's part in proving that the history is not linearizable.
     #[serde(rename = "accused")]
     pub evidence: Evidence,
     pub call_event: Option<usize>,

@@ -1,4 +1,4 @@
-//! Estimates when operations took effect. Revisions give their order, so only the times are missing.
+//! Estimates the linearization points of operations. Revisions give their order, so only the times are missing.
 use crate::check::checkers::READER;
 use detcd_jepsen_like::history::{
     History, KeyValue, OpId, Operation, Outcome, PutRequest, Request, Response,
@@ -6,16 +6,16 @@ use detcd_jepsen_like::history::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The earliest time that keeps the order of revisions.
+/// A linearization point: the earliest time that is consistent with the order of revisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Point {
     pub revision: i64,
     pub at: u64,
 }
 
-/// Returns a point for each operation that has one. There is none for an operation that contradicts the order of
-/// revisions, nor for the `impossible` one that the checker has named, which would displace others. `times` are those
-/// of the history's clock, from 1.
+/// Returns each operation's point. An operation that contradicts the order of revisions has none. Nor has the operation
+/// that the checker found `impossible`, since it would displace valid points. `times` maps the history's logical clock,
+/// from 1, to simulated time.
 pub fn points(history: &History, times: &[u64], impossible: Option<OpId>) -> Vec<Option<Point>> {
     let ops = history.ops();
     let time = |clock: u64| times.get((clock as usize).wrapping_sub(1)).copied().unwrap_or(0);
@@ -31,7 +31,7 @@ pub fn points(history: &History, times: &[u64], impossible: Option<OpId>) -> Vec
         .filter(|&(id, _)| Some(id) != impossible)
         .filter_map(|(id, op)| {
             let (revision, writes) = place(op, &witnessed)?;
-            // A revocation has not made a revision that was returned before its call.
+            // If the revision was returned before the revocation was called, the revocation did not create it.
             let is_idle = matches!(op.request, Request::LeaseRevoke { .. })
                 && first_returns.get(&revision).is_some_and(|first| *first < op.call);
             Some((revision, !writes || is_idle, op.call, id))

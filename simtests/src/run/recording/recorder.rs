@@ -40,8 +40,8 @@ type Lives = Shared<Vec<(Slot, MemorySink)>>;
 /// The size of a part of a recording that can be replayed alone.
 const GROUP_BYTES: usize = 256 << 10;
 
-/// Stops recording once a fault has changed the member's mapped pages. Reading them would end the member sooner than
-/// in a run that is not recorded.
+/// Stops recording once a fault has corrupted the member's mmapped pages. Reading them would kill the member earlier
+/// than in an unrecorded run.
 struct LifeSink {
     files: MemorySink,
     member: Slot,

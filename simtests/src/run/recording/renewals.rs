@@ -1,4 +1,4 @@
-//! Renewals of leases with their answers. The history does not have them, only the transcript.
+//! Renewals of leases with their responses. The history does not have them, only the transcript.
 use super::derive::mentioned;
 use detcd_runtime_sim::{Event, Recorded, Slot};
 use serde::{Serialize, Serializer};
@@ -21,7 +21,7 @@ fn as_text<S: Serializer>(lease: &impl ToString, serializer: S) -> Result<S::Ok,
     serializer.serialize_str(&lease.to_string())
 }
 
-/// Reads the lines `> m1 keep-alive 7` and `< keep-alive 7: ok ttl=2 revision=4`. An answer belongs to the client's
+/// Reads the lines `> m1 keep-alive 7` and `< keep-alive 7: ok ttl=2 revision=4`. A response belongs to the client's
 /// oldest open renewal of that lease.
 pub fn renewals(events: &[Recorded]) -> Vec<Renewal> {
     let mut renewals: Vec<Renewal> = Vec::new();

@@ -1,4 +1,4 @@
-//! Clients' requests and answers, as histories and texts have them.
+//! Converts the core's requests and responses into history operations and display strings.
 use super::recorder::asked_text;
 use detcd_core::{
     Outcome as Answer, Reply,
@@ -14,7 +14,7 @@ use detcd_proto::etcdserverpb::{
     request_op,
 };
 
-/// Converts a proposed request. None for those that histories do not have, such as those about users.
+/// Converts a proposed request. None for kinds that histories omit, such as auth requests.
 pub fn request(request: &InternalRaftRequest) -> Option<Request> {
     let InternalRaftRequest { put, delete_range, txn, compaction, lease_grant, lease_revoke, .. } = request;
     let put = put.as_ref().map(put_request);
@@ -97,7 +97,7 @@ fn compare(compare: &pb::Compare) -> Compare {
     Compare { key: compare.key.to_vec(), range_end: compare.range_end.to_vec(), target, result }
 }
 
-/// Converts the core's answer. None for those that histories do not have.
+/// Converts the core's response. None for kinds that histories omit.
 pub fn outcome(answer: &Answer) -> Option<Outcome> {
     let response = match answer {
         Err(error) => return Some(Outcome::from_error(&error.message())),

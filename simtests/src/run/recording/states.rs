@@ -1,7 +1,7 @@
-//! Compares each state that a member publishes with a replay of the log, to find the step in which the two part.
-//! Checkers see such a difference later, and often cannot tell which of two members is wrong.
+//! Compares each state that a member publishes with a replay of the log, to find the step in which they diverge.
+//! Checkers notice a difference only later, and often cannot tell which of two members is wrong.
 //!
-//! No state of a member is kept: it would keep that member's mapped files in use, which changes the run.
+//! Members' states are not retained: that would pin their mmapped files, which changes the run.
 use super::{Divergence, LoggedEntry, Skip, entries::EntryTexts};
 use crate::{check::checkers::WrittenLogs, run::harness::Harness};
 use detcd_core::{StateUpdate, View, state::State};
@@ -31,7 +31,7 @@ struct Seen {
     rejections: BTreeSet<(u64, Slot, Slot, u64)>,
     /// The state of the replay.
     state: State,
-    /// The index of the first of `views`.
+    /// The log index of `views[0]`.
     start: u64,
     /// The first state of the replay, and the one after each entry of `log`.
     views: Vec<View>,
@@ -46,18 +46,18 @@ struct Seen {
 struct Compared {
     update: Weak<StateUpdate>,
     life: u64,
-    /// The place of its counterpart in `views`.
+    /// The index in `views` of the corresponding replayed state.
     place: usize,
 }
 
-/// The first state that differs from its counterpart.
+/// The first member state that differs from the replay.
 struct Wrong {
     at: u64,
     member: Slot,
     place: usize,
     step: Step,
     difference: String,
-    /// The place of the state in which the differing part got its right value.
+    /// The index in `views` at which the differing part got its correct value.
     origin: Option<usize>,
 }
 
@@ -65,7 +65,7 @@ struct Wrong {
 enum Step {
     Start,
     Snapshot,
-    /// It was right at this place.
+    /// By applying entries to a state that still matched this index of `views`.
     From(usize),
 }
 
@@ -95,7 +95,7 @@ impl StateRecorder {
     }
 
     fn look(&self, member: Slot, world: &World) {
-        // Reading a value on a changed page would end the reader.
+        // Reading a value on a corrupted page would panic.
         if !world.disk(member).has_changed_pages()
             && let Some(update) = self.nodes.latest(world, member)
         {
@@ -171,8 +171,8 @@ impl Seen {
         self.wrong = Some(Wrong { at: world.now(), member, place, step, difference, origin });
     }
 
-    /// Applies the entries up to this one, and returns the place of the state after it. None before the first entry,
-    /// and while one of them is not written.
+    /// Replays the entries up to `last`, and returns the resulting state's index in `views`. None if `last` precedes
+    /// the replay's start, or if an entry is not written yet.
     fn replay_to(&mut self, (last, term): Position, now: u64) -> Option<usize> {
         let place = usize::try_from(last.checked_sub(self.start)?).ok().filter(|_| last > 0)?;
         for entry in
@@ -187,7 +187,7 @@ impl Seen {
 }
 
 impl Wrong {
-    /// `log` begins behind the index `start`.
+    /// `log` begins after the index `start`.
     fn described(&self, start: u64, log: &[LoggedEntry]) -> Divergence {
         let Wrong { at, member, place, ref difference, origin, .. } = *self;
         let (index, entry) = (start + place as u64, |place: usize| &log[place - 1].text);

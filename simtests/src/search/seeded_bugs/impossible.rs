@@ -1,6 +1,6 @@
 //! Known bugs that cannot be seeded. [`detcd_core::SeededBug`] lists those that can.
 
-/// A bug that needs something which the members do not have.
+/// A known bug that depends on a mechanism which detcd does not have.
 #[derive(Clone, Copy, Debug)]
 pub struct Impossible {
     pub number: &'static str,

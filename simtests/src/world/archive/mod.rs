@@ -1,5 +1,5 @@
-//! An object store that outlives the members. Objects appear whole or not at all; requests are slow, fail, lose their
-//! answers or act after later ones, and listings lag.
+//! A simulated object store that outlives the members. Uploads are atomic. Requests can be slow, fail, lose their
+//! responses or be reordered, and listings can be stale.
 mod predecessor;
 
 use super::cluster::Cluster;
@@ -40,7 +40,7 @@ pub struct History {
     pub has_overtaken_copy: bool,
 }
 
-/// Sees the name of each upload to a chain before it begins.
+/// Called with the object's name before each upload to a chain.
 pub type OnUpload = Arc<dyn Fn(Slot, &str, &mut World) + Send + Sync>;
 
 /// One member's access to the store.
@@ -50,7 +50,7 @@ struct Access {
     on_upload: OnUpload,
 }
 
-/// The fate of a request: when it acts, and when and how it is answered.
+/// When a request takes effect, and when and how it is answered.
 struct Fate {
     acts_ns: Option<u64>,
     answered_ns: u64,
@@ -135,7 +135,7 @@ impl SimStore {
 }
 
 impl Access {
-    /// Returns when the request is answered. Its effect does not depend on the member's life.
+    /// Waits for the response to a request. The request can take effect even if the member dies meanwhile.
     async fn request(
         &self,
         verb: &str,

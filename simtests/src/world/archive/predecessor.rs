@@ -1,4 +1,4 @@
-//! The chain of an earlier cluster that was restored with the same URLs. It has the ids, indexes and terms with which
+//! The chain of an earlier cluster that was restored with the same URLs. It has the IDs, indexes and terms with which
 //! the cluster of the run begins, and other keys.
 use crate::world::cluster::Cluster;
 use detcd_archive::{ChainId, ChainName, EntryFile, Link, Memory, Packing, Timed};
@@ -23,7 +23,7 @@ fn put(index: u64) -> Entry {
     Entry { index, term: TERM, data: Some(request.encode_to_vec().into()), ..Entry::default() }
 }
 
-/// Writes a full copy after the first leader's empty entry, and so many puts behind it.
+/// Writes a full copy at the first leader's empty entry, followed by `puts` puts.
 pub fn write(store: &Memory, cluster: &Cluster, puts: u64) -> ChainName {
     let (config, founding) = (cluster.config(0), bootstrap_entries(&cluster.settings().founders()));
     let chain = ChainName { cluster: config.cluster_id, id: ChainId { time: TIME, salt: 0 } };

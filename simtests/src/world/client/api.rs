@@ -101,7 +101,7 @@ pub async fn renew(node: &Node<Sim>, lease: i64) -> Outcome {
     renewal(node.lease_keep_alive(pb::LeaseKeepAliveRequest { id: lease }).await)
 }
 
-/// The outcome of a renewal. It has the form of a grant, with the remaining time.
+/// The outcome of a renewal. It has the form of a grant, with the remaining TTL.
 pub fn renewal(response: Result<pb::LeaseKeepAliveResponse, ClientError>) -> Outcome {
     match response {
         Ok(pb::LeaseKeepAliveResponse { header, id, ttl }) if ttl > 0 => Outcome::Ok(Response::LeaseGrant {

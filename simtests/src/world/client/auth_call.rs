@@ -1,5 +1,5 @@
-//! Calls that the history does not record, but that authentication decides on: changes of users and roles, logins, and
-//! probes of the rest of the API.
+//! Calls that are subject to authentication but are not in the history: changes of users and roles, logins, and probes
+//! of the rest of the API.
 use super::{
     Client,
     events::{AuthAnswer, ClientEvent},
@@ -24,7 +24,7 @@ impl User {
     }
 }
 
-/// The password of a user, which changes between [`TURNS`] values. A new user has the first.
+/// A user's password, which rotates through [`TURNS`] values. A new user has the first value.
 pub fn password(user: &str, turn: u64) -> String {
     format!("{user}-{turn}")
 }

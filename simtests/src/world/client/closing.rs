@@ -1,4 +1,4 @@
-//! Ends the tasks that serve a stream or a request in a member when the client leaves it, as a closed connection does.
+//! Cancels a member's tasks for a stream or request when the client abandons it, as closing a connection does.
 use detcd_testkit::shared::Shared;
 use std::{
     future::{Future, poll_fn},
@@ -16,7 +16,7 @@ struct State {
 /// The client's end. Dropping it closes the stream, if it is enabled.
 pub struct Closer(Option<Shared<State>>);
 
-/// The end of one task, with its place among the wakers.
+/// The serving task's side, with its index in `wakers`.
 pub struct Closed(Option<(Shared<State>, usize)>);
 
 impl Closer {

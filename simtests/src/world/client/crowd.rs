@@ -1,4 +1,4 @@
-//! Many writers at once, as the plan's [`Crowd`] says.
+//! Many concurrent writers, as the plan's [`Crowd`] says.
 use super::Client;
 use crate::{
     plan::{
@@ -85,7 +85,7 @@ impl CrowdClient {
         nemesis::inject(cluster, vec![fault]).await;
     }
 
-    /// Sends the puts of a wave, and does not wait for their answers.
+    /// Sends the puts of a wave, and does not wait for their responses.
     async fn wave(&mut self, wave: u64, member: Slot) {
         let handle = self.client.cluster.handle().clone();
         self.client.member = member;

@@ -26,23 +26,24 @@ pub enum Call {
 pub enum ClientEvent<'a> {
     /// A client is about to send a call.
     Sending(&'a Call),
-    /// A member is about to send its answer to a call. The answer may still be lost.
+    /// A member is about to send its response to a call. The response may still be lost.
     Answering(&'a Answer<'a>),
-    /// A client has the answer to a call, or has given up. `clocks` are those of the members at `sent_ns`.
+    /// A client has the response to a call, or has given up. `clocks` are those of the members at `sent_ns`.
     Ended { call: &'a Call, sent_ns: u64, clocks: &'a [Moment], outcome: &'a Outcome },
-    /// A member has answered that a lease is gone, although its client has renewed it four times per time to live.
+    /// A member has answered that a lease is gone, although its client has renewed it four times per TTL.
     LeaseLost { member: Slot, lease: i64 },
     /// A client is about to ask for a leadership transfer.
     TransferringLeadership,
-    /// A member has told its status, in this life.
+    /// A member has returned its status, in this life.
     Status { member: Slot, life: u64, status: &'a StatusResponse },
-    /// A member has told the remaining time of a lease.
+    /// A member has returned a lease's remaining TTL.
     TimeToLive { lease: i64, sent_ns: u64, response: &'a LeaseTimeToLiveResponse },
-    /// The leader of a term has told the whole seconds left of a lease that is never renewed, between these times of its clock.
+    /// The leader of `term` has returned the remaining TTL, in whole seconds, of a lease that is never renewed. The
+    /// call lay between the two given readings of the leader's clock.
     Countdown { member: Slot, term: u64, lease: i64, ttl: i64, between: (Moment, Moment) },
     /// All clocks have just skipped this time, without any call.
     Idled(Span),
-    /// A service has refused a turn, and a later read has found the key of that call.
+    /// A Lock or Campaign call was refused, but a later read has found its key.
     RefusedKeyFound { member: Slot, key: &'a [u8], error: &'a ClientError },
     /// The Lock or Election service has granted a turn to a lock client.
     TurnGranted(&'a Granted),
@@ -50,33 +51,34 @@ pub enum ClientEvent<'a> {
     LeaderNamed(&'a Granted),
     /// A member has accepted a login.
     LoggedIn { user: &'a str, is_right_password: bool },
-    /// A change of users or roles has reached a member that has applied so many entries.
+    /// A change of users or roles has reached a member whose applied index is `applied`.
     ChangeArrived { command: &'a Command, applied: u64 },
-    /// A member is about to send its answer to a login, a change of users or roles, or a probe.
+    /// A member is about to send its response to a login, a change of users or roles, or a probe.
     AuthAnswering(&'a AuthAnswer<'a>),
     /// A watcher has taken a reply from a member's stream with `watches` watches. `waiting` more replies are in it.
     StreamRead { watcher: usize, watches: usize, waiting: usize },
     /// A reply has arrived for a watch.
     WatchReply(&'a WatchResponse),
-    /// A watcher leaves its stream, because a reply does not follow from those before it.
+    /// A watcher abandons its stream, because a reply is inconsistent with the earlier replies.
     WatchBroken { watcher: usize, why: &'a str },
-    /// A member that had applied so many entries has sent a snapshot, which ends with its checksum.
+    /// A member whose applied index was `applied` has sent a snapshot. `file` ends with its checksum.
     SnapshotSaved { member: Slot, applied: u64, file: &'a [u8] },
     /// The operator is about to ask for a membership change.
     ChangeAsked(&'a Change),
-    /// The operator has the answer to a membership change.
+    /// The operator has the response to a membership change.
     ChangeAnswered { change: &'a Change, error: Option<&'a ClientError> },
     /// A member has acknowledged a membership change to the operator.
     MembershipChanged(Acknowledged),
-    /// The operator has added one peer URL several times at once, and these additions were acknowledged.
+    /// The operator has added one peer URL several times concurrently, and these additions were acknowledged.
     AddedAtOnce { url: &'a str, added: &'a [Acknowledged] },
     /// The promotion of a learner was acknowledged, before the operator started it.
     PromotedBeforeStart(MemberId),
-    /// The operator has promoted several learners at once that it never starts, and these promotions were acknowledged.
+    /// The operator has concurrently promoted several learners that it never starts, and these promotions were
+    /// acknowledged.
     PromotedAtOnce(&'a [Acknowledged]),
 }
 
-/// A member's answer to a call.
+/// A member's response to a call.
 pub struct Answer<'a> {
     pub member: Slot,
     pub life: u64,
@@ -84,7 +86,7 @@ pub struct Answer<'a> {
     /// When the call reached the member.
     pub arrived_ns: u64,
     pub outcome: &'a Outcome,
-    /// The member's state at the answer.
+    /// The member's state at the response.
     pub state: &'a StateUpdate,
     /// The call was a write that succeeded, and the member has led since it arrived.
     pub led_write: bool,
@@ -92,14 +94,14 @@ pub struct Answer<'a> {
     pub user: Option<(&'a User, &'a StateUpdate)>,
 }
 
-/// A member's answer to a call that the history does not record.
+/// A member's response to a call that the history does not record.
 pub struct AuthAnswer<'a> {
     pub member: Slot,
     /// The caller, unless it is root.
     pub user: Option<&'a User>,
     pub call: &'a AuthCall,
     pub arrived_ns: u64,
-    /// The member's applied index at the arrival and at the answer.
+    /// The member's applied index at the arrival and at the response.
     pub applied: (u64, u64),
     pub result: &'a AuthResult,
 }
@@ -108,7 +110,7 @@ pub struct AuthAnswer<'a> {
 pub type Finding = (&'static str, String);
 
 pub trait ClientObserver: Send + Sync {
-    /// Takes note of an event. Returns the violation that it shows, if any.
+    /// Processes an event, and returns the violation that it reveals, if any.
     fn observe(&self, event: ClientEvent<'_>, cluster: &Cluster) -> Option<Finding>;
 }
 
@@ -118,7 +120,7 @@ pub struct ClientObservers(pub Arc<[Box<dyn ClientObserver>]>);
 
 impl ClientObservers {
     pub fn report(&self, event: ClientEvent<'_>, cluster: &Cluster) {
-        // Some events are reported in tasks of members, which must not pay for the checkers.
+        // Some events are reported from a member's task, and the checkers' work must not be charged to that member.
         let observe = |at: usize| meter::unmetered(|| self.0[at].observe(event, cluster));
         for (rule, text) in (0..self.0.len()).filter_map(observe) {
             cluster.handle().enter(|world| world.report_violation(rule, text));

@@ -13,7 +13,7 @@ use detcd_jepsen_like::history::{
 };
 use detcd_runtime_sim::{Slot, oneshot};
 
-/// The reads of a volley for each key. With a high cost, they occupy a thread for more than two election timeouts.
+/// Reads per key in a volley. At a high cost per record, they occupy a thread for more than two election timeouts.
 const VOLLEY_READS_PER_KEY: u64 = 12;
 /// Longer than the election of the next leader and the extended leases together.
 const HANG_NS: u64 = 4_000_000_000;
@@ -24,7 +24,7 @@ pub struct HeavyClient {
     heavy: Heavy,
     /// The cost of a record on each machine.
     record_ns: Vec<u64>,
-    /// Makes values and lease ids unique.
+    /// Makes values and lease IDs unique.
     serial: u64,
     has_keys: bool,
 }
@@ -85,7 +85,7 @@ impl HeavyClient {
         Some(is_ok)
     }
 
-    /// Sends requests at once, and returns for each whether it succeeded.
+    /// Sends requests concurrently, and returns for each whether it succeeded.
     async fn perform_at_once(&mut self, requests: Vec<Request>) -> Vec<bool> {
         let handle = self.client.cluster.handle().clone();
         let mut answers = Vec::new();
@@ -112,7 +112,7 @@ impl HeavyClient {
     /// Grants the leases, and starts the client that renews them.
     async fn hold_leases(&mut self) -> Option<()> {
         let Heavy { load, leases, ttl, .. } = self.heavy;
-        // A grant that is lost with the first leader would delay the renewals of the others.
+        // A grant that is lost in an early leader change would delay the renewals of the other leases.
         while load != Load::Mixed && !self.is_leader_settled() {
             self.pause().await?;
         }
@@ -161,7 +161,7 @@ impl HeavyClient {
 
     fn put(&mut self, number: u64, lease: i64) -> Request {
         self.serial += 1;
-        // The order of the values is not that of the keys.
+        // A random prefix makes sorting by value differ from sorting by key.
         let value = format!("{:02x}-{}", self.client.rng.below(256), self.serial).into_bytes();
         Request::Put(PutRequest { key: key(number), value, lease, ..PutRequest::default() })
     }

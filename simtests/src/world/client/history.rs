@@ -3,7 +3,7 @@ use detcd_jepsen_like::history::{History, OpId, Operation, Outcome, Request};
 use detcd_runtime_sim::WorldHandle;
 use detcd_testkit::shared::Shared;
 
-/// The history of all clients. Its clock counts events, so no two have the same time.
+/// The history of all clients. Its logical clock counts events, so timestamps are unique.
 #[derive(Clone, Default)]
 pub struct HistoryRecorder {
     recorded: Shared<Recorded>,
@@ -56,7 +56,7 @@ impl HistoryRecorder {
         });
     }
 
-    /// Records a request that no client made by itself.
+    /// Records a request and its outcome in one step, for requests that no client sent directly.
     pub fn witness(&self, client: u32, request: Request, outcome: Outcome) -> OpId {
         self.with(|recorded| {
             let call = recorded.clock;

@@ -1,8 +1,8 @@
-//! A client that tries every kind of request without the right to it: without a token, with a made-up one, as a user
-//! with few roles or none, and with tokens whose user has a new password or was deleted.
+//! A client that tries every kind of request without permission: without a token, with a made-up token, as a user with
+//! few roles or none, and with tokens whose user has a new password or was deleted.
 //!
-//! The client also acts as root, to end its own token and to attach keys to leases. It so tries a token right after its
-//! end, when some members have not applied that.
+//! The client also acts as root, to invalidate its own token and to attach keys to leases. It can therefore try a token
+//! right after the invalidation, before all members have applied it.
 use super::{
     Client, Ended,
     auth_call::{AuthCall, AuthResult, Command, TURNS, User, password},
@@ -18,18 +18,18 @@ use detcd_jepsen_like::history::{
 /// A user of this client alone, who begins without roles.
 const VISITOR: &str = "visitor";
 
-/// The number of ended tokens that the client keeps.
+/// The number of invalidated tokens that the client keeps.
 const OLD_TOKENS: usize = 3;
 
 pub struct Intruder {
     client: Client,
     /// Draws changes of users and roles. They never touch root, so they do no harm while authentication is off.
     rules: Rules,
-    /// Tokens that have ended, the newest last.
+    /// Invalidated tokens, the newest last.
     old: Vec<User>,
     /// The last lease that root granted for this client to try.
     lease: i64,
-    /// Makes values and lease ids unique.
+    /// Makes values and lease IDs unique.
     serial: u64,
     workload: Option<Workload>,
 }
@@ -99,12 +99,12 @@ impl Intruder {
         }
     }
 
-    /// Ends a token, and goes on using it. A deleted user is created again.
+    /// Invalidates a token, and keeps using it. A deleted user is created again.
     async fn outlive(&mut self, user: User, stopped: &impl Fn() -> bool) {
         let name = user.name.clone();
         if self.client.rng.coin() {
             let turn = self.client.rng.below(TURNS);
-            // A login with the other password is checked while the change is on its way.
+            // Race a login with the other password against the change.
             let login = AuthCall::Login { name: name.clone(), password: password(&name, (turn + 1) % TURNS) };
             let mut racer = self.client.fork();
             self.client.cluster.handle().spawn(async move {
@@ -241,7 +241,7 @@ impl Intruder {
                 Request::Range(RangeRequest { key, range_end, serializable: coin, ..RangeRequest::default() })
             }
             _ => {
-                // A delete without an end could reach the keys of lock clients.
+                // An open-ended delete could reach the keys of lock clients.
                 let (key, range_end) = self.interval(b"auth/9");
                 Request::Delete(DeleteRequest { key, range_end, prev_kv: coin })
             }

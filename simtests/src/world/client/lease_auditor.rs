@@ -26,7 +26,7 @@ impl Client {
         self.member = self.cluster.leader_slot()?;
         let (cluster, member) = (self.cluster.clone(), self.member);
         let call = async move |node: Node<Sim>| {
-            // Leases run from the first applied entry of a term.
+            // A new leader starts its lease timers when it applies the first entry of its term.
             let led_term = || {
                 let update = node.latest();
                 let status = update.raft_status;

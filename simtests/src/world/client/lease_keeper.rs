@@ -1,4 +1,4 @@
-//! A client that renews its lease after more than a second, when a leader notes how much time is left.
+//! A client that renews its lease after just over a second, to race with the leader's lease checkpoint.
 use super::{Client, Ended};
 use crate::world::workload::Workload;
 use detcd_jepsen_like::history::{Outcome, Request};
@@ -8,7 +8,7 @@ pub struct LeaseKeeper {
 }
 
 impl LeaseKeeper {
-    /// Renews each lease once and lets it expire, so that an early end shows.
+    /// Renews each lease once and then lets it expire, to expose an early expiry.
     pub async fn work(mut self, stopped: impl Fn() -> bool) {
         let handle = self.client.cluster.handle().clone();
         let mut number = 0;
@@ -22,7 +22,7 @@ impl LeaseKeeper {
                 handle.sleep(20_000_000).await;
                 continue;
             }
-            // The time is noted every 300 ms, and first when a whole second has passed.
+            // Lease checkpoints run every 300 ms, and include a lease once a whole second of its TTL has passed.
             let pause_ns = self.client.rng.between(1_200_000_000, 1_300_000_000);
             handle.sleep(pause_ns).await;
             drop(self.client.keep_alive(id).await);

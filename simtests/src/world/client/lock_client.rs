@@ -202,7 +202,8 @@ impl LockClient {
         }
     }
 
-    /// Asks for a lock that it has, and soon gives up. That may remove only a key which the call has made.
+    /// Requests a lock that the client already holds, and soon cancels. The service may then delete only a key that
+    /// this call created, never the held key.
     async fn lock_again(&mut self, &LockKey { lease, ref key, created }: &LockKey) {
         self.expect(enqueue(key, &[], lease));
         self.expect(Request::Txn(TxnRequest {
@@ -289,7 +290,7 @@ impl LockClient {
         None
     }
 
-    /// Waits until no older key is left. False if the own key is gone.
+    /// Waits until no older key is left. False if the client's own key is gone.
     async fn wait(&mut self, lock_key: &LockKey, stopped: &impl Fn() -> bool) -> bool {
         let all_keys =
             RangeRequest { key: PREFIX.to_vec(), range_end: PREFIX_END.to_vec(), ..RangeRequest::default() };
@@ -337,8 +338,8 @@ impl LockClient {
         }
     }
 
-    /// Writes if the turn is not over, and returns whether that was so. The winner of a service's election may proclaim
-    /// instead.
+    /// Writes if the client still has its turn, and returns whether it had. The winner of a service's election may
+    /// proclaim instead.
     async fn write(&mut self, lock_key: &LockKey, put: PutRequest) -> Option<bool> {
         let value = put.value.clone();
         let request = Request::Txn(TxnRequest {
@@ -368,7 +369,7 @@ impl LockClient {
         let delete = Request::Delete(DeleteRequest { key: lock_key.key.clone(), ..DeleteRequest::default() });
         let request = match self.client.rng.weighted(&[4, 3, 3]) {
             0 if self.uses_services => {
-                // Only a resignation checks that the key is still that of its turn.
+                // Unlike Unlock, Resign checks the key's create revision.
                 let compares = vec![Compare::created(lock_key.key.as_slice(), lock_key.created)];
                 self.expect(match self.contest {
                     Contest::Election if self.has_stale_handles => {

@@ -43,7 +43,8 @@ use std::sync::Arc;
 /// The least time that [`Client::ask`] waits: a login takes longer than the timeout of most clients.
 const ASK_TIMEOUT_NS_MIN: u64 = 400_000_000;
 
-/// Overload and impatience are common reasons for overtime, so it has few clients, who wait longer.
+/// The number of clients that stay active when the storm is extended. Overload and short timeouts often cause the
+/// extension, so few clients continue, with longer timeouts.
 const CLIENTS_IN_OVERTIME: u32 = 3;
 
 /// How a call ended.
@@ -101,7 +102,7 @@ impl Client {
             match &ended {
                 Ended::Answered(Outcome::Ok(_)) if is_renewal => {}
                 Ended::Answered(Outcome::Ok(response)) => workload.saw(response),
-                // A learner that serves reads would keep the client, and get none of its writes done.
+                // Otherwise the client would stay with a learner that serves its reads but rejects all its writes.
                 Ended::Answered(Outcome::Failed(ClientError::Other(text)))
                     if self.cluster.settings().learner_reads
                         && text == detcd_core::ClientError::NotSupportedForLearner.text() =>
@@ -144,7 +145,7 @@ impl Client {
         Some(ended)
     }
 
-    /// The same client in a second task, with a generator of its own.
+    /// The same client in a second task, with a dedicated generator.
     pub(crate) fn fork(&mut self) -> Client {
         Client {
             number: self.number,
@@ -238,14 +239,13 @@ impl Client {
         self.note_indirect(format_args!("#{id} > m{} may {}", self.member + 1, Short(&request)));
     }
 
-    /// Notes a call that is not itself in the history. The transcripts of earlier versions lack these.
+    /// Adds a call that is not in the history to the transcript. Earlier plan versions omit these lines.
     fn note_indirect(&self, line: std::fmt::Arguments<'_>) {
         if self.cluster.has_full_grammar {
             self.note(line);
         }
     }
 
-    /// Renews a lease.
     async fn keep_alive(&mut self, lease: i64) -> Ended {
         let handle = self.cluster.handle().clone();
         if !handle.enter(|world| world.is_up(self.member)) {
@@ -262,7 +262,7 @@ impl Client {
         Ended::Answered(outcome)
     }
 
-    /// Notes the answer to a renewal, with its lease and the promised time. The digest covers only the outcome.
+    /// Adds a renewal's response to the transcript, with its lease and TTL. The digest covers only the outcome.
     fn note_renewal(&self, lease: i64, outcome: &Outcome) {
         let hashed = texts::line(format_args!("< {}", ShortOutcome(outcome)));
         let shown = texts::line(format_args!("< keep-alive {lease}: {}", texts::ShortRenewal(outcome)));
@@ -272,7 +272,7 @@ impl Client {
         self.cluster.handle().enter(|world| world.record_as(&hashed, &shown));
     }
 
-    /// Sends a call over this client's link, and waits for the answer until its timeout.
+    /// Sends a call over this client's link, and waits for the response until its timeout.
     async fn call(&mut self, call: Call) -> Outcome {
         self.report(ClientEvent::Sending(&call));
         let handle = self.cluster.handle().clone();

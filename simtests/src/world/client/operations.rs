@@ -15,10 +15,10 @@ use detcd_runtime_sim::{Event, Sim};
 /// Far longer than the simulated time of a run, in seconds.
 pub const LONG_TTL: i64 = 5_400;
 
-/// A fill's transactions stay below the least limit for uncommitted entries.
+/// The size of a fill's transactions: below the smallest limit on uncommitted bytes that a plan can have.
 const TXN_BYTES: usize = 9_000;
 
-/// Methods that return `None` have met the end of the storm.
+/// These methods return `None` once the storm has ended.
 impl Client {
     pub async fn operate(
         mut self,
@@ -103,7 +103,8 @@ impl Client {
         Some(())
     }
 
-    /// Returns the file with its checksum. The download is slow, so that the member goes on meanwhile.
+    /// Downloads a snapshot, including its checksum. The download is slow, so that the member's state changes
+    /// meanwhile.
     async fn back_up(&mut self) -> Option<Vec<u8>> {
         loop {
             self.move_on().await?;
@@ -210,7 +211,7 @@ impl Client {
         }
     }
 
-    /// The manual's way out of NOSPACE: delete, and compact.
+    /// Recovers from NOSPACE as the manual advises: deletes keys, then compacts.
     pub async fn free_space(&mut self) {
         if let Ended::Answered(Outcome::Ok(Response::Delete(deleted))) =
             self.perform(delete(b"\0", b"\0")).await

@@ -1,4 +1,4 @@
-//! One call of each kind that the history does not record, for clients that may lack the right to it.
+//! One call of each kind that the history does not record, for clients that may lack permission.
 //!
 //! Calls that could change something name a member, key or revision that does not exist. If a member lets one through,
 //! its error shows that, and no other checker is misled.
@@ -12,7 +12,7 @@ use detcd_proto::{
 };
 use detcd_runtime_sim::{Sim, peer_url};
 
-/// No member and no lease has this id.
+/// No member and no lease has this ID.
 const NOBODY: u64 = 0xbad;
 
 /// The name of a lock and of an election. No role has a permission for its keys.
@@ -151,7 +151,7 @@ async fn alarm(node: &Node<Sim>, action: AlarmAction) -> Result<(), ClientError>
     node.alarm(pb::AlarmRequest { action: action.into(), ..Default::default() }).await.map(drop)
 }
 
-/// Creates a watch on a stream of its own, and closes the stream.
+/// Creates a watch on a dedicated stream, and closes the stream.
 async fn watch(node: &Node<Sim>, key: Bytes, range_end: Bytes) -> Result<(), ClientError> {
     let (requests, mut replies) = node.watch(false)?;
     let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };

@@ -15,7 +15,6 @@ use detcd_runtime_sim::Rng;
 /// The keys that users ask for, and that permissions cover.
 pub const KEYS: [&str; 6] = ["auth/0", "auth/1", "auth/2", "auth/3", "auth/4", "auth/5"];
 
-/// The number of roles.
 const ROLES: u64 = 3;
 
 /// Logs in, sends requests, and logs in again when its token is invalid.
@@ -188,7 +187,7 @@ impl Rules {
         }
     }
 
-    /// A permission that was granted before, in so many thousandths of the calls.
+    /// Picks a previously granted permission, with a probability of `permille` thousandths.
     fn earlier(&self, rng: &mut Rng, permille: u64) -> Option<(String, Permission)> {
         (self.is_varied && !self.granted.is_empty() && rng.permille(permille))
             .then(|| rng.pick(&self.granted).clone())

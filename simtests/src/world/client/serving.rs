@@ -9,7 +9,7 @@ use detcd_driver::Node;
 use detcd_jepsen_like::history::{Outcome, Request};
 use detcd_runtime_sim::{Sender, Sim, Slot, WorldEvent};
 
-/// Carries out a call in a task of the member, and reports its answer.
+/// Carries out a call in a task of the member, and reports its response.
 pub async fn serve(
     cluster: &Cluster,
     observers: &ClientObservers,

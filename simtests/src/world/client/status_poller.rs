@@ -1,5 +1,5 @@
-//! A client that polls members for their status, for leases and their remaining time, and for the leader of the
-//! election that lock clients hold.
+//! A client that polls members for their status, for leases and their remaining TTL, and for the leader of the election
+//! that lock clients hold.
 use super::{Client, events::ClientEvent, lock_client::NAME};
 use detcd_core::ClientError;
 use detcd_driver::Node;
@@ -15,7 +15,7 @@ const LEADERS_MAX: usize = 8;
 
 pub struct StatusPoller {
     pub client: Client,
-    /// There are lock clients, whose leader it can ask for.
+    /// Whether the run has lock clients, and so an election whose leader can be polled.
     pub has_election: bool,
 }
 
@@ -44,7 +44,7 @@ impl StatusPoller {
         self.client.report(ClientEvent::Status { member, life, status: &status });
     }
 
-    /// Picks a lease that one member lists, and asks another one for its remaining time.
+    /// Picks a lease that one member lists, and asks another one for its remaining TTL.
     async fn poll_lease(&mut self) {
         let known = self.client.ask(async |node: Node<Sim>| node.lease_leases().await).await;
         let Some(Ok(known)) = known else { return };

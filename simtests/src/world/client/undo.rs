@@ -72,7 +72,7 @@ impl detcd_undo::Cluster for Client {
     }
 }
 
-/// Knows only the fields that an undo uses.
+/// Converts a transaction for the history. Supports only the fields that an undo uses.
 fn of_history(txn: &pb::TxnRequest) -> TxnRequest {
     let compare = |compare: &pb::Compare| {
         let Some(TargetUnion::ModRevision(revision)) = compare.target_union else {

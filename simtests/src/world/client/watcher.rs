@@ -1,4 +1,4 @@
-//! A watching client. When its stream breaks, it goes on at another member from the next revision.
+//! A watching client. When its stream breaks, it continues at another member from the next revision.
 mod history;
 mod stream_watch;
 
@@ -23,7 +23,7 @@ use std::{collections::VecDeque, fmt, sync::Arc};
 /// The client's end of a stream: replies in the order in which they were sent.
 type Arrived = Shared<VecDeque<WatchResponse>>;
 
-/// Above the first ID of any watch.
+/// The step between the IDs of a recreated watch. It exceeds every initial ID, so IDs never collide.
 const ID_STRIDE: i64 = 100;
 
 const REST_PIECE_NS: u64 = 50_000_000;
@@ -36,7 +36,7 @@ pub struct Watcher {
     pub observers: ClientObservers,
     pub rng: Rng,
     pub histories: Vec<WatchHistory>,
-    /// The member learns that the client has left a stream. Otherwise it serves the stream until it ends itself.
+    /// Whether the member is notified when the client abandons a stream. Otherwise the member keeps serving the stream.
     pub closes_streams: bool,
 }
 
@@ -90,8 +90,8 @@ impl Watcher {
         let (sent, cluster, observers) = (line.clone(), self.cluster.clone(), self.observers.clone());
         let link = Latency::new(50, 300, 10, 10_000);
         let mut rng = Rng::split(self.rng.u64(), detcd_runtime_sim::Concern::Links, 1);
-        // Requests have a task of their own, since sending may block until replies are read. If a member has no room
-        // for one, that ends the stream, as in gRPC.
+        // Send requests from a dedicated task, since sending may block until replies are read. If the member has no
+        // room for a request, the stream closes, as in gRPC.
         let sender_handle = handle.clone();
         let rejected = Flag::default();
         let (is_rejected, rejects_later) = (rejected.reader(), rejected.clone());
@@ -135,7 +135,7 @@ impl Watcher {
                 while let Some(Ok(reply)) = unless(replies.next(), guard.terminated()).await {
                     taken += 1;
                     let mut rest = reading.pause_ns(taken);
-                    // The pause is taken in pieces, because slow readers speed up once everything has healed.
+                    // Sleep in short steps, because slow readers speed up once all faults have healed.
                     while rest > 0 && !cluster.handle().enter(|world| world.is_calm) {
                         let piece = rest.min(REST_PIECE_NS);
                         cluster.handle().sleep(piece).await;

@@ -1,4 +1,4 @@
-//! The operator's requests. Checkers hear of each one, and of its answer.
+//! The operator's requests. Each request and its response is reported to the checkers.
 use crate::world::{
     client::{Client, events::ClientEvent},
     membership_log::{Acknowledged, Change},
@@ -16,7 +16,7 @@ pub enum Command {
     Update(MemberId, Vec<String>),
 }
 
-/// The answer to a command, with the member that it has changed. None if there was none in time.
+/// The response to a command, with the ID of the changed member. None after a timeout.
 pub type Answer = Option<Result<MemberId, ClientError>>;
 
 impl Command {

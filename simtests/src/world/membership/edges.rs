@@ -7,7 +7,7 @@ use crate::world::{
 use detcd_runtime_sim::peer_url;
 use detcd_testkit::shared::Shared;
 
-/// How long a follower may lag in applying a change. Until then it answers by the old state.
+/// How long a follower may lag in applying a change. Until then it responds from the old membership.
 const BEHIND_NS: u64 = 20_000_000;
 
 /// The number of additions beyond the learner limit. Most fail because another change is in flight; one may reach a
@@ -43,7 +43,7 @@ impl Operator {
         }
     }
 
-    /// Adds more learners than allowed at once. None is ever started, so none may be promoted.
+    /// Concurrently adds more learners than allowed. None is ever started, so none may be promoted.
     pub(super) async fn add_too_many(&mut self, choice: u64, stopped: &impl Fn() -> bool) -> Option<()> {
         let most = self.cluster().settings().learners_max as u64;
         let url = |number: u64| format!("http://x{}-{number}:2380", choice % 1_000);
@@ -73,7 +73,7 @@ impl Operator {
         self.add(slot, choice.is_multiple_of(2), choice, stopped).await
     }
 
-    /// Removes every voter at once. Some member must be left that can lead.
+    /// Removes every voter concurrently. Some member must be left that can lead.
     pub(super) async fn remove_all(&mut self) -> Option<()> {
         let voters = self.listed(|member| !member.is_learner);
         if !voters.iter().all(|member| self.cluster().is_settled(member)) {

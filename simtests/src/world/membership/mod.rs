@@ -277,7 +277,7 @@ fn counted(membership_change: MembershipChange) -> &'static str {
     }
 }
 
-/// Whether a membership change can be committed by the deadline. It sets a member's URLs to what they are.
+/// Whether a membership change can be committed by the deadline. The probe is a no-op update of a member's URLs.
 pub async fn can_still_change(client: Client, deadline: u64) -> bool {
     let mut operator = Operator { client, unsure: Flag::default() };
     let handle = operator.cluster().handle().clone();

@@ -1,5 +1,5 @@
-//! Membership changes that a cluster must refuse. The operator brings about the danger, asks once, and undoes it. Checkers
-//! decide whether the answer was right: other faults may have changed the situation meanwhile.
+//! Membership changes that a cluster must refuse. The operator sets up the unsafe situation, requests the change once,
+//! and undoes the setup. Checkers judge the response, since other faults may have changed the situation meanwhile.
 use super::{
     Operator,
     command::{Answer, Command},
@@ -80,7 +80,8 @@ impl Operator {
         known(answer)
     }
 
-    /// Removes a live voter, while the others lack one for their quorum. The only voter is asked to remove itself.
+    /// Removes a live voter while the remaining voters are one short of a quorum. A sole voter is asked to remove
+    /// itself.
     pub(super) async fn remove_while_down(&mut self, choice: u64) -> Option<()> {
         let voters = self.voters_from(choice)?;
         let healthy = voters.len().div_ceil(2);
@@ -88,7 +89,7 @@ impl Operator {
         known(&self.ask_without(&voters, healthy, Command::Remove(victim)).await)
     }
 
-    /// Adds a member, while the voters lack one for the next quorum.
+    /// Adds a member while the live voters are one short of the enlarged cluster's quorum.
     pub(super) async fn add_while_down(&mut self, choice: u64) -> Option<()> {
         let (voters, slot) = (self.voters_from(choice)?, pick(&self.cluster().free_slots(), choice)?);
         let add = Command::Add { url: peer_url(slot), is_learner: (choice / 7).is_multiple_of(4) };
@@ -153,7 +154,7 @@ impl Operator {
             let voters = update.view.members.iter().filter(|member| !member.is_learner);
             commands.extend(voters.take(2).map(|voter| Command::Promote(voter.id)));
         }
-        // A member's first URL names its machine, so only a second one is taken from another member.
+        // A member's first URL identifies its machine, so only the second URL duplicates another member's.
         for owner in &listed {
             let other = listed.iter().find(|other| other.id != owner.id);
             if let Some((taken, other)) = owner.peer_urls.get(1).zip(other) {

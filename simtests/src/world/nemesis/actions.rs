@@ -60,7 +60,7 @@ pub fn perform(world: &mut World, action: Action, member: Slot, leader: Slot, la
             let mut others = others;
             let reached = if action == Action::Whisper { 1 } else { others.len().div_ceil(2) };
             for _ in 0..reached.min(others.len()) {
-                // The time picks the member, because a random draw would change all later ones.
+                // Pick the member from the current time, because a random draw would shift all later draws.
                 others.remove((world.now() / 1_000) as usize % others.len());
             }
             isolate(world, member, others, lasting);
@@ -84,7 +84,7 @@ pub fn perform(world: &mut World, action: Action, member: Slot, leader: Slot, la
     }
 }
 
-/// Pauses `member`; soon after, partitions `outcast` for half as long again.
+/// Pauses `member`; soon after, partitions `outcast` for 1.5 times as long.
 fn stall(world: &mut World, member: Slot, outcast: Slot, lasting: u64) {
     world.pause(member);
     world.after(lasting, move |world| world.resume(member));
@@ -109,7 +109,8 @@ fn isolate(world: &mut World, member: Slot, others: Vec<Slot>, lasting: u64) {
     });
 }
 
-/// A timer from the storm may fire during an epilogue, which decides by itself who runs.
+/// Starts the member, except during an epilogue: a storm's timer can fire that late, and the epilogue controls which
+/// members run.
 fn restart(world: &mut World, member: Slot) {
     if !world.is_in_epilogue {
         world.start(member);

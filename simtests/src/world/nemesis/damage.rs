@@ -1,8 +1,8 @@
-//! A disk destroys synced data: a bit flips, or a write lands in the wrong place. Raft survives that on a minority of
+//! A disk destroys fsynced data: a bit flips, or a write lands in the wrong place. Raft survives that on a minority of
 //! disks only, so only members with permanent failures have such disks.
 //!
-//! This damage stays, and hits the data of an entry that is not the last record of its segment. `flips` hits every other
-//! field.
+//! This damage stays, and hits the data of an entry that is not the last record of its segment. `flips` hits every
+//! other field.
 use super::fields::{PAGE, STAMP};
 use detcd_core::wal::CheckpointPosition;
 use detcd_runtime_sim::{
@@ -41,7 +41,8 @@ pub fn misdirect_write(world: &mut World, member: Slot, place: u64) {
     }
 }
 
-/// The member restarts at once, because its next purge would leave it no other way to its state.
+/// Flips a bit in the backend file, if the member can recover from that. The member restarts immediately, because its
+/// next purge would remove the WAL that recovery needs.
 pub fn rot_backend(world: &mut World, member: Slot, place: u64) {
     let at = (place / 104_729) as usize % backend(world, member).len().max(1);
     if survives_damage(world.disk(member), at) && flip(world, member, at, place) && world.is_up(member) {
@@ -50,7 +51,8 @@ pub fn rot_backend(world: &mut World, member: Slot, place: u64) {
     }
 }
 
-/// The member writes the file anew, or exits for a wrong value and gets the state from its leader.
+/// Flips a bit in every page after the meta pages. The member must rewrite the file, or exit on a corrupt value and
+/// fetch the state from its leader.
 pub fn rot_every_page(world: &mut World, member: Slot, place: u64) {
     if has_checksums(backend(world, member)) {
         for at in (2 * PAGE + (place / 8) as usize % PAGE..backend(world, member).len()).step_by(PAGE) {
@@ -68,12 +70,13 @@ fn flip(world: &mut World, member: Slot, at: usize, bit: u64) -> bool {
     is_flipped
 }
 
-/// A restored file has none until a member has committed to it.
+/// A restored backend file has no checksums until a member has committed to it.
 fn has_checksums(file: &[u8]) -> bool {
     [0, PAGE].iter().all(|page| file.get(page + STAMP.start).is_some_and(|byte| *byte != 0))
 }
 
-/// Whether the member loses no entry if this byte of its backend is wrong: it has its whole log, or the other meta page.
+/// Whether the member can recover all entries if byte `at` of its backend is corrupt: from a complete WAL, or from the
+/// other meta page.
 pub fn survives_damage(disk: &DiskContents, at: usize) -> bool {
     let file = disk.cached(CHECKPOINTS).find(|(name, file)| *name == BACKEND && has_checksums(file));
     let (Some((_, file)), Some(Some(log))) = (file, read(disk.cached(FOLDER))) else { return false };
@@ -99,7 +102,7 @@ struct Target {
     end: usize,
 }
 
-/// Picks a segment with synced entries that are not its last record.
+/// Picks a segment with fsynced entries that are not its last record.
 fn target(disk: &DiskContents, place: u64) -> Option<Target> {
     let targets = disk.durable(FOLDER).filter(|(name, _)| name.ends_with(".wal"));
     let mut targets: Vec<Target> = targets

@@ -2,7 +2,7 @@
 use crate::plan::faults::Field;
 use std::ops::Range;
 
-/// The bits of one field: those of `mask` in each of the bytes.
+/// The bits of one field: the `mask` bits of each byte in a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bits {
     pub bytes: Range<usize>,
@@ -14,7 +14,7 @@ impl Bits {
         Bits { bytes, mask: 0xff }
     }
 
-    /// One of the bits: the offset of its byte, and its mask. The number wraps around.
+    /// Picks a bit, and returns its byte offset and mask. `number` wraps around.
     pub fn pick(&self, number: u64) -> (usize, u8) {
         let masks: Vec<u8> = (0..8).map(|bit| 1 << bit).filter(|mask| self.mask & mask != 0).collect();
         let number = number as usize;
@@ -22,7 +22,7 @@ impl Bits {
     }
 }
 
-/// A field of a record in the log.
+/// A field of a WAL record.
 pub struct InLog {
     pub bits: Bits,
     /// The record belongs to the last write of its segment.
@@ -65,7 +65,7 @@ fn of_frame(segment: &[u8], body: Range<usize>, field: Field) -> Option<Vec<Bits
         Some(parts.filter(|part| part.number == number).map(|part| Bits::all(part.value)).collect())
     };
     Some(match (field, segment[kind.start]) {
-        // A length that is not absurd is the harder one to notice.
+        // Favour the low bytes: a plausible length is harder to detect than a huge length.
         (Field::Length, _) => [3, 3, 7].map(|bytes| Bits::all(word..word + bytes)).to_vec(),
         (Field::PaddingSize, _) => vec![Bits { bytes: top, mask: 0x87 }],
         (Field::Stamp, _) => vec![Bits { bytes: top, mask: 0x78 }],
@@ -107,7 +107,7 @@ fn parts(file: &[u8], message: Range<usize>) -> Option<Vec<Part>> {
     Some(parts)
 }
 
-/// The number at this offset, and the offset behind it.
+/// Decodes the varint at `at`, and returns it with the offset after it.
 fn varint(file: &[u8], at: usize) -> Option<(usize, usize)> {
     let end = at + file.get(at..)?.iter().take(10).position(|byte| *byte < 0x80)? + 1;
     Some((file[at..end].iter().rev().fold(0, |number, byte| number << 7 | usize::from(byte & 0x7f)), end))

@@ -1,7 +1,7 @@
 //! Flips a bit in a chosen field of a member's files, and restarts the member.
 //!
-//! A member that refuses to start gets the bit corrected, as by an operator. So no member is lost, the fault fits any
-//! cluster, and one run can try many bits. Damage to a checkpoint stays: the member has another way to its state.
+//! If the member refuses to start, the bit is corrected, as if by an operator. So no member is lost, the fault fits any
+//! cluster, and one run can try many bits. Damage to a checkpoint stays, since the member can rebuild its state.
 use super::{
     damage::{BACKEND, survives_damage},
     fields::{self, Bits},
@@ -21,7 +21,7 @@ struct Target {
     mask: u8,
     /// The byte with the bit flipped.
     byte: u8,
-    /// Counts the part of the log that was hit.
+    /// The name of the counter for the part of the WAL that was hit.
     part: Option<&'static str>,
 }
 
@@ -32,7 +32,8 @@ impl Target {
     }
 }
 
-/// A number that makes several choices. A generator would change the random choices of the rest of the run.
+/// A number from which several choices are derived. Drawing from a generator would shift the run's later random
+/// choices.
 struct Place(u64);
 
 impl Place {
@@ -49,7 +50,8 @@ impl Place {
 
 pub fn flip_and_restart(world: &mut World, member: Slot, field: Field, place: u64) {
     let (disk, place) = (world.disk(member), &mut Place(place));
-    // Only after a boot is all durable data the result of a complete sync. Before, its end can be torn.
+    // Until the member has booted, its WAL may have a torn tail. Afterwards, all durable data comes from completed
+    // fsyncs.
     if !world.has_booted(member) || disk.knobs.sync_lies || disk.flipped().is_some() {
         return;
     }
@@ -99,8 +101,8 @@ fn in_log(disk: &DiskContents, field: Field, place: &mut Place) -> Option<Target
     (!looks_torn(file.1, target.at, target.byte)).then_some(target)
 }
 
-/// Whether the sector is all zeros with this byte. A power loss leaves the same, so no reader can tell that it is damage.
-/// Any other flipped bit can be told from a torn write, also in the last record.
+/// Whether writing `byte` leaves the sector all zeros. A power loss can do the same, so no reader can recognize that as
+/// corruption. Any other flipped bit can be told from a torn write, even in the last record.
 fn looks_torn(segment: &[u8], at: usize, byte: u8) -> bool {
     let mut sector = segment.iter().enumerate().skip(at / SECTOR * SECTOR).take(SECTOR);
     byte == 0 && sector.all(|(other, byte)| other == at || *byte == 0)
@@ -132,13 +134,13 @@ fn is_draft(name: &str) -> bool {
     name.rsplit('/').next().is_some_and(|name| name.starts_with(snap::TEMP_PREFIX))
 }
 
-/// Whether `why` names the file in which a bit is flipped for now.
+/// Whether `why` names the file that currently has a flipped bit.
 pub fn names_flip(world: &World, member: Slot, why: &str) -> bool {
     let name = world.disk(member).flipped().and_then(|(_, name)| name?.rsplit('/').next());
     name.is_some_and(|name| why.contains(name))
 }
 
-/// The member has refused to start.
+/// Corrects the flipped bit after the member has refused to start, and starts the member again.
 pub fn correct_and_start(world: &mut World, member: Slot) {
     world.count("flipped: the member refuses to start");
     world.record(&Event::Harness { line: &format!("m{}: the flipped bit is corrected", member + 1) });
@@ -146,7 +148,7 @@ pub fn correct_and_start(world: &mut World, member: Slot) {
     world.after(1_000_000, move |world| world.start(member));
 }
 
-/// The member has started in spite of a flipped bit.
+/// Called when the member has started despite a flipped bit.
 pub fn accepted(world: &mut World, member: Slot, flip: Flip) {
     world.count("flipped: the member starts");
     let disk = world.disk_mut(member);

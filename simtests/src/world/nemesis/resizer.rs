@@ -1,5 +1,5 @@
-//! The operator who enlarges a machine, for the shortages from which a member has no other way out. Each use waives a
-//! part of liveness, so the summary counts it.
+//! An operator who adds disk or memory when a member cannot recover from a shortage by itself. Each use weakens the
+//! liveness check, so the summary counts it.
 use crate::world::cluster::Cluster;
 use detcd_core::budget::FillLevel;
 use detcd_runtime_sim::{Slot, World, observer};
@@ -25,8 +25,9 @@ fn raise_memory_limit(cluster: &Cluster, member: Slot, world: &mut World) {
     });
 }
 
-/// Deleting keys does not help a member whose WAL took the next commit's room during a fault, or one that lacks the memory
-/// for the tombstones of its larger peers. A member that the data has outgrown lags until it has room.
+/// Enlarges machines that stay short of space for a whole interval. Deleting keys does not help if a fault let the WAL
+/// take the space for the next commit, or if the member lacks the memory for its larger peers' tombstones. A member
+/// that is too small for the data lags until it has room.
 pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
     let is_short = |slot: &Slot| {
         let has_alarm = (0..cluster.len()).any(|slot| cluster.has_raised_nospace(slot));
@@ -41,13 +42,13 @@ pub async fn enlarge_stuck_machines(cluster: Cluster, interval_ns: u64) {
                 Vec::from_iter((0..cluster.len()).filter_map(|slot| Some(cluster.booted(slot)?.0.latest())));
             let lacks_memory = node.config().memory.is_some_and(|budget| {
                 let fill = FillLevel::from_usage(node.meters().memory_needed.get(), budget.state);
-                // One entry of a simulated cluster can take equal peers far beyond their budget.
+                // Simulated budgets are so small that one entry can take even equally sized members far beyond them.
                 let is_overshot = views.iter().any(|it| it.view.heap_usage().index_bytes > budget.state);
                 cluster.has_larger_peer(slot) && (node.is_outgrown() || fill > FillLevel::HasRoom)
                     || node.is_outgrown() && is_overshot
             });
-            // A member that lags although its disk has the size that the manual advises gets no help, unless its WAL is
-            // stuck: it may have followed into its reserve for a quorum.
+            // A lagging member whose disk has the recommended size gets no help, unless its WAL cannot grow: the member
+            // may have used up its reserve to keep a quorum.
             let data = views.iter().map(|it| it.view.keyspace.bytes_total()).max().unwrap_or(0);
             let disk = node.config().disk.filter(|_| node.is_outgrown());
             let advised = disk.map_or(0, |budget| {

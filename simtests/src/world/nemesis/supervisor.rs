@@ -2,7 +2,7 @@
 use super::flips;
 use detcd_runtime_sim::{Concern, Rng, Slot, World, observer};
 
-/// A part of a member's note that its start has succeeded.
+/// A substring of the log line that reports a successful start.
 pub const BOOTED: &str = " booted member=";
 
 pub struct Supervisor {
@@ -19,7 +19,7 @@ impl Supervisor {
         if flips::names_flip(world, member, why) {
             return flips::correct_and_start(world, member);
         }
-        // A read error passes, and a running member that finds damage can recover at its next start.
+        // Read errors are transient, and a running member that finds damage can recover at its next start.
         if names_damage(world, member, why)
             && !why.ends_with("input/output error")
             && !why.starts_with("values in memory")

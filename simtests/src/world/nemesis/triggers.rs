@@ -20,7 +20,7 @@ pub struct Triggers {
     told: Vec<Option<u64>>,
     /// The index of the last entry that was searched for lease checkpoints.
     looked_at: u64,
-    /// The leases whose remaining time is noted, and all that ever were.
+    /// The leases that currently have a checkpoint. The next field has all leases that ever had one.
     noted: BTreeSet<i64>,
     ever_noted: BTreeSet<i64>,
     /// Second steps that wait for their moment.
@@ -131,7 +131,7 @@ fn has_context(message: &Message) -> bool {
     message.context.as_ref().is_some_and(|context| !context.is_empty())
 }
 
-/// The checkpoints of leases in an entry. A lease without remaining time has its whole time again.
+/// The lease checkpoints in an entry. A remaining TTL of 0 resets a lease to its full TTL.
 fn lease_checkpoints(entry: &Entry) -> Vec<LeaseCheckpoint> {
     let data = entry.data.as_deref().filter(|_| entry.r#type == EntryType::EntryNormal as i32);
     let request = data.and_then(|data| InternalRaftRequest::decode(data).ok());
@@ -185,7 +185,7 @@ impl Triggers {
         }
     }
 
-    /// Whether an entry is sent for the first time that takes time from leases with their whole time.
+    /// Whether the message is the first to carry a checkpoint for a lease that had its full TTL.
     fn notes_leases(&mut self, message: &Message) -> bool {
         let mut notes = false;
         for entry in message.entries.iter().filter(|entry| entry.index > self.looked_at) {
@@ -261,7 +261,7 @@ impl SecondStep {
     }
 }
 
-/// Acts at once if there is no delay: a timer would come too late to prevent anything.
+/// Acts immediately if there is no delay: a timer would come too late to prevent anything.
 fn after(world: &mut World, delay_ns: u64, action: impl FnOnce(&mut World) + Send + 'static) {
     if delay_ns == 0 { action(world) } else { world.after(delay_ns, action) }
 }

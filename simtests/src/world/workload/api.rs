@@ -1,5 +1,5 @@
 //! Requests with every field of the KV API: ranges with options, puts that keep a value or a lease, deletes of any
-//! interval, and transactions inside each other.
+//! interval, and nested transactions.
 use super::Workload;
 use detcd_jepsen_like::history::{
     Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest, RangeRequest, Request, SortOrder,
@@ -54,7 +54,8 @@ impl Workload {
         request
     }
 
-    /// A put with any options. With a chance of `keeps` in a thousand each, it keeps the key's value or its lease.
+    /// A put with random options. It keeps the key's value, and its lease, each with a probability of `keeps`
+    /// thousandths.
     pub(super) fn any_put(&mut self, rng: &mut Rng, key: Vec<u8>, keeps: u64) -> PutRequest {
         let (ignore_value, ignore_lease) = (rng.permille(keeps), rng.permille(keeps));
         let held = self.leases.get(rng.index(self.leases.len())).filter(|_| rng.permille(200));

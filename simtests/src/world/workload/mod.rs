@@ -50,7 +50,7 @@ pub struct Workload {
     /// The client grants, renews, revokes and attaches keys to leases that it has had before.
     pub reuses_lease_ids: bool,
     former_leases: Vec<i64>,
-    /// The lease granted last, with its time to live in seconds.
+    /// The lease granted last, with its TTL in seconds.
     granted: Option<(i64, i64)>,
     /// The remaining requests of a sequence.
     script: VecDeque<Request>,
@@ -299,7 +299,7 @@ impl Workload {
         Request::Txn(TxnRequest { compares: Vec::new(), success, failure: Vec::new() })
     }
 
-    /// The lease has ended.
+    /// Called when the client learns that a lease is gone.
     pub fn lost(&mut self, lease: i64) {
         self.former_leases.extend(self.leases.extract_if(.., |held| held.id == lease).map(|held| held.id));
     }

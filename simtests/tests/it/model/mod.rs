@@ -28,7 +28,7 @@ const MAX_OPS: usize = 12;
 struct Pair {
     state: State,
     model: Model,
-    /// Earlier views, each with the model of its time.
+    /// Earlier views, each with a copy of the model from the same time.
     kept: Vec<(View, Model)>,
 }
 

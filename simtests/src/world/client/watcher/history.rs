@@ -1,4 +1,4 @@
-//! Everything that one watcher was told, on all its streams. It says where the next stream has to begin.
+//! Everything that one watcher has received, on all its streams. It determines where the next stream resumes.
 use crate::plan::watch::{Start, WatchOptions};
 use detcd_jepsen_like::check::watch::{Filter, Heard, Next};
 use detcd_proto::{Message as _, etcdserverpb::WatchResponse};
@@ -6,7 +6,7 @@ use detcd_runtime_sim::Slot;
 use detcd_testkit::shared::Shared;
 use std::sync::Arc;
 
-/// A watcher and everything that it was told.
+/// A watcher and everything that it has received.
 #[derive(Clone)]
 pub struct WatchHistory {
     options: Arc<WatchOptions>,
@@ -64,8 +64,8 @@ impl WatchHistory {
         self.inner.with(|inner| inner.streams.take().unwrap_or_default())
     }
 
-    /// A stream begins at a member with this revision and this compaction. Returns the revision to ask for; 0: from now
-    /// on.
+    /// Records a new stream to a member, given that member's current and compacted revisions. Returns the start
+    /// revision to request; 0 means from now on.
     pub fn opened(&self, at_ns: u64, member: Slot, revision: i64, compacted: i64) -> i64 {
         let first = match self.options.start {
             Start::Now => 0,
@@ -102,7 +102,8 @@ impl WatchHistory {
         self.inner.lock().asks_progress = asks;
     }
 
-    /// Whether progress requests have had no response since this time. As in etcd, none is due to a watch that starts after `revision`.
+    /// Whether no progress request was answered since `since_ns`. As in etcd, a watch that starts after `revision` is
+    /// owed no response.
     pub fn lacks_progress(&self, since_ns: u64, revision: i64) -> bool {
         self.inner.with(|inner| {
             inner.asks_progress && inner.progress_ns < since_ns && inner.start_revision <= revision
@@ -113,7 +114,7 @@ impl WatchHistory {
         &self.options
     }
 
-    /// The first revision of which the watcher was told nothing yet; 0 before the first stream.
+    /// The first revision that the watcher has not received yet; 0 before the first stream.
     pub fn next_revision(&self) -> i64 {
         self.inner.lock().heard.next_revision()
     }
@@ -130,8 +131,8 @@ impl WatchHistory {
         self.inner.with(|inner| f(&inner.heard))
     }
 
-    /// Takes the next reply. False if a compaction has cancelled the watch; an error if the reply does not follow from
-    /// those before it.
+    /// Processes the next reply. False if a compaction has cancelled the watch; an error if the reply is inconsistent
+    /// with the earlier replies.
     pub fn hear(&self, reply: &WatchResponse) -> Result<bool, String> {
         let next = self.inner.with(|inner| inner.heard.hear(reply.into()));
         next.map(|next| next == Next::GoesOn).map_err(|error| error.to_string())

@@ -3,7 +3,7 @@
 use detcd_proto::etcdserverpb::WatchResponse;
 use detcd_runtime_sim::Rng;
 
-/// The ID in replies for every watch of a stream.
+/// The watch ID of replies that address every watch on a stream.
 const ALL: i64 = -1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
