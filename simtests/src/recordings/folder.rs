@@ -9,7 +9,7 @@ use std::{
 };
 
 /// An upper bound on the size of a file's header.
-const HEAD_BYTES: u64 = 4096;
+const HEADER_BYTES_MAX: u64 = 4096;
 
 pub struct Folder {
     /// The files of the newest member in the directory, oldest first.
@@ -39,7 +39,7 @@ impl Folder {
         let (mut others, mut damaged, mut refused) = (Vec::new(), Vec::new(), None);
         for path in paths {
             let mut bytes = Vec::new();
-            let read = File::open(&path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut bytes));
+            let read = File::open(&path).and_then(|file| file.take(HEADER_BYTES_MAX).read_to_end(&mut bytes));
             read.map_err(|error| error_at(&path, error))?;
             match read_header(&bytes.into()) {
                 Ok((head, _)) => files.push((path, head)),

@@ -29,14 +29,14 @@ pub struct Rules {
     /// The revision after each applied entry, and the first member seen to apply it.
     revisions: BTreeMap<u64, (i64, MemberId)>,
     /// The log of each member by terms.
-    terms: BTreeMap<u64, InMembers>,
+    terms: BTreeMap<u64, EntriesByMember>,
     /// Whether a recording has redacted values. Redaction differs between members, so only lengths are compared.
     hides_values: bool,
     pub broken: Option<Violation>,
 }
 
 /// The entries of one term in the members' logs.
-pub type InMembers = BTreeMap<MemberId, InTerm>;
+pub type EntriesByMember = BTreeMap<MemberId, InTerm>;
 
 /// A member's entries of one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ impl Rules {
     }
 
     /// Each term with its leader and the entries of each member.
-    pub fn terms(&self) -> impl DoubleEndedIterator<Item = (u64, Option<MemberId>, &InMembers)> {
+    pub fn terms(&self) -> impl DoubleEndedIterator<Item = (u64, Option<MemberId>, &EntriesByMember)> {
         self.terms.iter().map(|(term, members)| (*term, self.leaders.get(term).copied(), members))
     }
 

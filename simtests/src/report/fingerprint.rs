@@ -20,7 +20,7 @@ pub fn shape(text: &str) -> String {
             rest = &rest[end..];
         } else if first == '(' {
             shape.push_str("(…)");
-            rest = behind_bracket(rest);
+            rest = after_bracket(rest);
         } else if first.is_alphanumeric() {
             let end = rest.find(|c: char| !c.is_alphanumeric()).unwrap_or(rest.len());
             shape.push_str(&word(&rest[..end]));
@@ -41,7 +41,7 @@ pub fn fingerprint(checker: &str, shape: &str) -> String {
 }
 
 /// The text after the closing bracket.
-fn behind_bracket(text: &str) -> &str {
+fn after_bracket(text: &str) -> &str {
     let mut depth = 0_u32;
     for (at, c) in text.char_indices() {
         match c {

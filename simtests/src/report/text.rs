@@ -5,9 +5,9 @@ use std::fmt;
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.what_happened(f)?;
-        self.how_fast(f)?;
-        self.what_failed(f)?;
+        self.write_counts(f)?;
+        self.write_speed(f)?;
+        self.write_failures(f)?;
         writeln!(
             f,
             "{} clean, {} failed, {} unknown, {} broken",
@@ -28,7 +28,7 @@ impl Summary {
         first.map(|group| group.first.as_str())
     }
 
-    fn what_happened(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_counts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let per_seed = |n: u64| n as f64 / self.seeds.max(1) as f64;
         for (what, n) in [
             ("faults injected", self.faults()),
@@ -54,7 +54,7 @@ impl Summary {
         Ok(())
     }
 
-    fn what_failed(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_failures(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.failures.is_empty() {
             return Ok(());
         }
@@ -67,7 +67,7 @@ impl Summary {
         Ok(())
     }
 
-    fn how_fast(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    fn write_speed(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = |ns: u64| (ns as f64 / 1e9).max(0.001);
         let (wall, cpu) = (seconds(self.wall_ns), seconds(self.cpu_ns));
         let simulated = self.simulated_ns as f64 / 1e9;

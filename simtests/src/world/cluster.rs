@@ -210,7 +210,7 @@ impl Cluster {
                 world.wipe(slot);
             });
         }
-        self.membership_log.leave_alone(Some(survivor));
+        self.membership_log.set_sole_survivor(Some(survivor));
         self.edit_machine(survivor, |machine| machine.alone = true);
         self.handle.enter(|world| {
             world.crash(survivor);
@@ -220,13 +220,13 @@ impl Cluster {
     }
 
     /// Whether the survivor leads its one-member cluster. It then boots normally again.
-    pub fn has_gone_on(&self, survivor: Slot) -> bool {
+    pub fn has_formed_new_cluster(&self, survivor: Slot) -> bool {
         let id = self.handle.enter(|world| world.id_of(survivor));
         let leads = self.update(survivor).is_some_and(|update| update.raft_status.leader == Some(id));
         let is_alone = matches!(&self.membership_log.newest()[..], [member] if member.id == id);
         if leads && is_alone {
             self.edit_machine(survivor, |machine| machine.alone = false);
-            self.membership_log.leave_alone(None);
+            self.membership_log.set_sole_survivor(None);
         }
         leads && is_alone
     }

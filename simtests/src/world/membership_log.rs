@@ -161,7 +161,7 @@ impl MembershipLog {
     }
 
     /// Sets the member that is about to start with `--force-new-cluster`, or clears it.
-    pub fn leave_alone(&self, slot: Option<Slot>) {
+    pub fn set_sole_survivor(&self, slot: Option<Slot>) {
         self.0.with(|inner| inner.alone = slot);
     }
 

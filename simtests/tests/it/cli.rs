@@ -86,7 +86,7 @@ fn a_token_of_another_version_is_rejected() {
 }
 
 /// The summary without the fields that depend on the machine.
-fn timeless(mut summary: Summary) -> Summary {
+fn without_timings(mut summary: Summary) -> Summary {
     (summary.wall_ns, summary.cpu_ns, summary.jobs) = (0, 0, 0);
     summary.shards.clear();
     summary.paces.values_mut().for_each(|pace| pace.cpu_ns = 0);
@@ -120,7 +120,7 @@ fn merged_shards_equal_one_run_of_all_seeds() {
     let merged = etcdsim(&["merge", "--summary", "json", &folder.file("parts")]);
     assert_eq!(merged.status.code(), Some(1), "as run would have ended");
     let merged = Summary::from_json(&text(&merged.stdout)).unwrap();
-    assert_eq!(timeless(merged.clone()), timeless(whole.clone()));
+    assert_eq!(without_timings(merged.clone()), without_timings(whole.clone()));
     assert_eq!(merged.cpu_ns, parts.iter().map(|part| part.cpu_ns).sum::<u64>());
     assert_eq!(merged.failures.len(), 1, "a thousand seeds of one bug are one bug");
     assert_eq!(merged.failures.values().next().unwrap().seeds, whole.failed);

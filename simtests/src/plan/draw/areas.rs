@@ -21,7 +21,7 @@ const ROUND: [Profile; 11] = [
 
 /// The areas in the order in which they change a plan, with the thousandths of other areas' seeds that also get them.
 /// Areas that replace the machines and faults come first; a quota comes last, because it limits the others.
-const SIDES: [(Profile, u64); 8] = [
+const SIDE_AREAS: [(Profile, u64); 8] = [
     (Profile::Restore, 60),
     (Profile::Members, 100),
     (Profile::Disk, 50),
@@ -43,13 +43,13 @@ pub fn of(seed: u64) -> Vec<Profile> {
 fn around(main: Profile, seed: u64) -> Vec<Profile> {
     let rng = &mut Rng::split(seed, Concern::Plan, 200);
     let mut areas = vec![main];
-    for (area, permille) in SIDES {
+    for (area, permille) in SIDE_AREAS {
         let is_drawn = rng.permille(permille) && main != Profile::Swarm;
         if is_drawn && areas.iter().all(|&other| can_combine(area, other)) {
             areas.push(area);
         }
     }
-    SIDES.into_iter().map(|(area, _)| area).filter(|area| areas.contains(area)).collect()
+    SIDE_AREAS.into_iter().map(|(area, _)| area).filter(|area| areas.contains(area)).collect()
 }
 
 fn can_combine(one: Profile, other: Profile) -> bool {

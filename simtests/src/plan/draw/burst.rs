@@ -8,7 +8,7 @@ use detcd_core::limits::RequestLimits;
 use detcd_runtime_sim::{Concern, Rng};
 
 /// The queue length that a burst needs: several times its number of requests.
-const ROOM: usize = 500;
+const QUEUE_LENGTH_MIN: usize = 500;
 
 /// Draws a burst only for clusters that end the run intact: lost members, membership changes and full quotas
 /// legitimately slow a cluster down.
@@ -27,7 +27,7 @@ pub fn draw(plan: &mut Plan) -> Burst {
         settings.limits = Default::default();
     }
     let RequestLimits { inbox, pending: requests_waiting, apply_gap, .. } = settings.limits.requests;
-    if inbox.min(requests_waiting).min(apply_gap) < ROOM {
+    if inbox.min(requests_waiting).min(apply_gap) < QUEUE_LENGTH_MIN {
         // Requests would be rejected, and messages of peers lost.
         return Burst::default();
     }

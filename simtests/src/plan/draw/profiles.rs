@@ -37,7 +37,7 @@ fn stress_disks(plan: &mut Plan, rng: &mut Rng) {
     plan.settings.segment_bytes = *rng.pick(&[2_000, 2_000, 8_000]);
     plan.large_permille = *rng.pick(&[50, 300, 600]);
     for generator in 2.. {
-        plan.faults.retain(|fault| is_of_disks(fault.kind.name()));
+        plan.faults.retain(|fault| involves_disks(fault.kind.name()));
         if !plan.faults.is_empty() || generator > LAST_DISK_GENERATOR {
             break;
         }
@@ -157,7 +157,7 @@ pub fn draw_for_machines(plan: &mut Plan, rng: &mut Rng) {
 }
 
 /// Whether a fault hits a disk, or tests what a disk has persisted.
-fn is_of_disks(name: &str) -> bool {
+fn involves_disks(name: &str) -> bool {
     ["disk", "power", "crash", "restart", "failing", "rot", "misdirected"]
         .iter()
         .any(|word| name.contains(word))
@@ -175,7 +175,7 @@ mod tests {
             assert!(quick.settings.members <= 3 && quick.storm_ns < swarm.storm_ns);
             let disk = Profile::Disk.plan(seed);
             assert!(!disk.faults.is_empty(), "seed {seed}: nothing falls on the disks");
-            assert!(disk.faults.iter().all(|fault| is_of_disks(fault.kind.name())));
+            assert!(disk.faults.iter().all(|fault| involves_disks(fault.kind.name())));
             assert!(Profile::Watch.plan(seed).watchers.len() >= 4);
             assert!(Profile::Lease.plan(seed).mix.lease >= 40);
             assert!(Profile::Auth.plan(seed).users >= 2);

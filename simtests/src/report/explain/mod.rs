@@ -43,16 +43,16 @@ pub fn explain<'a>(
 }
 
 /// The verdict in a sentence, and the steps that led to it, each with its time. Runs nothing.
-pub fn in_short(recording: &Recording) -> (String, Vec<(u64, String)>) {
+pub fn summarize(recording: &Recording) -> (String, Vec<(u64, String)>) {
     if recording.verdict.checker.is_empty() {
         return (String::new(), Vec::new());
     }
     let events = events::events(recording, &Named::by(recording), &Relevance::default());
-    let (steps, _) = clue::split(events, STEPS_IN_SHORT);
+    let (steps, _) = clue::split(events, SUMMARY_STEPS);
     (sentence::sentence(recording), steps.into_iter().map(|clue| (clue.at, clue.text)).collect())
 }
 
-const STEPS_IN_SHORT: usize = 12;
+const SUMMARY_STEPS: usize = 12;
 
 #[cfg(test)]
 mod samples;

@@ -52,7 +52,7 @@ impl fmt::Display for Explanation<'_> {
             writeln!(f, "\nSteps to the violation")?;
             self.show_events(f, &steps)?;
         }
-        wrapped(f, "  Then ", "    ", &self.members_then())?;
+        wrapped(f, "  Then ", "    ", &self.members_at_violation())?;
         if let Some(needed) = &self.needed {
             self.show_needed(f, needed)?;
         }
@@ -97,7 +97,7 @@ impl Explanation<'_> {
     }
 
     /// The role, term and log of each member at the violation.
-    fn members_then(&self) -> String {
+    fn members_at_violation(&self) -> String {
         let at = self.recording.verdict.at;
         let tracks = derive::tracks(self.recording);
         let members = tracks.iter().enumerate().map(|(member, track)| {

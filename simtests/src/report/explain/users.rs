@@ -8,7 +8,7 @@ use crate::run::recording::{EntryKind, LoggedEntry, Recording};
 use std::collections::BTreeSet;
 
 /// Prefixes of the requests that invalidate a user's tokens. The user's name follows the prefix.
-const ENDINGS: [&str; 2] = ["change the password of ", "delete user "];
+const TOKEN_INVALIDATIONS: [&str; 2] = ["change the password of ", "delete user "];
 
 pub fn clues(recording: &Recording, named: &Named) -> Vec<Clue> {
     let line = recording.verdict.text.lines().next().unwrap_or_default();
@@ -52,7 +52,7 @@ fn ended_token(recording: &Recording, named: &Named, line: &str) -> Option<Vec<C
     let user = request(login).strip_prefix("log in ")?;
     let ends = |entry: &&LoggedEntry| {
         request(entry) == "disable authentication"
-            || ENDINGS.iter().any(|ending| request(entry).strip_prefix(ending) == Some(user))
+            || TOKEN_INVALIDATIONS.iter().any(|ending| request(entry).strip_prefix(ending) == Some(user))
     };
     let last = applied_entries(line).unwrap_or(u64::MAX);
     let ending = later.filter(|entry| !entry.is_refused).find(ends).filter(|ending| ending.index <= last)?;

@@ -7,7 +7,7 @@ use crate::run::recording::{
     derive::{self, Flight, Track},
     renewals::{Renewal, renewals},
 };
-use crate::{check::checkers::READER, report::explain::in_short};
+use crate::{check::checkers::READER, report::explain::summarize};
 use detcd_jepsen_like::report::escaped;
 use serde::Serialize;
 
@@ -32,7 +32,7 @@ struct Data<'a> {
 }
 
 pub fn page(recording: &Recording) -> String {
-    let (sentence, steps) = in_short(recording);
+    let (sentence, steps) = summarize(recording);
     let (mut flights, tracks) = (derive::flights(&recording.events), derive::tracks(recording));
     // A message to a member that is not recorded may have arrived.
     flights.retain(|flight| {
@@ -53,7 +53,7 @@ pub fn page(recording: &Recording) -> String {
     fill(&[
         ("title", &escaped(&format!("{} {}", recording.verdict.word, recording.title))),
         ("style", STYLE),
-        ("data", &inert(&json)),
+        ("data", &escape_for_script(&json)),
         ("diagram", DIAGRAM),
         ("script", SCRIPT),
     ])
@@ -84,7 +84,7 @@ fn fill(parts: &[(&str, &str)]) -> String {
 }
 
 /// Escapes JSON so that it cannot end its script element or begin a comment.
-fn inert(json: &str) -> String {
+fn escape_for_script(json: &str) -> String {
     json.replace('<', "\\u003c")
 }
 

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 pub const ALL_ALIKE: &str = "and all members that apply the log";
 
 /// Checkers whose verdicts are about a member's state, or a response served from that state.
-const OF_STATES: [&str; 5] = ["same-state", "equal-state", "state-of-log", "reference-model", "corruption"];
+const STATE_CHECKERS: [&str; 5] =
+    ["same-state", "equal-state", "state-of-log", "reference-model", "corruption"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blame {
@@ -20,7 +21,7 @@ pub struct Blame {
 pub fn by_text_alone(checker: &str, text: &str) -> Option<Slot> {
     let line = text.lines().next()?;
     let named: BTreeSet<Slot> = mentioned(line).collect();
-    named.first().copied().filter(|_| named.len() == 1 && !OF_STATES.contains(&checker))
+    named.first().copied().filter(|_| named.len() == 1 && !STATE_CHECKERS.contains(&checker))
 }
 
 /// None for a clean run, and for a failure of the whole cluster.
@@ -34,7 +35,7 @@ pub fn blame(recording: &Recording) -> Option<Blame> {
     let named: Vec<Slot> = mentioned(line).collect();
     if let Some(divergence) = &recording.divergence
         && divergence.at <= verdict.at
-        && (named.is_empty() || OF_STATES.contains(&verdict.checker.as_str()))
+        && (named.is_empty() || STATE_CHECKERS.contains(&verdict.checker.as_str()))
     {
         return because(divergence.member, "is the first whose state does not follow from the log".into());
     }

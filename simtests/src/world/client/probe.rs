@@ -13,7 +13,7 @@ use detcd_proto::{
 use detcd_runtime_sim::{Sim, peer_url};
 
 /// No member and no lease has this ID.
-const NOBODY: u64 = 0xbad;
+const UNUSED_ID: u64 = 0xbad;
 
 /// The name of a lock and of an election. No role has a permission for its keys.
 const CONTEST: Bytes = Bytes::from_static(b"admin");
@@ -103,7 +103,7 @@ impl AdminCall {
     ];
 
     async fn send(self, node: &Node<Sim>) -> Result<(), ClientError> {
-        let (id, lease, peer_urls) = (NOBODY, NOBODY as i64, vec![peer_url(0)]);
+        let (id, lease, peer_urls) = (UNUSED_ID, UNUSED_ID as i64, vec![peer_url(0)]);
         let leader = Some(LeaderKey { name: CONTEST, key: CONTEST, rev: 1, lease });
         match self {
             AdminCall::Compact => {

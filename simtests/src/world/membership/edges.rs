@@ -8,7 +8,7 @@ use detcd_runtime_sim::peer_url;
 use detcd_testkit::shared::Shared;
 
 /// How long a follower may lag in applying a change. Until then it responds from the old membership.
-const BEHIND_NS: u64 = 20_000_000;
+const APPLY_LAG_NS: u64 = 20_000_000;
 
 /// The number of additions beyond the learner limit. Most fail because another change is in flight; one may reach a
 /// follower that lags.
@@ -49,7 +49,7 @@ impl Operator {
         let url = |number: u64| format!("http://x{}-{number}:2380", choice % 1_000);
         let urls: Vec<String> = (0..most + SURPLUS_LEARNERS).map(url).collect();
         let adds = urls.iter().map(|url| Command::Add { url: url.clone(), is_learner: true }).collect();
-        let added = self.send_all(adds, 3 * BEHIND_NS).await;
+        let added = self.send_all(adds, 3 * APPLY_LAG_NS).await;
         let promotions = added.iter().filter_map(|done| match done {
             Acknowledged::Added(id) => Some(Command::Promote(*id)),
             Acknowledged::Promoted(_) | Acknowledged::Removed(_) => None,
@@ -68,7 +68,7 @@ impl Operator {
         let cluster = self.cluster();
         let slot = pick(&cluster.free_slots(), choice)?;
         let add = Command::Add { url: peer_url(slot), is_learner: choice.is_multiple_of(2) };
-        let added = self.send_all(vec![add; 2 + (choice % 3) as usize], BEHIND_NS).await;
+        let added = self.send_all(vec![add; 2 + (choice % 3) as usize], APPLY_LAG_NS).await;
         self.client.report(ClientEvent::AddedAtOnce { url: &peer_url(slot), added: &added });
         self.add(slot, choice.is_multiple_of(2), choice, stopped).await
     }
@@ -80,7 +80,7 @@ impl Operator {
             return None;
         }
         let removals = voters.iter().map(|ListedMember { id, .. }| Command::Remove(*id)).collect();
-        self.send_all(removals, BEHIND_NS).await;
+        self.send_all(removals, APPLY_LAG_NS).await;
         Some(())
     }
 
@@ -88,7 +88,7 @@ impl Operator {
         let cluster = self.cluster();
         let survivor = cluster.lose_all_but_one()?;
         for _ in 0..RECOVERY_POLLS {
-            if cluster.has_gone_on(survivor) {
+            if cluster.has_formed_new_cluster(survivor) {
                 return Some(());
             }
             cluster.handle().sleep(20_000_000).await;

@@ -10,7 +10,7 @@ use detcd_core::{ClientError, MemberId};
 use detcd_runtime_sim::{Slot, peer_url};
 
 /// Peers notice a death within this time, unless their connection stays half-open.
-const NOTICED_NS: u64 = 300_000_000;
+const FAILURE_DETECTION_NS: u64 = 300_000_000;
 
 /// The most election timeouts that the operator waits for a learner to fall behind.
 const LAG_TIMEOUTS: u64 = 6;
@@ -45,7 +45,7 @@ impl Operator {
             }
         }
         if crashes && !missing.is_empty() {
-            cluster.handle().sleep(NOTICED_NS).await;
+            cluster.handle().sleep(FAILURE_DETECTION_NS).await;
         }
         self.client.member = asked;
         let answer = command.send(&mut self.client).await;

@@ -174,7 +174,7 @@ pub fn end(world: &mut World, kind: &FaultKind) {
 }
 
 /// Ends every fault of a member's disk.
-pub fn mend_disk(world: &mut World, member: Slot) {
+pub fn heal_disk(world: &mut World, member: Slot) {
     let knobs = &mut world.disk_mut(member).knobs;
     knobs.sync_fails_permille = 0;
     knobs.append_fails_permille = 0;

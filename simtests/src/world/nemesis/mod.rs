@@ -51,7 +51,7 @@ pub fn heal(world: &mut World, failing: &[Slot], deaf: Option<Slot>) {
     world.is_calm = true;
     world.heal_links();
     for member in 0..world.len() {
-        faults::mend_disk(world, member);
+        faults::heal_disk(world, member);
         world.set_clock(member, |clock, now| clock.thaw(now, false));
         world.waive_work_cost(member);
         world.put_out_fuse(member);

@@ -225,7 +225,7 @@ impl Triggers {
             world.count(counter(moment));
             after(world, delay, move |world| actions::perform(world, action, member, leader, lasting));
             let Some(step) = triggered.then else { continue };
-            let counter = counter_of_both(moment);
+            let counter = second_step_counter(moment);
             if step.moment.is_some() {
                 let until_ns = now + delay + step.within_ns;
                 self.second.push(Waiting { step, member, until_ns, counter });
@@ -267,7 +267,7 @@ fn after(world: &mut World, delay_ns: u64, action: impl FnOnce(&mut World) + Sen
 }
 
 /// Counts second steps by the moment of the first.
-fn counter_of_both(first: Moment) -> &'static str {
+fn second_step_counter(first: Moment) -> &'static str {
     match first {
         Moment::NotingLeases => "aimed twice: lease renewed while its time is noted",
         Moment::Marking => "aimed twice: recovering from a loss at a mark",
