@@ -1,4 +1,4 @@
-//! Writes a history of any length, to measure checkers with:
+//! Writes a history of any length, for benchmarking checkers:
 //!
 //! ```sh
 //! cargo run --release --package detcd-jepsen-like --example recorded -- 1000000 >million.jsonl
@@ -26,7 +26,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 const KEYS: usize = 50;
 
-/// Sixteen clients on fifty keys: gets, puts, compare-and-swap, ranges. One write in ten has no answer, and half of
+/// Sixteen clients on fifty keys: gets, puts, compare-and-swap, ranges. One write in ten has no response, and half of
 /// those took effect.
 fn history(ops: usize) -> History {
     let mut history = History::new();

@@ -1,8 +1,8 @@
 //! Histories of requests to an etcd, and checkers that decide whether a history is possible.
 //!
-//! The checkers know etcd's API and nothing about the server, so the same ones serve the simulator and real clusters. They
-//! use no clock, threads or random numbers unless [`check::wgl::Options`] asks for a timeout or for threads: the same history
-//! always has the same verdict.
+//! The checkers know etcd's API and nothing about the server, so the same ones serve the simulator and real clusters.
+//! They use no clock, threads or random numbers unless [`check::wgl::Options`] asks for a timeout or for threads: the
+//! same history always has the same verdict.
 //!
 //! Record a history, then check it:
 //!
@@ -50,7 +50,7 @@
 //! | [`formats`] | histories as files |
 //! | [`check`] | the checkers: [`check::etcd`] by revisions, in nearly linear time; [`check::wgl`] for any model, by search; [`check::txn`] for transactions, by cycles of dependencies |
 //! | [`model`] | sequential specifications for [`check::wgl`] |
-//! | [`subject`] | the object that a history of Jepsen's is about, and its checker |
+//! | [`subject`] | the object that a Jepsen history is about, and its checker |
 //! | [`report`] | verdicts as an HTML page |
 
 pub mod check;

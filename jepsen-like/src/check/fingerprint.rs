@@ -9,7 +9,7 @@ pub(super) fn hash_words(words: impl IntoIterator<Item = u64>) -> u128 {
     mixer.sum()
 }
 
-/// The fingerprint of a value, combined with another one.
+/// The fingerprint of the value `of`, combined with the fingerprint `beside`.
 pub(super) fn fingerprint(beside: u128, of: &impl Hash) -> u128 {
     let mut mixer = Mixer::new(beside);
     of.hash(&mut mixer);

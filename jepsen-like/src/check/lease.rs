@@ -1,16 +1,16 @@
-//! Leases: after an answered grant or renewal the lease lives for its time to live, counted from before the client
-//! asked, unless a client revokes it; and once its end was seen, no renewal succeeds.
+//! Lease safety. After an acknowledged grant or renewal, a lease lives for at least its TTL, counted from when the
+//! request was sent, unless a client revokes it. Once a lease was seen to be gone, no renewal succeeds.
 //!
-//! Times may come from several clocks, for a lease ends by the clock of any member that leads. It ended too early if
-//! its time had passed by none of them. All times of one [`Leases`] have the same unit. When a lease must be gone at
-//! the latest is not checked here: that depends on elections, which only the simulator sees.
+//! Times may come from several clocks, since a lease expires by the clock of whichever member leads. An expiry is early
+//! only if the TTL had elapsed on no clock. All times of one [`Leases`] have the same unit. Late expiry is not checked
+//! here: its bound depends on elections, which only the simulator sees.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default)]
 pub struct Leases {
     promised: BTreeMap<i64, Promise>,
-    /// The number of answered grants and renewals.
+    /// The number of acknowledged grants and renewals.
     promises: u64,
     /// Leases that a client has asked to revoke.
     revoked: BTreeSet<i64>,
@@ -20,12 +20,12 @@ pub struct Leases {
 
 #[derive(Clone, Debug)]
 struct Promise {
-    /// The time on each clock before the client asked.
+    /// The time on each clock just before the request was sent.
     asked: Vec<u64>,
     ttl: u64,
 }
 
-/// How much of a lease's time had passed when it ended, by the fastest clock.
+/// An early expiry: how much of the TTL had elapsed on the fastest clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Early {
     pub passed: u64,
@@ -33,7 +33,7 @@ pub struct Early {
 }
 
 impl Leases {
-    /// A client asked when the clocks showed `asked`, and was told that the lease has all its time.
+    /// Records an acknowledged grant or renewal that was sent when the clocks showed `asked`.
     pub fn promise(&mut self, lease: i64, asked: Vec<u64>, ttl: u64) {
         self.promises += 1;
         let is_later = |known: &Promise| {
@@ -44,7 +44,7 @@ impl Leases {
         }
     }
 
-    /// A client is about to ask for the lease's end.
+    /// Records that a client is about to revoke the lease, which may then disappear at any time.
     pub fn revoke(&mut self, lease: i64) {
         self.revoked.insert(lease);
     }
@@ -56,14 +56,14 @@ impl Leases {
         is_news
     }
 
-    /// The promise that is broken if the lease is gone when the clocks show `now`.
+    /// Returns the violation if the lease, gone when the clocks show `now`, has expired before its TTL.
     pub fn early(&self, lease: i64, now: &[u64]) -> Option<Early> {
         let Promise { asked, ttl } = self.promised.get(&lease).filter(|_| !self.revoked.contains(&lease))?;
         let passed = now.iter().zip(asked).map(|(now, asked)| now.saturating_sub(*asked)).max().unwrap_or(0);
         (passed < *ttl).then_some(Early { passed, ttl: *ttl })
     }
 
-    /// How long the lease had been gone when a client asked to renew it; `None`: it was not. Such a renewal must fail.
+    /// How long the lease had been gone when a renewal was sent at `asked`. If this is `Some`, the renewal must fail.
     pub fn gone_before(&self, lease: i64, asked: u64) -> Option<u64> {
         self.ended.get(&lease).filter(|&&ended| ended < asked).map(|ended| asked - ended)
     }
@@ -72,12 +72,12 @@ impl Leases {
         self.promises
     }
 
-    /// The number of leases of which a client was promised anything.
+    /// The number of leases with an acknowledged grant or renewal.
     pub fn promised(&self) -> usize {
         self.promised.len()
     }
 
-    /// The number of leases whose end was seen.
+    /// The number of leases that were seen to be gone.
     pub fn ended(&self) -> usize {
         self.ended.len()
     }

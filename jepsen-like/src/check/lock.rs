@@ -1,8 +1,9 @@
-//! Mutual exclusion, by fencing tokens.
+//! Checks mutual exclusion with fencing tokens.
 //!
-//! A contender puts a key of its own into the queue, as etcd's lock and election services do, and holds the lock while
-//! no older key stands there. Its token is the key's create revision, and every guarded write begins with it. So the
-//! order of revisions shows whether a lock was granted to the oldest key, and whether a holder wrote outside its turn.
+//! As in etcd's lock and election services, each contender puts a key into a queue, and holds the lock while its key is
+//! the oldest. The fencing token is that key's create revision, and the value of every guarded write starts with the
+//! token. The order of revisions thus shows whether the lock was granted to the oldest key, and whether a contender
+//! wrote without holding it.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ pub struct Keys<'k> {
 }
 
 impl Keys<'_> {
-    /// The token of a guarded put: one to the guarded key, or a proclamation, which goes to the holder's own key.
+    /// The fencing token of a put to the guarded key, or of a proclamation, which writes the holder's queue key.
     pub fn token(&self, key: &[u8], value: &[u8]) -> Option<i64> {
         let token = || std::str::from_utf8(value).ok()?.split('-').next()?.parse().ok();
         if key == self.guarded {
@@ -32,7 +33,7 @@ impl Keys<'_> {
     }
 }
 
-/// A lock as a member's service granted it: at one of these revisions the key was the oldest in the queue.
+/// A grant by the lock service. `key` must have been the oldest in the queue at some revision in `from..=to`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Granted {
     pub key: Vec<u8>,
@@ -50,7 +51,7 @@ pub fn oldest(queue: &Queue) -> Option<(&[u8], i64)> {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// A holder wrote after a newer one had written.
+    /// A holder wrote after a holder with a newer token had written.
     Late { revision: i64, token: i64, newest: i64 },
     /// A contender wrote when its key was not the oldest in the queue.
     NotHeld { revision: i64, token: i64, queue: Queue },

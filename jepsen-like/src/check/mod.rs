@@ -39,11 +39,11 @@ impl Verdict {
     }
 }
 
-/// The first impossible thing in a history.
+/// The first violation found in a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
     pub kind: ViolationKind,
-    /// For people: the reason in the first line, the operations involved and their neighbours below.
+    /// A readable explanation: the reason in the first line, then the operations involved and their neighbours.
     pub text: String,
     /// The operations that the text names, the impossible one first.
     pub ops: Vec<OpId>,
@@ -59,7 +59,7 @@ impl fmt::Display for Violation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ViolationKind {
-    /// An answer that no etcd can give to this request, whatever its state.
+    /// A response that no etcd can give to this request, whatever its state.
     Malformed,
     /// Two writes have the same revision.
     DuplicateRevision,
@@ -69,15 +69,15 @@ pub enum ViolationKind {
     RealTimeOrder,
     /// A read differs from the store at the revision it names.
     ReadMismatch,
-    /// A write's answer differs from the store at its revision.
+    /// A write's response differs from the store at its revision.
     WriteMismatch,
     /// A request failed as compacted and should not have, or the reverse.
     Compaction,
-    /// A request failed with an error that had no reason.
+    /// A request failed with an error whose cause did not exist.
     Refusal,
     /// No order of the operations satisfies the model (the general checker's finding).
     NotLinearizable,
-    /// A watch was told of a change that never happened, or missed one.
+    /// A watcher missed an event, or received an event for a change that never happened.
     Watch,
 }
 
@@ -103,11 +103,11 @@ impl ViolationKind {
 pub struct Stats {
     /// All operations of the history.
     pub ops: u64,
-    /// Answered operations, whose answers were compared with the model.
+    /// Answered operations, whose responses were compared with the model.
     pub checked: u64,
-    /// Answered reads among them, transactions that changed nothing included.
+    /// The reads among `checked`, including transactions that changed nothing.
     pub reads: u64,
-    /// Answered writes among them that took a revision.
+    /// The writes among `checked` that created a revision.
     pub writes: u64,
     /// Operations that failed with an error.
     pub refused: u64,
@@ -117,16 +117,16 @@ pub struct Stats {
     pub unknown_placed: u64,
     /// Revisions filled by expired leases.
     pub expiries: u64,
-    /// Events that watchers were told of.
+    /// Events that watchers received.
     #[serde(default)]
     pub events: u64,
-    /// The newest revision that any answer shows.
+    /// The newest revision that any response shows.
     pub revision_max: i64,
     /// Distinct keys.
     pub keys: u64,
     /// States of the model that were visited: one per revision, more when a search was needed.
     pub states: u64,
-    /// Choices that the search took back.
+    /// Choices that the search undid.
     pub backtracks: u64,
 }
 

@@ -136,10 +136,10 @@ fn events(reply: &WatchReply) -> &[Event] {
     }
 }
 
-/// The compactions that there may have been.
+/// The compactions that may have happened.
 struct Compactions {
     bounds: BTreeSet<i64>,
-    /// The server compacts by itself, at revisions that the history does not have.
+    /// Whether auto-compaction may have run, at revisions that the history does not show.
     any: bool,
 }
 
@@ -168,7 +168,7 @@ impl Compactions {
     }
 }
 
-/// The first violation, or else the first doubt. `None`: all watches are right.
+/// The first violation, or else the first inconclusive result. `None` if all watches are correct.
 fn check_watches(log: &RevisionLog, watches: &[Watch], compactions: &Compactions) -> Option<Verdict> {
     let mut doubt = None;
     let unsure = log.revisions.iter().find(|(_, revision)| !revision.is_certain);
@@ -195,11 +195,11 @@ fn check_watches(log: &RevisionLog, watches: &[Watch], compactions: &Compactions
     doubt.map(Verdict::Unknown)
 }
 
-/// Follows one watch. Its errors end the sentence "client 7 ...".
+/// Checks one watch. Its error messages complete the sentence "client 7 ...".
 struct Checker<'a> {
     log: &'a RevisionLog,
-    /// From the first uncertain revision on, the log may be wrong about the pairs before a change. It is right about
-    /// puts that were answered.
+    /// The first uncertain revision. From there on, the log's previous pairs may be wrong, but its acknowledged puts
+    /// are still correct.
     certain_below: i64,
     watch: &'a Watch,
     filter: Filter,

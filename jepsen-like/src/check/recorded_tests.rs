@@ -7,7 +7,7 @@ use crate::{
     model::etcd::Keyspace,
 };
 
-/// A store with one client, and a watch that was told everything.
+/// A store with one client, and a watcher that received every event.
 struct Recorded {
     history: History,
     log: Vec<Request>,
@@ -127,7 +127,7 @@ fn every_wrong_reply_is_reported() {
 #[test]
 fn a_missing_event_of_an_uncertain_write_gives_no_verdict() {
     let mut recorded = recorded();
-    // One of two writes without an answer took revision 8, but no answer shows which.
+    // One of two writes without a response took revision 8, but no response shows which.
     for key in ["x", "y"] {
         recorded.history.call(2, 200, Request::put(key, "1"));
     }
@@ -143,7 +143,7 @@ fn a_missing_event_of_an_uncertain_write_gives_no_verdict() {
     let verdicts = ["x", "y"].map(|key| checked(&recorded, deaf(key), false).verdict);
     assert!(verdicts.iter().all(|verdict| verdict.violation().is_none()), "{verdicts:?}");
     assert!(verdicts.iter().any(|verdict| matches!(verdict, Verdict::Unknown(_))), "{verdicts:?}");
-    // The log shows which.
+    // The member's log shows which write took revision 8.
     recorded.log.extend([Request::put("y", "1"), Request::put("a", "5")]);
     assert!(checked(&recorded, deaf("x"), true).verdict.is_ok());
     assert!(checked(&recorded, deaf("y"), true).verdict.violation().is_some());

@@ -1,7 +1,7 @@
-//! The guarantees of a watch: events come in order, each once, a revision never in two replies, and none is missing.
+//! The guarantees of a watch: events arrive in order, exactly once, and a revision is never split across replies.
 //!
-//! [`Heard`] follows one watcher over all its streams: it checks each reply as it comes, and everything it was told
-//! once it is known what the store [`Made`]. The simulator and `jepsen-like run` use it; [`super::check_all`] applies
+//! [`Heard`] tracks one watcher across reconnects. It checks each reply on arrival, and later compares all received
+//! events with the store's changes ([`Made`]). The simulator and `jepsen-like run` use it; [`super::check_all`] applies
 //! the same rules to recorded histories.
 
 use std::{
@@ -38,7 +38,7 @@ impl Filter {
     }
 }
 
-/// A reply as etcd's `WatchResponse` has it.
+/// The fields of etcd's `WatchResponse` that the checker needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reply {
     /// The header's revision.
@@ -47,7 +47,7 @@ pub struct Reply {
     /// The reason, if the watch was cancelled.
     pub cancelled: Option<String>,
     pub compact_revision: i64,
-    /// The rest of this reply is still to come.
+    /// Whether more fragments of this reply follow.
     pub fragment: bool,
     pub events: Vec<Event>,
 }
@@ -78,7 +78,8 @@ impl From<&detcd_proto::etcdserverpb::WatchResponse> for Reply {
 /// A reply that no correct member sends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplyError {
-    /// An event of revision `at`, though `next` was to come next, or `last` came before it in the same reply.
+    /// An event's revision `at` is below `next`, the next expected revision, or below `last`, the revision of the
+    /// previous event in the reply.
     OutOfOrder {
         at: i64,
         next: i64,
@@ -101,12 +102,12 @@ pub enum ReplyError {
         revision: i64,
         reached: i64,
     },
-    /// Cancelled as compacted, though `next` was not.
+    /// The watch was cancelled as compacted, although revision `next` was still available.
     NotCompacted {
         compacted: i64,
         next: i64,
     },
-    /// Not cancelled, though `next` was compacted.
+    /// The watch was not cancelled, although revision `next` was compacted.
     NotCancelled {
         compacted: i64,
         next: i64,
@@ -149,14 +150,14 @@ impl fmt::Display for ReplyError {
     }
 }
 
-/// How far a watch has been told everything.
+/// The revision up to which a watcher has received all events.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Position {
-    /// The first revision of which nothing was told yet; 0 until that is known.
+    /// The next revision that the watcher expects; 0 while its start revision is unknown.
     pub next: i64,
-    /// The newest revision that the present stream has told of.
+    /// The newest revision that the current stream has reported, by an event or a progress notification.
     reached: i64,
-    /// The last revision in the pieces of a reply whose rest is still to come.
+    /// The last revision received of a fragmented reply that is still incomplete.
     piece_end: Option<i64>,
 }
 
@@ -175,7 +176,8 @@ impl Position {
         Ok(())
     }
 
-    /// Checks the events of a reply and advances. `revision` is the header's; with `fragment`, more of the reply follows.
+    /// Checks the events of a reply and advances. `revision` is the header's; with `fragment`, more of the reply
+    /// follows.
     pub fn events(
         &mut self,
         filter: &Filter,
@@ -210,14 +212,14 @@ impl Position {
     }
 }
 
-/// Everything that one watcher was told, over all its streams.
+/// Everything that one watcher received, across reconnects.
 #[derive(Clone, Debug)]
 pub struct Heard {
     filter: Filter,
     position: Position,
-    /// The present stream began below this compaction, so it must be cancelled.
+    /// The compacted revision, if the current stream started below it. The member must then cancel the watch.
     compacted: Option<i64>,
-    /// Revisions that were told in whole, from and up to, in order.
+    /// The inclusive ranges of revisions whose events were received completely, in order.
     spans: Vec<(i64, i64)>,
     events: Made,
 }
@@ -249,8 +251,8 @@ impl Heard {
         }
     }
 
-    /// A stream begins. `start` counts for the first one; 0: after the revision at which the watch is created.
-    /// `compacted` is the member's compaction, 0 if that is not known. Returns the revision to ask for.
+    /// Starts a new stream and returns the start revision to request. `start` applies only to the first stream, where 0
+    /// starts after the watch's creation. `compacted` is the member's compacted revision, or 0 if unknown.
     pub fn open(&mut self, start: i64, compacted: i64) -> i64 {
         if self.position.next == 0 && start > 0 {
             self.begin(start);
@@ -258,7 +260,7 @@ impl Heard {
         let next = self.position.next;
         self.position = Position::at(next);
         self.compacted = Some(compacted).filter(|&compacted| 0 < next && next < compacted);
-        // The pieces of a reply that was cut off come again.
+        // Drop the fragments of an interrupted reply: the new stream delivers their events again.
         self.events.split_off(&next);
         next
     }
@@ -268,7 +270,7 @@ impl Heard {
         self.spans.push((next, next - 1));
     }
 
-    /// Checks a reply by itself. After an error the watcher has lost its place.
+    /// Checks a reply without knowing the store's changes. After an error the watcher's position is undefined.
     pub fn hear(&mut self, reply: Reply) -> Result<Next, ReplyError> {
         let Reply { revision, created, cancelled, compact_revision, fragment, events } = reply;
         if created && self.position.next == 0 {
@@ -308,7 +310,7 @@ impl Heard {
         Ok(Next::GoesOn)
     }
 
-    /// The first revision of which nothing was told yet; 0 before the first stream.
+    /// The next revision that the watcher expects; 0 before the first stream.
     pub fn next_revision(&self) -> i64 {
         self.position.next
     }
@@ -317,13 +319,13 @@ impl Heard {
         &self.events
     }
 
-    /// Whether this revision was told in whole.
+    /// Whether the watcher received all events of this revision.
     pub fn covers(&self, revision: i64) -> bool {
         self.spans.iter().any(|&(from, upto)| (from..=upto).contains(&revision))
     }
 
-    /// The first revision whose events differ from the store's changes. A compaction keeps of several changes of one
-    /// key at its own revision only the last; `compactions` are those that there may have been.
+    /// The first revision whose events differ from the store's changes. `compactions` holds the revisions of possible
+    /// compactions: if such a revision changed a key several times, only the last change may remain.
     pub fn difference<'a>(&'a self, made: &'a Made, compactions: &BTreeSet<i64>) -> Option<Difference<'a>> {
         let spans = self.spans.iter().filter(|(from, upto)| from <= upto);
         spans.flat_map(|&(from, upto)| made.range(from..=upto)).find_map(|(&revision, changes)| {
@@ -342,9 +344,9 @@ impl Heard {
         })
     }
 
-    /// The first event with another previous pair than there was, and that pair. `may_be_gone` says of which revisions
-    /// a compaction may have taken it. After a revision that is not known, it is not known either until the key's next
-    /// change.
+    /// The first event with a wrong `prev_kv`, and the correct pair. `may_be_gone` says whether a compaction may have
+    /// removed a revision's previous pairs. After a revision that is missing from `made`, a key is not checked until it
+    /// has changed again.
     pub fn wrong_previous<'a>(
         &'a self,
         made: &'a Made,
@@ -381,7 +383,7 @@ fn is_event(told: &Event, made: &Event) -> bool {
     told.change == made.change && is_pair(&told.kv, &made.kv)
 }
 
-/// Whether a watch was told the pair that there was before a change.
+/// Whether the received `prev_kv` is correct. It may be missing if a compaction could have removed it.
 pub(super) fn is_previous(
     told: Option<&KeyValue>,
     was: Option<&KeyValue>,

@@ -12,7 +12,7 @@
 pub fn decode(bytes: Vec<u8>) -> String {
     let text = match Unit::of(&bytes) {
         Some(unit) => unit.decode(&bytes),
-        // The mark declares UTF-8, so a stray byte must not change the other characters.
+        // The BOM declares UTF-8, so a stray byte must not change how the other characters are decoded.
         None if bytes.starts_with(super::UTF8_MARK) => bytes
             .utf8_chunks()
             .flat_map(|chunk| chunk.valid().chars().chain(chunk.invalid().iter().copied().map(char::from)))

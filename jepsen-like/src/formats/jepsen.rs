@@ -1,4 +1,4 @@
-//! Histories in Jepsen's model: one event for each call and one for each answer, in the order in which they happened.
+//! Histories in Jepsen's model: one event for each call and one for each response, in the order in which they happened.
 //!
 //! ```
 //! use detcd_jepsen_like::formats::jepsen::{self, End};

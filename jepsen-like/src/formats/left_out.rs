@@ -1,4 +1,4 @@
-//! The file beside an export for etcd's robustness tests that counts what the export leaves out.
+//! The sidecar file of an export for etcd's robustness tests. It counts the operations that the export omits.
 
 use std::fmt;
 

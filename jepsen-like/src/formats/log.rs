@@ -23,12 +23,12 @@ const LOGGERS: [&str; 3] = ["jepsen.util", "jepsen.print", "jepsen.core"];
 
 const DATE_NAMES: &str = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec Mon Tue Wed Thu Fri Sat Sun";
 
-/// A line without what the logger puts before the message.
+/// A log line without the logger's prefix.
 struct LogLine<'l> {
     text: Cow<'l, str>,
     has_logger: bool,
-    /// From `jepsen.util - `, the format of 2014. There a read of nil found nothing, and a failed comparison did not
-    /// hold.
+    /// Whether the line has the 2014 format, `jepsen.util - `. In that format a read of nil means an empty register,
+    /// and a failed cas means that the comparison did not hold.
     is_of_2014: bool,
 }
 
@@ -130,7 +130,7 @@ fn is_process(word: &str) -> bool {
     word.parse::<i64>().is_ok() || word == "nil" || word.starts_with(':') && !is_kind(word)
 }
 
-/// Whether `text` consists of such lines, judging by its beginning.
+/// Whether `text` is a log of operations, judging by its beginning.
 pub(super) fn is_one(text: &str) -> bool {
     let text = text.trim_start();
     let mut lines = text.lines();
@@ -182,7 +182,7 @@ pub(super) fn read(text: &str) -> Result<(Recording, Option<String>), ReadError>
     Ok((Recording { ops: pairing.ops, nil_is_known }, remark))
 }
 
-/// The operation, or `None` if it is not a client's, and the error after it.
+/// Parses a line into its event (`None` unless it is a client's) and the trailing error message.
 fn event(line: usize, text: &str) -> Result<(Option<Event>, &str), ReadError> {
     let mut parser = Parser::new(text, Notation::Edn).at_line(line);
     let process = parser.value()?;

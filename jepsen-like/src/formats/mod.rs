@@ -7,8 +7,8 @@
 //! | the same as JSON | elle-cli and its users | [`jepsen`] |
 //! | lines of Jepsen's log or `history.txt` | Jepsen, and Porcupine's collection | [`jepsen`] |
 //!
-//! Text may be in UTF-8 or UTF-16, with or without a byte-order mark ([`decode`]). [`robustness`] reads the reports of etcd's
-//! robustness tests, which have several files. [`writer`] writes the formats of other tools.
+//! Text may be in UTF-8 or UTF-16, with or without a byte-order mark ([`decode`]). [`robustness`] reads the reports of
+//! etcd's robustness tests, which have several files. [`writer`] writes the formats of other tools.
 
 mod encoding;
 pub mod jepsen;

@@ -1,6 +1,6 @@
-//! Translates a history of an etcd into Jepsen's registers, one per key. A history is possible only if it is possible
-//! for each key, so a key with writes that registers cannot express is left out completely, and a verdict on the other
-//! keys stays valid.
+//! Translates an etcd history into Jepsen's registers, one per key. A history is possible only if it is possible for
+//! each key, so a key with writes that registers cannot express is left out completely, and a verdict on the other keys
+//! stays valid.
 //!
 //! ```
 //! use detcd_jepsen_like::{formats::{projection, writer::{self, Form}}, history::{History, Outcome, PutResponse, Request, Response}};
@@ -175,7 +175,7 @@ fn is_current(range: &RangeRequest) -> bool {
     range.revision <= 0 && !range.serializable && !range.keys_only && !range.count_only && range.is_natural()
 }
 
-/// A put on the condition that the same key has a certain value.
+/// Translates a compare-and-swap: a put on the condition that the same key has a given value.
 fn comparison(txn: &TxnRequest, is_certain: bool) -> Option<KeyOp> {
     let ([compare], [Request::Put(put)], []) =
         (txn.compares.as_slice(), txn.success.as_slice(), txn.failure.as_slice())

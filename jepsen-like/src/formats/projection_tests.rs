@@ -31,7 +31,7 @@ fn cas(key: &str, old: &str, new: &str) -> Request {
     })
 }
 
-/// Sequential requests, then one whose answer is lost.
+/// Sequential requests, then one whose response is lost.
 fn history(requests: &[Request], lost: Request) -> History {
     let mut store = Keyspace::new();
     let mut history = History::new();

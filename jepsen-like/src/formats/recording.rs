@@ -27,7 +27,7 @@ pub struct Op {
     pub key: Option<Value>,
     /// The value of the call.
     pub asked: Value,
-    /// The event's number in the file.
+    /// The ordinal of the call event in the file, which serves as its time.
     pub call: u64,
     pub ret: Option<u64>,
     pub end: End,
@@ -40,7 +40,7 @@ impl Op {
         Op { line: id + 1, process, f: f.into(), key: None, asked, call: op.call, ret, end }
     }
 
-    /// The value of the answer, if the operation took effect.
+    /// The value of the response, if the operation took effect.
     pub fn answer(&self) -> Option<&Value> {
         match &self.end {
             End::Ok(value) => Some(value),
@@ -56,7 +56,7 @@ pub enum End {
     Ok(Value),
     /// The operation had no effect.
     Failed,
-    /// It had no effect because of the data, as a comparison that did not hold.
+    /// The operation had no effect because of the state, such as a cas whose comparison did not hold.
     Refused,
     Unknown,
 }
@@ -69,7 +69,7 @@ pub(super) struct Event {
     pub f: String,
     pub key: Option<Value>,
     pub value: Value,
-    /// Whether the error says something about the data.
+    /// Whether the failure is evidence about the state, as for [`End::Refused`].
     pub is_refused: bool,
 }
 
@@ -91,17 +91,17 @@ impl Kind {
 /// The error of Jepsen's etcd test for a watch whose revisions went back.
 pub(super) const NONMONOTONIC: &str = "nonmonotonic-watch";
 
-/// Matches answers with their calls.
+/// Matches responses with their calls.
 #[derive(Default)]
 pub(super) struct Pairing {
     pub ops: Vec<Op>,
     events: u64,
-    /// Calls without an answer, by process, and by operation where processes are not named.
+    /// Calls without a response, by process, and by operation where processes are not named.
     open: BTreeMap<(Value, String), usize>,
 }
 
 impl Pairing {
-    /// Adds a call or an answer. With `repeats`, a comparison that did not hold repeats the value of its call.
+    /// Adds a call or a response. With `repeats`, a failure that repeats its call's value is a cas that did not match.
     pub fn add(&mut self, event: Event, repeats: bool) -> Result<(), ReadError> {
         let Event { line, process, kind, f, key, value, is_refused } = event;
         // The nemesis is not a client.

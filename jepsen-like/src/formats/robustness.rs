@@ -1,4 +1,4 @@
-//! Reports of etcd's own robustness tests: a folder with `client-N/operations.json`, `client-N/watch.json` and the
+//! Reports of etcd's own robustness tests: a directory with `client-N/operations.json`, `client-N/watch.json` and the
 //! members' data in `server-NAME`.
 //!
 //! The files hold a sequence of JSON values, with the fields of the packages `report` and `model` in etcd's
@@ -85,8 +85,8 @@ fn fnv1a(bytes: &[u8]) -> u32 {
     bytes.iter().fold(2_166_136_261, |sum, &byte| (sum ^ u32::from(byte)).wrapping_mul(16_777_619))
 }
 
-/// Reports have no revision for compactions. It is at least the newest revision that was seen before the call, and the
-/// compacted one.
+/// Fills in the header revisions of compactions, which reports omit. Such a revision is at least the compacted
+/// revision, and at least the newest revision seen before the call.
 fn number_compactions(ops: &mut [Operation]) {
     let mut seen: Vec<(u64, i64)> =
         ops.iter().filter_map(|op| Some((op.ret?, op.response()?.revision()))).collect();
@@ -132,7 +132,7 @@ fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D)
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// The shape of the files.
+/// The JSON schema of the report files.
 mod json {
     use super::*;
 

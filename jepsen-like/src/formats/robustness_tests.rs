@@ -88,7 +88,7 @@ fn a_report_becomes_a_history() {
 
 #[test]
 fn a_report_is_checked_with_its_watches() {
-    // The put to b has no answer, and a read found its value.
+    // The put to b has no response, and a read found its value.
     let report = check::check_all(&history(WATCH), &Options::default());
     let violation = report.verdict.violation().expect("the watch missed revision 4");
     assert!(violation.text.contains("client 9 was not told of revision 4"), "{}", violation.text);

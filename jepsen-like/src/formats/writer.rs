@@ -81,7 +81,7 @@ pub fn write(recording: &Recording, form: Form) -> Result<Written, ReadError> {
         let (kind, value) = match &op.end {
             End::Ok(value) => ("ok", value),
             End::Failed | End::Refused => ("fail", &op.asked),
-            // Porcupine's parsers treat a call without an answer as pending until the end.
+            // Porcupine's parsers treat a call without a response as pending until the end.
             End::Unknown if form == Form::Porcupine => continue,
             End::Unknown => ("info", &op.asked),
         };

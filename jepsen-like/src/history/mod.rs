@@ -1,4 +1,4 @@
-//! The requests of clients and the answers that they saw, which is all that a black-box checker knows.
+//! The requests of clients and the responses that they saw, which is all that a black-box checker knows.
 //!
 //! Times are numbers with an arbitrary origin and unit. Events with the same time count as concurrent, so a recorder
 //! that gives every event a different time gives the checkers the most evidence.
@@ -35,7 +35,7 @@ pub type OpId = usize;
 /// One call of one client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// The client's number. Checkers use it in texts only: a client may go on while a call has no answer.
+    /// The client's number, used only in messages. A client may send further requests while a call is outstanding.
     pub client: u32,
     /// The time when the client sent the request.
     pub call: u64,

@@ -8,10 +8,10 @@ use super::Response;
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Ok(Response),
-    /// It had no effect: etcd rejected the request before proposing it, or when it was applied.
+    /// The request had no effect: etcd rejected it before proposing it, or when applying it.
     Failed(ClientError),
     /// A timeout, a lost connection or a lost leader: the request may have taken effect, or may do so later. The text
-    /// is for people.
+    /// is human-readable.
     Unknown(String),
 }
 
@@ -69,7 +69,7 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Recognises etcd's error texts, also within the text of a client library.
+    /// Recognises etcd's error messages, also within the text of a client library.
     pub fn from_text(text: &str) -> Self {
         if text.contains("etcdserver: mvcc: required revision has been compacted") {
             Self::Compacted

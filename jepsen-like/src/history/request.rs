@@ -88,7 +88,7 @@ pub struct RangeRequest {
     pub sort_order: SortOrder,
     #[serde(skip_serializing_if = "is_default")]
     pub sort_target: SortTarget,
-    /// Leaves out pairs with a lower mod revision; 0 for no bound, as in the other three.
+    /// Filters out pairs with a lower mod revision. In all four revision filters, 0 means no bound.
     #[serde(skip_serializing_if = "is_default")]
     pub min_mod_revision: i64,
     #[serde(skip_serializing_if = "is_default")]
@@ -156,7 +156,7 @@ impl TxnRequest {
 pub struct Compare {
     #[serde(with = "text")]
     pub key: Vec<u8>,
-    /// If it is not empty, the comparison has to hold for every key of the range.
+    /// If `range_end` is not empty, the comparison has to hold for every key of the range.
     #[serde(default, with = "text", skip_serializing_if = "Vec::is_empty")]
     pub range_end: Vec<u8>,
     pub target: CompareTarget,

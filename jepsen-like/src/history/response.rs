@@ -1,4 +1,4 @@
-//! Responses. `revision` is the one of the response header.
+//! Responses. Each `revision` field is the revision of the response header.
 
 use serde::{Deserialize, Serialize};
 
@@ -101,8 +101,8 @@ pub struct DeleteResponse {
     pub prev_kvs: Vec<KeyValue>,
 }
 
-/// A transaction's answer, with those of the branch that ran. The revisions in their headers count as evidence unless
-/// they are 0, for a header that is missing or was not recorded.
+/// A transaction's response, with the responses of the executed branch. Their header revisions are checked unless they
+/// are 0, which marks a missing or unrecorded header.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TxnResponse {

@@ -54,7 +54,7 @@ pub(crate) fn is_in_interval(candidate: &[u8], key: &[u8], range_end: &[u8]) -> 
 }
 
 impl RangeRequest {
-    /// Whether the answer has all pairs of the interval in the order of their keys, up to the limit.
+    /// Whether the response has all pairs of the interval in the order of their keys, up to the limit.
     pub fn is_natural(&self) -> bool {
         self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend && !self.has_filters()
     }
@@ -77,7 +77,7 @@ impl RangeRequest {
             && is_between(self.min_create_revision, self.max_create_revision, pair.create_revision)
     }
 
-    /// The order of two pairs in the answer. Equal ones can come in any order.
+    /// The order of two pairs in the response. Equal ones can come in any order.
     pub(crate) fn order(&self, one: Fields<'_>, other: Fields<'_>) -> Ordering {
         let ordering = match self.sort_target {
             SortTarget::Key => one.key.cmp(other.key),
@@ -93,8 +93,7 @@ impl RangeRequest {
         usize::try_from(self.limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX)
     }
 
-    /// Filters and sorts the pairs of the interval, which come in the order of their keys. The answer has as many as
-    /// the limit allows.
+    /// Filters and sorts `pairs`, which must be in key order. The response is the result's prefix, up to the limit.
     pub(crate) fn arrange<T>(&self, mut pairs: Vec<T>, fields: impl Fn(&T) -> Fields<'_>) -> Vec<T> {
         if self.sort_order == SortOrder::None && !self.has_filters() {
             // etcd applies the limit before it sorts by a target without an order.

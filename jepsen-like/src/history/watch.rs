@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{KeyValue, request::is_default, text};
 
-/// One watcher on one stream. After a reconnect it is a new one.
+/// One watcher on one stream. A reconnect starts a new `Watch`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Watch {
@@ -40,7 +40,7 @@ pub enum WatchPayload {
     Events(Vec<Event>),
     /// The watcher has received all events up to the header's revision.
     Progress,
-    /// The watch is over. The text is for people.
+    /// The watch was cancelled, with a human-readable reason.
     Cancelled(String),
 }
 
@@ -62,7 +62,7 @@ pub enum Change {
 }
 
 impl Event {
-    /// A put, which created the key if its create revision is its own.
+    /// A put event. It counts as a creation if the create revision equals the mod revision.
     pub fn put(kv: KeyValue, prev_kv: Option<KeyValue>) -> Self {
         let change = if kv.create_revision == kv.mod_revision { Change::Create } else { Change::Update };
         Self { change, kv, prev_kv }

@@ -60,7 +60,7 @@ pub trait Model {
     fn init(&self) -> Self::State;
 
     /// All states that `op` can leave behind if it returns `ret`; none if it cannot return that. Without `ret`, any
-    /// answer is possible. An `Option` suffices for a deterministic model.
+    /// response is possible. An `Option` suffices for a deterministic model.
     fn step(
         &self,
         state: &Self::State,
@@ -100,7 +100,7 @@ pub trait Model {
         false
     }
 
-    /// Describes an operation with its answer.
+    /// Describes an operation with its response.
     fn describe(&self, op: &Self::Op, ret: Option<&Self::Ret>) -> String {
         match ret {
             Some(ret) => format!("{op:?} -> {ret:?}"),

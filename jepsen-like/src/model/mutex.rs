@@ -13,7 +13,7 @@ pub enum MutexOp {
 pub struct Mutex;
 
 impl Model for Mutex {
-    /// Whether it is held.
+    /// Whether the mutex is held.
     type State = bool;
     type Op = MutexOp;
     type Ret = ();

@@ -1,5 +1,5 @@
-//! A map of strings with get, put and append, as in MIT's labs on distributed systems, whose histories Porcupine's
-//! tests have.
+//! A map of strings with get, put and append, as in MIT's distributed systems labs. Porcupine's tests use histories
+//! from these labs.
 
 use std::sync::Arc;
 

@@ -143,7 +143,7 @@ fn draw(page: &mut String, section: usize, chart: &Chart) -> fmt::Result {
 }
 
 /// The clients of each row. A client that starts after another one has ended shares its row, since Jepsen renames a
-/// process whenever an answer is missing.
+/// process whenever a response is missing.
 fn rows<'c>(chart: &'c Chart, times: &Times) -> Vec<Vec<&'c str>> {
     let mut clients: Vec<(&str, u32, u32)> = Vec::new();
     for bar in &chart.bars {

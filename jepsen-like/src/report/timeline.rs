@@ -16,7 +16,7 @@ pub struct Fault {
     pub text: String,
 }
 
-/// A dot for every answer. The times of the operations have to be microseconds.
+/// A dot for every response. The times of the operations have to be microseconds.
 pub struct Timeline<'h> {
     pub ops: Vec<&'h Operation>,
     pub faults: &'h [Fault],
@@ -30,9 +30,9 @@ const TOP: f64 = 16.0;
 /// The latency axis is logarithmic and starts at 0.1 ms.
 const SHORTEST_US: f64 = 100.0;
 const DECADES: [&str; 6] = ["0.1 ms", "1 ms", "10 ms", "0.1 s", "1 s", "10 s"];
-/// The width of a fault's number.
+/// The width reserved for a fault's number label.
 const NUMBER: f64 = 20.0;
-/// Answers in the same square of this size share a dot.
+/// Responses in the same square of this size share a dot.
 const DOT: f64 = 2.0;
 /// The maximum number of labels on the time axis.
 const MARKS_MAX: u64 = 12;
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn dots_show_call_time_and_latency() {
         let mut history = History::new();
-        // Two answers at one place share a dot.
+        // Two responses at one place share a dot.
         for client in 0..2 {
             let id = history.call(client, 5_000_000, Request::Compact { revision: 1 });
             history.ret(id, 5_001_000, Outcome::Unknown("gone".into()));

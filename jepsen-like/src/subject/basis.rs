@@ -14,7 +14,7 @@ use crate::{
     history::{History, Outcome},
 };
 
-/// A history in which less than one operation in `FEW` succeeded needs `FEW` observations.
+/// If fewer than 1/`FEW` of the operations succeeded, a legal verdict needs at least `FEW` observations.
 const FEW: usize = 10;
 
 /// The operations of a history by outcome.
@@ -37,7 +37,7 @@ pub struct Basis {
     observes_write: bool,
 }
 
-/// The contribution of one operation.
+/// The contribution of one operation to a [`Basis`].
 pub(super) struct Evidence {
     pub reads: bool,
     pub writes: bool,

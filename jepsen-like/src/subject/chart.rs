@@ -19,8 +19,8 @@ const BARS_MAX: usize = 400;
 pub struct Chart {
     /// The operations in the order of their calls.
     pub bars: Vec<Bar>,
-    /// Orders of operations, by their numbers. In an illegal history an order ends before an operation that it cannot
-    /// explain; its number follows.
+    /// Linearizations, as operation numbers. In an illegal history each is partial, and paired with the operation that
+    /// it cannot explain.
     pub orders: Vec<(Vec<usize>, Option<usize>)>,
     /// The number of operations before the first bar and after the last one.
     pub left_out: (usize, usize),
@@ -41,7 +41,7 @@ pub struct Bar {
 }
 
 impl Bar {
-    /// The bar of operation `id` in a history of Jepsen's.
+    /// The bar of operation `id` in a Jepsen history.
     pub(super) fn of_op(id: usize, op: &Op, label: String, evidence: &[usize]) -> Self {
         let mark = if evidence.contains(&id) { Mark::Evidence } else { Mark::Usual };
         Self { id, client: op.process.to_string(), line: op.line, call: op.call, ret: op.ret, label, mark }
@@ -65,7 +65,7 @@ pub(super) struct Source {
 }
 
 impl Chart {
-    /// A history of an etcd: the operations before `violation`, or the beginning.
+    /// Charts an etcd history: the operations leading up to `violation`, or else the first operations.
     pub fn of_etcd(history: &History, violation: Option<&Violation>) -> Self {
         const BEFORE_MAX: usize = 60;
         let ops = history.ops();

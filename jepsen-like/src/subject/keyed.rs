@@ -11,7 +11,8 @@ use crate::{
     model::Model,
 };
 
-/// Like [`search`], for each `:key` separately. An operation without a key may touch all keys, and prevents partitioning.
+/// Like [`search`], for each `:key` separately. An operation without a key may touch all keys, and prevents
+/// partitioning.
 pub(super) fn search_by_key<M>(
     model: &M,
     ops: &[Op],

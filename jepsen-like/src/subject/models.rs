@@ -130,7 +130,7 @@ fn with(set: &[u64], n: u32) -> Arc<[u64]> {
     after
 }
 
-/// Accounts with unknown initial balances, which the first read tells. No balance may be negative.
+/// Accounts whose initial balances are inferred from the first read. No balance may be negative.
 pub(super) struct Bank;
 
 #[derive(Debug, PartialEq)]
@@ -142,7 +142,7 @@ pub(super) enum BankOp {
 pub(super) type Balances = BTreeMap<Value, i64>;
 
 impl Model for Bank {
-    /// Whether the balances are known, and the balances. Until they are known, the changes.
+    /// `(true, balances)` after the first read; before it, `(false, net change of each account)`.
     type State = (bool, Balances);
     type Op = BankOp;
     /// The balances that were read.
@@ -210,7 +210,7 @@ pub(super) enum Access {
 
 impl Model for Registers {
     type State = BTreeMap<Value, Value>;
-    /// The accesses of the answer, or those of the call if there is no answer.
+    /// The accesses of the response, or those of the call if there is no response.
     type Op = Vec<Access>;
     type Ret = ();
     type Part = ();

@@ -1,14 +1,15 @@
 //! `read`, `write` and `cas` on one register or on one per key, with or without versions.
 //!
-//! | call | answer | |
+//! | call | response | |
 //! |---|---|---|
 //! | `3` | `3` | one register |
 //! | `[4 3]` | `[4 3]` | the register of key 4 |
-//! | `[nil 3]` | `[1 3]` | the answer has the version that the write created |
+//! | `[nil 3]` | `[1 3]` | the response has the version that the write created |
 //! | `[4 [nil 3]]` | `[4 [1 3]]` | both: Jepsen's test of etcd |
 //! | `3` | `{:value 3, :version 1}` | as a map |
 //!
-//! As in Knossos, nil in an answer is an unknown value, and the value of an answer takes precedence over that of the call.
+//! As in Knossos, nil in a response is an unknown value, and the value of a response takes precedence over that of the
+//! call.
 
 use std::{collections::BTreeMap, mem::discriminant};
 
@@ -58,7 +59,7 @@ impl Cells {
 }
 
 impl Model for Cells {
-    /// The number of changes, where versions are known, and the value.
+    /// The version, if the history has versions, and the value.
     type State = (i64, Option<Value>);
     type Op = (u32, CellOp);
     type Ret = CellRet;
@@ -234,7 +235,7 @@ pub(super) fn check(
     })
 }
 
-/// The value that was written. A client may choose it while writing and return it. An answer of another type than the
+/// The value that was written. A client may choose it while writing and return it. A response of another type than the
 /// call is an acknowledgement, and so is `"OK"`.
 fn effective<'v>(asked: &'v Value, answer: Option<&'v Value>) -> &'v Value {
     match answer {
@@ -256,7 +257,7 @@ pub(super) fn pair(value: &Value) -> Option<(&Value, &Value)> {
 #[derive(Clone, Copy, Debug, Default)]
 struct Shape {
     has_keys: bool,
-    /// Whether values are pairs of version and value: in calls, in reads, and in the answers to writes.
+    /// Whether values are pairs of version and value: in calls, in reads, and in the responses to writes.
     asked: bool,
     read: bool,
     written: bool,
@@ -311,7 +312,7 @@ impl Shape {
         split(self.inner(value), self.asked).1
     }
 
-    /// The version and the value of an answer.
+    /// The version and the value of a response.
     fn answer<'v>(&self, op: &'v Op) -> Option<(Option<i64>, &'v Value)> {
         let has_version = if op.f == "read" { self.read } else { self.written };
         op.answer().map(|answer| split(self.inner(answer), has_version))

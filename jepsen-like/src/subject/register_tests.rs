@@ -4,7 +4,7 @@ use crate::{
     subject::{self, Subject},
 };
 
-/// Sequential calls with their answers, like `write [4 [nil 3]] [4 [1 3]]`.
+/// Sequential calls with their responses, like `write [4 [nil 3]] [4 [1 3]]`.
 fn is_legal(ops: &[(&str, &str, &str)]) -> bool {
     let lines = ops.iter().map(|(f, asked, answer)| {
         let kind = if answer.is_empty() { ":fail" } else { ":ok" };
@@ -18,7 +18,7 @@ fn is_legal(ops: &[(&str, &str, &str)]) -> bool {
     verdict.is_ok()
 }
 
-/// Checks the history with the right last answer and with wrong ones.
+/// Checks the history with the right last response and with wrong ones.
 fn check(before: &[(&str, &str, &str)], f: &str, asked: &str, right: &str, wrong: &[&str]) {
     let with = |answer: &str| is_legal(&[before, &[(f, asked, answer)]].concat());
     assert!(with(right), "{before:?} {f} {right}");
@@ -69,7 +69,7 @@ fn nil_in_an_answer_is_unknown() {
         ("write", "[7 [nil 2]]", "[7 [nil nil]]"),
         ("read", "[7 [nil nil]]", "[7 [2 nil]]")
     ]));
-    // The written value may be known only from the answer.
+    // The written value may be known only from the response.
     check(&[("write", "nil", "4")], "read", "nil", "4", &["5"]);
     check(&[("write", "4", "\"OK\"")], "read", "nil", "4", &["5"]);
 }

@@ -21,10 +21,11 @@ use crate::{
 const EXPLAINED_CALLS_MAX: usize = 2_000;
 const EXPLAINED_STATES_MAX: u64 = 300_000;
 
-/// The model's operation with its answer, which is `None` if the outcome is unknown; `None` for an operation without effect.
+/// The model's operation with its response, which is `None` if the outcome is unknown; `None` for an operation without
+/// effect.
 pub(super) type Translated<M> = Result<Option<(<M as Model>::Op, Option<<M as Model>::Ret>)>, String>;
 
-/// `None` for an operation without effect, else its answer if there is one.
+/// `None` for an operation without effect, else its response if there is one.
 pub(super) fn effect(op: &Op) -> Option<Option<&Value>> {
     match &op.end {
         End::Ok(value) => Some(Some(value)),

@@ -10,7 +10,7 @@ fn check_text(text: &str) -> (&'static str, Checked) {
     (subject.name(), check(&recording, subject, &Options::default()).unwrap())
 }
 
-/// Sequential calls of one client with their answers.
+/// Sequential calls of one client with their responses.
 fn sequential(answers: &[&str]) -> String {
     answers
         .iter()

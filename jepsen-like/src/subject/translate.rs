@@ -1,4 +1,4 @@
-//! Translates operations of Jepsen's model into those of the models without a file of their own.
+//! Translates Jepsen operations into model operations, for the subjects that have no separate module.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +82,8 @@ pub(super) fn set(ops: &[Op], options: &wgl::Options<'_>) -> Result<Checked, Rea
             names.len() as u32 - 1
         });
     }
-    // An element that was added once and is twice in a list becomes an extra element, which no operation adds.
+    // If a read lists an element twice that was added once, the duplicate becomes an element that no operation adds, so
+    // that the read is illegal.
     let twice = |elements: &[Value]| {
         let mut seen = BTreeSet::new();
         let again = elements.iter().find(|element| !seen.insert(*element))?;

@@ -1,9 +1,9 @@
 //! Histories of Jepsen's etcd test `watch`: `write` changes one key again and again, and `watch` and `final-watch`
 //! return its changes.
 //!
-//! An answer like `{:revision 17, :log [0 1 3]}` has the values since the process's last answer, and the revision that
-//! it has reached. Watchers at the same revision must have seen the same values, and one that is behind must have seen
-//! a prefix.
+//! A response like `{:revision 17, :log [0 1 3]}` has the values since the process's last response, and the revision
+//! that it has reached. Watchers at the same revision must have seen the same values, and one that is behind must have
+//! seen a prefix.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub(super) fn is_watch(op: &Op) -> bool {
     matches!(op.f.as_str(), "watch" | "final-watch")
 }
 
-/// All answers to one process, in order.
+/// All responses to one process, in order.
 #[derive(Default)]
 struct Received<'o> {
     revision: i64,

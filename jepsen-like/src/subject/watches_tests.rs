@@ -14,7 +14,7 @@ const WRITES: &str = "{:process 0, :type :invoke, :f :write, :value 0}
 {:process 0, :type :ok, :f :write, :value 3}
 ";
 
-/// A history of watchers with these answers: process, revision, log.
+/// A history of watchers with these responses: process, revision, log.
 fn check_watches(watches: &[(u32, i64, &str)]) -> String {
     let watch = |&(process, revision, log): &(u32, i64, &str)| {
         format!(

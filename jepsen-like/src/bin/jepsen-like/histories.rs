@@ -1,4 +1,4 @@
-//! Finds and reads histories: files, folders of files, runs of Jepsen, and reports of etcd's robustness tests.
+//! Finds and reads histories: files, directories of files, runs of Jepsen, and reports of etcd's robustness tests.
 
 use std::{
     collections::BTreeSet,
@@ -18,13 +18,13 @@ use detcd_jepsen_like::{
 use crate::util::at_path;
 use crate::wal;
 
-/// Extensions of histories in a folder. A file that is named itself is read whatever its extension.
+/// The extensions that mark histories in a directory. A file named on the command line may have any extension.
 const EXTENSIONS: [&str; 6] = ["edn", "json", "jsonl", "ndjson", "log", "txt"];
 
-/// A history, with what lies beside it in its folder.
+/// A history, with the additional evidence found in its directory.
 pub struct Loaded {
     pub recorded: Recorded,
-    /// All requests in the members' write-ahead logs, in order.
+    /// All requests in the members' WALs, in order.
     pub log: Option<Vec<Request>>,
     /// A defect of the input, such as a truncated line or unreadable WALs.
     pub remark: Option<String>,
@@ -35,13 +35,13 @@ pub struct Loaded {
 /// The files of a Jepsen run that hold its history, the best first.
 const JEPSEN_HISTORIES: [&str; 3] = ["history.edn", "history.txt", "jepsen.log"];
 
-/// Files that lie beside the history of a Jepsen run, and not in a folder of unrelated histories.
+/// Files that distinguish the directory of a Jepsen run from a directory of unrelated histories.
 const JEPSEN_FILES: [&str; 4] = ["results.edn", "test.jepsen", "test.fressian", "history.txt"];
 
 /// Jepsen's binary formats. A run without another history is reported as unread.
 const JEPSEN_BINARIES: [&str; 2] = ["test.jepsen", "test.fressian"];
 
-/// All histories in `paths`. Those of a folder are sorted by name.
+/// All histories in `paths`, sorted by name within each directory.
 pub fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     let mut found = Vec::new();
     for path in paths {
@@ -64,8 +64,8 @@ pub fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, String> {
     Ok(found)
 }
 
-/// `seen` holds the canonical path of each folder, so that a link does not list its histories twice.
-/// Within a Jepsen run only nested runs count: other files are node logs and results.
+/// `seen` holds the canonical path of each directory, so that a link does not list its histories twice. Within a Jepsen
+/// run only nested runs count: other files are node logs and results.
 fn find_below(
     folder: &Path,
     is_in_run: bool,
@@ -83,7 +83,7 @@ fn find_below(
     let (history, before) = (jepsen_history(folder), found.len());
     let is_in_run = is_in_run || history.is_some();
     found.extend(history);
-    // Visit real folders before links to them.
+    // Visit real directories before links to them.
     entries.sort_by_key(|path| path.is_symlink());
     for path in entries {
         if path.is_dir() {
@@ -131,13 +131,13 @@ fn sorted(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(entries)
 }
 
-/// The number of a client, if this is its folder in a robustness report.
+/// The number of a client, if this is its directory in a robustness report.
 fn client_number(path: &Path) -> Option<u32> {
     let number = path.file_name()?.to_str()?.strip_prefix("client-")?.parse().ok()?;
     ["operations.json", "watch.json"].iter().any(|file| path.join(file).is_file()).then_some(number)
 }
 
-/// Reads a file, or the folder of a robustness report.
+/// Reads a file, or the directory of a robustness report.
 pub fn read(path: &Path) -> Result<Loaded, String> {
     if path.is_dir() {
         return report(path);
@@ -185,7 +185,7 @@ fn report(folder: &Path) -> Result<Loaded, String> {
     Ok(Loaded { recorded: Recorded::Etcd(history), log, remark, incomplete })
 }
 
-/// Whether the folder is an export of a simulated run that had to leave out writes.
+/// The reason why writes may be missing, if the directory is an incomplete export of a simulated run.
 fn missing_writes(folder: &Path, history: &History) -> Result<Option<String>, String> {
     let file = folder.join(LeftOut::FILE);
     if !file.is_file() {

@@ -16,7 +16,7 @@ impl Tree {
         Self(folder)
     }
 
-    /// All histories below a path, relative to the folder.
+    /// All histories below a path, relative to the directory.
     fn histories(&self, below: &str) -> Vec<String> {
         let found = find(&[self.0.path().join(below)]).unwrap();
         found.iter().map(|path| path.strip_prefix(self.0.path()).unwrap().display().to_string()).collect()

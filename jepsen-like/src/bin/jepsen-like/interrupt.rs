@@ -1,10 +1,10 @@
-//! Signals that end `run` and `serve`. Members have process groups of their own and do not receive them.
+//! The signals that stop `run` and `serve`. Members run in separate process groups and do not receive them.
 
 use std::task::Poll;
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Installs the handlers. The future ends at the first signal.
+/// Installs the signal handlers. The future completes at the first signal.
 pub fn listen() -> std::io::Result<impl Future<Output = ()> + Unpin> {
     let mut kinds = vec![SignalKind::interrupt(), SignalKind::terminate(), SignalKind::quit()];
     if !detcd_platform::ignores_sighup() {

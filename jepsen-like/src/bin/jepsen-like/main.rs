@@ -40,7 +40,7 @@ enum Command {
     FetchEtcd(etcd::fetch::FetchArgs),
 }
 
-/// The usual stack size of a main thread. Checkers recurse as deeply on the threads of the runtime.
+/// The stack size of the runtime's threads. It matches a usual main thread's, because checkers recurse on both.
 const STACK: usize = 8 << 20;
 
 /// The exit code that shells report for SIGPIPE.

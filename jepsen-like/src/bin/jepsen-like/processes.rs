@@ -4,7 +4,7 @@ use std::path::Path;
 
 use detcd_platform::{command_line, working_directory};
 
-/// A process for people, such as "python3 worker.py (pid 71)". Further arguments may be secrets.
+/// A readable name such as "python3 worker.py (pid 71)". Further arguments are omitted, since they may be secrets.
 pub fn name(process: u32) -> String {
     let line = command_line(process);
     let mut words = line.iter().map(String::as_str).filter(|word| !word.is_empty());

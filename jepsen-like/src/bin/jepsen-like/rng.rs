@@ -1,5 +1,5 @@
-//! Random choices from a seed. How a random number becomes a choice never changes: a seed that found a failure has to
-//! find it again.
+//! Seeded random choices. The mapping from random numbers to choices must never change, or a seed would no longer
+//! reproduce its failure.
 
 use std::time::Duration;
 

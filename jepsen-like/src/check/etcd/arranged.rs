@@ -1,4 +1,4 @@
-//! Answers of ranges that filter or sort.
+//! Checks the responses of ranges that filter or sort.
 
 use super::{
     execute::{Mismatch, describe_kv, pair, same},
@@ -7,8 +7,8 @@ use super::{
 };
 use crate::history::{Fields, RangeRequest, RangeResponse, text::escape};
 
-/// Compares the answer with the store at `revision`. Pairs that are equal in the order can change places, also with
-/// those that the limit leaves out: etcd's sort is not stable.
+/// Compares the response with the store at `revision`. etcd's sort is unstable, so pairs that tie may come in any
+/// order, and any of them may fall beyond the limit.
 pub(super) fn check(
     store: &Store<'_>,
     keys: &Keys<'_>,

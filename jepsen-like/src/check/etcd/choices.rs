@@ -17,20 +17,21 @@ use crate::{
     history::{Request, matches_recorded},
 };
 
-/// The order and the use of candidates, which are named by their index in [`Plan::candidates`].
+/// Tracks the order in which candidates are tried, and which are in use. A candidate is an index into
+/// [`Plan::candidates`].
 pub(super) struct Choices<'p, 'h> {
     plan: &'p Plan<'h>,
     pub constraints: Constraints<'h>,
     /// The candidates that can put a key, and those that can delete it.
     putters: ByKey,
     deleters: ByKey,
-    /// The candidates that can put a key, by the value that they leave; `None`: they keep the old one.
+    /// The candidates that can put a key, by key and written value; `None` for a put with `ignore_value`.
     writers: BTreeMap<(usize, Option<&'h [u8]>), Vec<usize>>,
     /// All candidates in the order in which they are tried.
     pub order: Vec<usize>,
-    /// `order` is sorted by the call, in steps of this many revisions (a power of two), the newest first.
+    /// `order` groups the candidates by call, newest first, in buckets of 2^`span_bits` revisions.
     span_bits: u32,
-    /// For each candidate, the only gap that it can fill, because answers show its write there.
+    /// For each candidate, the only gap that it can fill, because responses show its write there.
     only_at: Vec<Option<i64>>,
     /// For each candidate, the gap that it fills.
     pub used_at: Vec<Option<i64>>,
@@ -113,8 +114,8 @@ impl<'p, 'h> Choices<'p, 'h> {
         }
     }
 
-    /// The part of `able`, sorted as by [`Choices::shuffle`], that was not called much later than `gap`. In a long
-    /// history it is small.
+    /// The index of the first candidate in `able` that was not called much later than `gap`. `able` must be sorted as
+    /// by [`Choices::shuffle`].
     fn called_by(&self, able: &[usize], gap: i64) -> usize {
         able.partition_point(|&c| self.plan.candidates[c].above >> self.span_bits > gap >> self.span_bits)
     }
@@ -123,7 +124,7 @@ impl<'p, 'h> Choices<'p, 'h> {
         self.called_by(&self.order, gap)
     }
 
-    /// The candidates that can have written what answers show of `gap`.
+    /// The candidates that are consistent with the `facts` about `gap`.
     pub fn matching(&self, gap: i64, facts: &[Fact<'h>]) -> Vec<usize> {
         let Some(first) = facts.first() else { return Vec::new() };
         let of_value = |value| self.writers.get(&(first.key, value)).into_iter();
@@ -147,7 +148,7 @@ impl<'p, 'h> Choices<'p, 'h> {
         able.into_iter().flatten().copied().filter(fits).collect()
     }
 
-    /// The candidates for the writes that later answers require from `gap` on, the most urgent first.
+    /// The candidates for the writes that later responses require from `gap` on, the most urgent first.
     pub fn required(&self, store: &Store<'h>, gap: i64) -> Vec<usize> {
         const ENOUGH: usize = 64;
         let mut preferred = Vec::new();
@@ -166,7 +167,7 @@ impl<'p, 'h> Choices<'p, 'h> {
         preferred
     }
 
-    /// Whether the answers and the time of its call allow `c` at `gap`, used up or not.
+    /// Whether the responses and its call time allow candidate `c` to fill `gap`, even if `c` is in use elsewhere.
     pub fn is_eligible(&self, c: usize, gap: i64) -> bool {
         let candidate = &self.plan.candidates[c];
         candidate.above < gap

@@ -1,6 +1,6 @@
-//! Constraints from later answers and known changes: which write a gap must have been, which writes a key cannot have
-//! had by then, and which it still needs. They only guide the search and end hopeless branches early; the replay
-//! decides.
+//! Constraints that later responses and known changes put on gaps: which write must have filled a gap, which writes to
+//! a key are ruled out, and which are still required. They only guide and prune the search; the replay decides the
+//! verdict.
 mod answers;
 mod seen;
 
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::history::{CompareTarget, KeyValue, OpId, Request, TxnRequest};
 
-/// One thing that an answer shows of the write at a gap.
+/// Evidence from one response about the write at a gap.
 pub(super) struct Fact<'h> {
     pub key: usize,
     pub shown: Shown<'h>,
@@ -29,14 +29,14 @@ pub(super) enum Shown<'h> {
         kv: &'h KeyValue,
         keys_only: bool,
     },
-    /// The write created the key, of which this is a later version.
+    /// The write created the key. The pair is a later version of that key.
     Creation(&'h KeyValue),
     Put,
 }
 
 #[derive(Default)]
 struct KeyConstraints {
-    /// The states that answers show of the key, by revision.
+    /// The states that responses show of the key, by revision.
     sightings: Vec<Sighting>,
     /// Revisions that certainly put the key.
     puts: Vec<i64>,
@@ -73,7 +73,7 @@ pub(super) type ByKey = BTreeMap<usize, Vec<usize>>;
 /// The most keys, or later sightings, to search for required writes.
 const SCANNED_MAX: usize = 1_000;
 
-/// The most incomplete sightings to pass in search of a complete one.
+/// The maximum number of incomplete sightings to scan for a complete sighting.
 const SIGHTINGS_AHEAD: usize = 8;
 
 impl<'h> Constraints<'h> {
@@ -112,8 +112,8 @@ impl<'h> Constraints<'h> {
         constraints
     }
 
-    /// `by` is a transaction of unknown outcome that must have taken effect at `gap`, in this branch: its comparisons
-    /// add constraints. Returns the other gaps that they concern.
+    /// Adds the constraints implied by the comparisons of `by`, a transaction of unknown outcome that must have run the
+    /// given branch at `gap`. Returns the other gaps that the new constraints affect.
     pub fn learn(
         &mut self,
         plan: &Plan<'h>,
@@ -195,18 +195,18 @@ impl<'h> Constraints<'h> {
         }
     }
 
-    /// The facts that answers show of the write at the gap `revision`.
+    /// The facts that responses show of the write at the gap `revision`.
     pub fn facts(&self, revision: i64) -> &[Fact<'h>] {
         self.facts.get(&revision).map_or(&[], Vec::as_slice)
     }
 
-    /// The gaps of which answers show any fact.
+    /// The gaps of which responses show any fact.
     pub fn shown_gaps(&self) -> impl Iterator<Item = i64> {
         self.facts.keys().copied()
     }
 
-    /// Whether a put or a deletion of `key` at `revision` contradicts a later answer in any case, because the next
-    /// answer that shows the key shows an older version.
+    /// Whether a put or a deletion of `key` at `revision` contradicts a later response in any case, because the next
+    /// response that shows the key shows an older version.
     pub fn rules_out(&self, key: usize, revision: i64, is_delete: bool) -> bool {
         self.ahead(key, revision).any(|next| match next.seen {
             Seen::Absent => false,
@@ -217,7 +217,7 @@ impl<'h> Constraints<'h> {
         })
     }
 
-    /// Whether later answers allow the key's state `now` at `revision`, the store's newest.
+    /// Whether later responses allow the key's state `now` at `revision`, the store's newest.
     pub fn allows(&self, plan: &Plan<'_>, key: usize, revision: i64, now: Option<&Version<'_>>) -> bool {
         let Some(of_key) = self.keys.get(&key) else { return true };
         let gaps = |able_from: Option<i64>, from: i64, to| {
@@ -286,7 +286,7 @@ impl<'h> Constraints<'h> {
         required_writes
     }
 
-    /// The sightings from `revision` on that constrain it.
+    /// The sightings of `key`, at or after `revision`, that constrain its state at `revision`.
     fn ahead(&self, key: usize, revision: i64) -> impl Iterator<Item = Sighting> {
         let sightings = self.keys.get(&key).map_or(&[][..], |of_key| &of_key.sightings);
         let from = sightings.partition_point(|sighting| sighting.at < revision);
@@ -299,7 +299,7 @@ impl<'h> Constraints<'h> {
     }
 }
 
-/// Adds the keys that `request` can put and then delete in one revision. `put` are those that it has put so far.
+/// Collects the keys that `request` can put and then delete in one revision. `put` holds the keys put so far.
 fn note_short_lived(plan: &Plan<'_>, request: &Request, put: &mut KeySet, short_lived: &mut KeySet) {
     match request {
         Request::Put(request) => {
@@ -322,7 +322,7 @@ fn note_short_lived(plan: &Plan<'_>, request: &Request, put: &mut KeySet, short_
     }
 }
 
-/// The write that gaps from `revision` on must make, if a key is `now` in this state and `next` seen in that one.
+/// The write that a gap at or after `revision` must make to take a key from the state `now` to the sighting `next`.
 fn required(
     key: usize,
     of_key: &KeyConstraints,

@@ -1,7 +1,7 @@
-//! Compactions and errors: every reason that an error gives must have been there.
+//! Checks compactions and errors: the cause that an error names must have existed.
 //!
-//! Only certain facts count: operations that had ended before the call, and the absence of all that were called after
-//! the answer. Operations of unknown outcome may or may not have been a reason.
+//! Only certain facts count: an operation that completed before the call had taken effect, and an operation called
+//! after the response had not. An operation of unknown outcome may or may not have been the cause.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ pub(super) fn first_violation(
 struct Compactions {
     /// The times of calls, ascending, each with the highest compaction called so far.
     called: Vec<(u64, i64, OpId)>,
-    /// The times of answers, ascending, each with the highest compaction answered so far.
+    /// The times of responses, ascending, each with the highest compaction answered so far.
     done: Vec<(u64, i64, OpId)>,
 }
 
@@ -94,7 +94,7 @@ fn running_max(mut events: Vec<(u64, i64, OpId)>) -> Vec<(u64, i64, OpId)> {
     events
 }
 
-/// The revisions of clients' writes, each with the newest call up to there.
+/// The revision of each client write, with the latest call time among the writes up to that revision.
 fn newest_calls(plan: &Plan<'_>) -> Vec<(i64, u64)> {
     let mut newest = 0;
     let called = |(&revision, write): (&i64, &Write)| match write {
@@ -109,9 +109,9 @@ fn newest_calls(plan: &Plan<'_>) -> Vec<(i64, u64)> {
 
 #[derive(Default)]
 struct Leases {
-    /// The first answered grant: the time of the answer, and the operation.
+    /// For each lease, the response time and operation of its first acknowledged grant.
     granted: BTreeMap<i64, (u64, OpId)>,
-    /// The first call of a revoke that did not fail.
+    /// For each lease, the call time of its first revoke that did not fail.
     revoked: BTreeMap<i64, u64>,
 }
 
@@ -218,7 +218,7 @@ impl Checker<'_, '_> {
         Some(self.violation(ViolationKind::Compaction, sentence, involved))
     }
 
-    /// Finds an operation that failed with "future revision" although an earlier answer had shown that revision.
+    /// Finds an operation that failed with "future revision" although an earlier response had shown that revision.
     fn not_future(&self, id: OpId, op: &Operation) -> Option<Violation> {
         if op.request.is_serializable() {
             return None;
@@ -263,7 +263,7 @@ impl Checker<'_, '_> {
         Some(self.violation(ViolationKind::Refusal, sentence, vec![id]))
     }
 
-    /// The newest revision that can have existed at `time`: no later one had been called.
+    /// The newest revision that can have existed at `time`: the next revision's write had not been called yet.
     fn newest_before(&self, time: u64) -> i64 {
         let earlier = self.calls.partition_point(|&(_, newest)| newest <= time);
         self.calls.get(earlier).map_or(self.plan.last, |&(revision, _)| revision - 1)
@@ -296,7 +296,7 @@ impl Checker<'_, '_> {
     }
 }
 
-/// The oldest revision that an answered request read by number.
+/// The oldest explicit revision that a successful request read.
 fn oldest_revision(request: &Request, op: &Operation) -> Option<i64> {
     fn walk(request: &Request, response: &Response) -> Option<i64> {
         match (request, response) {

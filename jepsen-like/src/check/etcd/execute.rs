@@ -1,4 +1,4 @@
-//! Executes etcd's requests on the model, and compares the effect with the recorded answer.
+//! Executes etcd's requests on the model, and compares the effect with the recorded response.
 
 use super::{
     arranged,
@@ -10,7 +10,7 @@ use crate::history::{
     RangeRequest, RangeResponse, Request, Response, TxnRequest, TxnResponse, matches_recorded, text::escape,
 };
 
-/// An answer that differs from the model's.
+/// A response that differs from the model's.
 #[derive(Clone, Debug)]
 pub(super) struct Mismatch {
     pub text: String,
@@ -59,7 +59,7 @@ pub(super) fn attached(store: &Store<'_>, lease: i64) -> Vec<usize> {
     (0..store.keys()).filter(|&key| store.live(key).is_some_and(|version| version.lease == lease)).collect()
 }
 
-/// Compares a range's answer with the store at `revision`.
+/// Compares a range's response with the store at `revision`.
 pub(super) fn check_range(
     store: &Store<'_>,
     keys: &Keys<'_>,
@@ -383,7 +383,7 @@ impl<'h> Execution<'_, 'h> {
         found || compare_pair(compare, None)
     }
 
-    /// Checks the header of an operation, which has the revision that its transaction has reached.
+    /// Checks an operation's header revision, which is incremented once its transaction has written anything.
     fn header(&self, what: &str, told: i64) -> Result<(), Mismatch> {
         let reached = if self.changed { self.begin + 1 } else { self.begin };
         if told == 0 || told == reached {

@@ -1,4 +1,4 @@
-//! The texts of violations.
+//! Formats the messages of violations.
 
 use std::fmt::Write as _;
 
@@ -48,7 +48,7 @@ fn list(text: &mut String, title: &str, ops: &[Operation], ids: &[OpId]) {
     }
 }
 
-/// An answer at `revision` that differs from the model, or a known write that cannot have had its effect.
+/// A response at `revision` that differs from the model, or a known write that cannot have had its effect.
 pub(super) fn mismatch(
     plan: &Plan<'_>,
     store: &Store<'_>,
@@ -157,7 +157,7 @@ pub(super) fn duplicate(ops: &[Operation], duplicate: &Duplicate) -> Violation {
     violation(ops, ViolationKind::DuplicateRevision, sentence, involved.collect(), &[])
 }
 
-/// `id` is at a revision that `by` had passed before `id` was called.
+/// A real-time violation: `id` returned a revision that `by` had already passed when `id` was called.
 pub(super) fn order(ops: &[Operation], id: OpId, by: OpId) -> Violation {
     let revision = |id: OpId| ops[id].response().map_or(0, Response::revision);
     let sentence = format!(

@@ -1,4 +1,4 @@
-//! Numbers for the keys of a history, in order, so that intervals become ranges of numbers.
+//! Interns the keys of a history in sorted order, so that a key range becomes a range of indices.
 
 use std::{collections::BTreeSet, ops::Range};
 

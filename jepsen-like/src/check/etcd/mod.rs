@@ -1,19 +1,19 @@
-//! Strict serializability of an etcd's history, by revisions.
+//! Checks an etcd history for strict serializability, using its revisions.
 //!
-//! Every answer of an etcd has a revision, and every change takes one of its own. So the order of writes is known: they
-//! are replayed by their revisions, and each answer is compared with the model at the revision it names. Two things
-//! remain: real time, which is an order on numbers, and writes of unknown outcome. If no answered write has a revision
-//! that was seen, one of those must have taken it. Answers that show this revision mostly leave one candidate;
-//! otherwise the checker tries them.
+//! Every response carries a revision, and every change gets a unique revision, so the order of writes is known. The
+//! checker replays the writes in that order and compares each response with the model at the response's revision.
+//! Real-time order reduces to comparing revisions. Only writes of unknown outcome need a search: an observed revision
+//! without an acknowledged write (a gap) must belong to such a write. The responses that show the revision usually
+//! leave one candidate; otherwise the checker tries each candidate.
 //!
-//! The rules for each kind of answer:
+//! The rules for each kind of response:
 //! - **Writes that changed something** have a revision of their own, above all that were seen before the call. Previous
 //!   pairs, counts and comparisons are those of the revision before.
 //! - **Linearizable reads**, and writes that changed nothing, show the contents of the revision they name, which is not
 //!   below any that was seen before the call.
 //! - **Serializable reads** show the contents of the revision they name, which may be old but not from the future.
 //! - **Reads of an old revision** show its contents, unless it was compacted before the call.
-//! - **Errors** have no effect, and a reason that was there.
+//! - **Errors** have no effect, and the cause that they name must have existed.
 
 mod arranged;
 mod choices;
@@ -61,10 +61,10 @@ pub struct Options {
     /// The complete sets of changed keys, each key once, for callers that can look inside the store. A revision that is
     /// missing may have changed any key.
     pub changed: BTreeMap<i64, Vec<Vec<u8>>>,
-    /// The members' log: every request that took effect, in that order, from the first one on. Only
-    /// [`super::check_all`] looks at it.
+    /// The requests in the members' WALs: every request that took effect, in order, from the first. Only
+    /// [`super::check_all`] uses it.
     pub log: Option<Vec<Request>>,
-    /// Whether a lease may run out and take its keys with it at any time.
+    /// Whether a lease may expire at any time, deleting its keys.
     pub lease_expiry: bool,
     /// Whether the server may compact on its own.
     pub auto_compaction: bool,
@@ -92,11 +92,11 @@ impl Default for Options {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Internal {
-    /// `lease` ran out (or was revoked by someone else), which deleted its keys at `revision`.
+    /// `lease` expired, or was revoked outside the history, which deleted its keys at `revision`.
     LeaseExpired { revision: i64, lease: i64 },
 }
 
-/// Checks `history`. [`report`] also returns the figures.
+/// Checks `history`. [`report`] also returns statistics.
 pub fn check(history: &History, options: &Options) -> Verdict {
     report(history, options).verdict
 }
@@ -144,7 +144,7 @@ fn count(op: &Operation, stats: &mut Stats) {
     }
 }
 
-/// Checks the shape of answers, real time, the replay and errors, in this order. Fills `log` if the replay succeeds.
+/// Checks the shape of responses, real time, the replay and errors, in this order. Fills `log` if the replay succeeds.
 fn check_stages(
     history: &History,
     options: &Options,

@@ -1,7 +1,8 @@
-//! Real time: an operation that starts after another one has ended sees at least as much.
+//! Real-time order: an operation must see the effects of every operation that completed before its call.
 //!
-//! With every operation at its revision (writes before the reads of the same revision), some total order keeps real
-//! time exactly if no operation has a revision below one that was known before its call, and no write has the same.
+//! Order the operations by revision, with each write before the reads of its revision. Such an order can respect real
+//! time if and only if no operation is below its floor, the newest revision seen before its call, and no write is at
+//! its floor.
 
 use super::shape::has_written;
 use crate::history::{OpId, Operation};
@@ -13,9 +14,9 @@ pub(super) struct Floor {
     pub by: Option<OpId>,
 }
 
-/// The floor of every operation. At equal times calls come before answers, so such operations are concurrent.
+/// The floor of every operation. At equal times calls come before responses, so such operations are concurrent.
 pub(super) fn floors(ops: &[Operation], origin: i64) -> Vec<Floor> {
-    // Calls and answers are sorted separately, since calls are mostly in order already.
+    // Calls and responses are sorted separately, since calls are mostly in order already.
     let mut calls: Vec<(u64, OpId)> = ops.iter().enumerate().map(|(id, op)| (op.call, id)).collect();
     calls.sort_unstable();
     let answer = |(id, op): (OpId, &Operation)| Some((op.ret?, id, op.response()?.revision()));

@@ -1,5 +1,5 @@
-//! An index of the history: the revision of each write, the answers that show each revision, and the writes of unknown
-//! outcome that can fill the remaining revisions.
+//! An index of the history: the revision of each write, the responses that show each revision, and the writes of
+//! unknown outcome that can fill the remaining revisions.
 
 use std::collections::BTreeMap;
 
@@ -18,12 +18,12 @@ pub(super) enum Write {
     Expiry { lease: i64 },
 }
 
-/// A write that may have made a revision that no known write has.
+/// A write that may fill a gap, which is a revision without a known write.
 pub(super) struct Candidate {
     pub write: Write,
-    /// The write's revision is above this one, which was seen before the call.
+    /// Exclusive lower bound of the write's revision: the newest revision seen before the call.
     pub above: i64,
-    /// The write's revision is at most this one.
+    /// Inclusive upper bound of the write's revision.
     pub upto: i64,
     /// Every key that the write can change, or that can change its effect.
     pub keys: Vec<usize>,
@@ -35,12 +35,12 @@ pub(super) struct Plan<'h> {
     pub ops: &'h [Operation],
     pub keys: Keys<'h>,
     pub origin: i64,
-    /// The newest revision that any answer shows.
+    /// The newest revision that any response shows.
     pub last: i64,
     pub writes: BTreeMap<i64, Write>,
     /// The keys of `writes`, for binary searches.
     known: Vec<i64>,
-    /// Answers by the revision of the state that they show.
+    /// Responses by the revision of the state that they show.
     pub observations: Vec<(i64, OpId)>,
     pub candidates: Vec<Candidate>,
     /// Keys by the lease that a put attaches them to.
@@ -123,7 +123,7 @@ impl<'h> Plan<'h> {
                 }
             }
             Request::Put(_) | Request::Delete(_) | Request::Txn(_) => self.observations.push((revision, id)),
-            // The answer does not say whether the lease had keys.
+            // The response does not say whether the lease had keys.
             Request::LeaseRevoke { .. } => {
                 self.add_candidate(id, floor, revision);
                 self.observations.push((revision, id));
@@ -156,7 +156,7 @@ impl<'h> Plan<'h> {
         &self.ops[id].request
     }
 
-    /// The answers that show the store at `revision`.
+    /// The responses that show the store at `revision`.
     pub fn observations_at(&self, revision: i64) -> &[(i64, OpId)] {
         let from = self.observations.partition_point(|&(at, _)| at < revision);
         let len = self.observations[from..].partition_point(|&(at, _)| at == revision);

@@ -17,9 +17,9 @@ pub struct RevisionLog {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revision {
-    /// One per key, in the order of the keys.
+    /// One change per key, sorted by key.
     pub changes: Vec<Changed>,
-    /// False if a write of unknown outcome fills this revision, for another one may have done so.
+    /// False if the checker filled this revision with a write of unknown outcome, since another write might fit too.
     pub is_certain: bool,
 }
 
@@ -29,7 +29,7 @@ pub struct Changed {
     pub key: Vec<u8>,
     pub before: Option<KeyValue>,
     pub after: Option<KeyValue>,
-    /// Whether the revision is certain, or an answer shows its effect on this key.
+    /// Whether the revision is certain, or a response shows its effect on this key.
     pub is_certain: bool,
 }
 
@@ -73,7 +73,8 @@ impl RevisionLog {
         Self::of(&store, &keys, |_, _| true)
     }
 
-    /// `is_certain` is asked of each revision, and of its effect on each key.
+    /// Builds the log from a replayed store. `is_certain` is called for each revision, and for each key that it
+    /// changed.
     pub(super) fn of(
         store: &Store<'_>,
         keys: &Keys<'_>,
@@ -112,7 +113,7 @@ impl RevisionLog {
         self.revisions.iter().map(|(&at, revision)| (at, keys(revision))).collect()
     }
 
-    /// Every change as a read after the end of all operations, so that the checker compares clients' answers with the
+    /// Every change as a read after the end of all operations, so that the checker compares clients' responses with the
     /// log. Leases are left out, because not every recorder keeps them.
     pub fn reads(&self, client: u32, now: u64) -> impl Iterator<Item = Operation> {
         let newest = self.revisions.keys().next_back().copied().unwrap_or(1);
@@ -125,7 +126,7 @@ impl RevisionLog {
     }
 }
 
-/// A read of `key` as it was at the revision `at`, when `newest` was the newest.
+/// A synthetic read of `key` at revision `at`, with `newest` as its header revision.
 pub(crate) fn read(
     client: u32,
     now: u64,

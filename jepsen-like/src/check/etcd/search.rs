@@ -1,10 +1,10 @@
-//! The replay: applies the write of each revision in turn, and compares every answer at the revision it shows. A
-//! revision without a known write is a gap, which a write of unknown outcome must fill. Only there the checker has to
-//! guess, and may have to backtrack.
+//! The replay: applies the write of each revision in turn, and checks every response at its revision. A revision
+//! without a known write is a gap, which a write of unknown outcome must fill. Only at gaps does the checker guess, and
+//! possibly backtrack.
 //!
-//! If an answer contradicts the model, its keys tell which guesses can be wrong: a guess that touches none of them, and
-//! takes the place of none that would, stays (conflict-directed backjumping). Failed situations (revision, contents,
-//! writes used up) are remembered and not tried again.
+//! If a response contradicts the model, its keys show which guesses can be at fault. A guess is not revised if it
+//! neither touches those keys nor displaces a candidate that does (conflict-directed backjumping). Failed situations
+//! (revision, contents, candidates in use) are memoized and not tried again.
 
 use std::collections::BTreeMap;
 
@@ -22,12 +22,12 @@ use crate::{
     history::{KeyValue, OpId, Operation, Request, Response},
 };
 
-/// When to try the candidates in another order.
+/// The restart policy. A restart undoes recent choices and reshuffles the candidates.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Restarts {
-    /// States without a new revision before the first change of order; each further one gets twice as many.
+    /// The number of states without progress before the first restart. It doubles with each consecutive restart.
     pub patience: u64,
-    /// Choices that the first change of order takes back; each further one takes back twice as many.
+    /// The number of choices that the first restart undoes. It doubles with each consecutive restart.
     pub choices_back: usize,
 }
 
@@ -37,7 +37,7 @@ impl Default for Restarts {
     }
 }
 
-/// After so many revisions without another change of order, the search returns to the default order.
+/// The search returns to the default candidate order after this many revisions without a restart.
 const EASY_REVISIONS: i64 = 64;
 
 /// The maximum number of failed situations that the search remembers.
@@ -66,7 +66,8 @@ struct Frame {
     has_fitted: bool,
     /// The keys whose earlier writes made every candidate so far fail.
     conflict: KeySet,
-    /// Failures that did not depend on the candidate: only one that touches these keys can do better.
+    /// The keys of conflicts that the chosen candidate did not touch. An alternative can help only if it touches each
+    /// set.
     must_touch: Vec<KeySet>,
 }
 
@@ -74,7 +75,7 @@ pub(super) struct Search<'p, 'h> {
     plan: &'p Plan<'h>,
     choices: Choices<'p, 'h>,
     store: Store<'h>,
-    /// The candidate of each answered revoke.
+    /// The candidate index of each acknowledged revoke.
     revokes: BTreeMap<OpId, usize>,
     frames: Vec<Frame>,
     failed: BTreeMap<(i64, u128, u128), KeySet>,
@@ -82,12 +83,14 @@ pub(super) struct Search<'p, 'h> {
     deepest: Option<Impossible>,
     /// The number of grants of each lease, answered or not.
     grants: BTreeMap<i64, u64>,
-    /// Changes of the order in which candidates are tried. One order often finds at once what another finds hard.
+    /// The total number of restarts, which seeds the shuffle. A history that is hard in one order is often easy in
+    /// another.
     attempt: u64,
     restarts: Restarts,
-    /// Changes of the order since a new revision was reached.
+    /// The number of restarts since the search last reached a new revision.
     stuck: u32,
-    /// Changes of the order since the last [`EASY_REVISIONS`] easy revisions, and the revision of the newest change.
+    /// The number of restarts since the default order was last in use (see [`EASY_REVISIONS`]). `hard_at` is the
+    /// revision reached at the latest restart.
     spread: u32,
     hard_at: i64,
     /// The newest revision ever reached, and the effort until then.
@@ -170,7 +173,7 @@ impl<'p, 'h> Search<'p, 'h> {
         }
     }
 
-    /// Whether no new revision was reached for a long time.
+    /// Records progress, and returns whether a restart is due.
     fn is_stuck(&mut self) -> bool {
         if self.store.revision() > self.reached {
             self.reached = self.store.revision();
@@ -184,8 +187,8 @@ impl<'p, 'h> Search<'p, 'h> {
         self.effort - self.reached_after >= self.restarts.patience << self.stuck.min(32)
     }
 
-    /// Takes back some of the newest choices and goes on in another order. Both the number of choices and the time
-    /// until the next change grow, so in the end the search is exhaustive.
+    /// Restarts: undoes the newest choices and reshuffles the candidates. Both the number of undone choices and the
+    /// interval between restarts grow, so the search is eventually exhaustive.
     fn step_back(&mut self) {
         let keep = self.frames.len().saturating_sub(self.restarts.choices_back << self.stuck.min(32));
         while self.frames.len() > keep {
@@ -291,7 +294,7 @@ impl<'p, 'h> Search<'p, 'h> {
         Some(Mismatch::new(text, written.into_iter().chain(changed.iter().copied())))
     }
 
-    /// Compares the answers that show the store's newest revision.
+    /// Compares the responses that show the store's newest revision.
     fn observe(&mut self) -> Result<(), KeySet> {
         let at = self.store.revision();
         let plan = self.plan;
@@ -319,7 +322,7 @@ impl<'p, 'h> Search<'p, 'h> {
         Ok(())
     }
 
-    /// Checks a write whose answer says that it changed nothing.
+    /// Checks a write whose response says that it changed nothing.
     fn check_unchanged(
         &mut self,
         request: &'h Request,
@@ -351,7 +354,7 @@ impl<'p, 'h> Search<'p, 'h> {
         Err(Mismatch { text, keys: self.plan.candidates[c].keys.iter().copied().collect() })
     }
 
-    /// Opens a gap. An error: this situation has failed before.
+    /// Pushes a frame for `gap`. Fails with the memoized conflict if this situation has failed before.
     fn open(&mut self, gap: i64) -> Result<(), KeySet> {
         if let Some(conflict) = self.failed.get(&self.situation(gap)) {
             return Err(conflict.clone());
@@ -362,7 +365,7 @@ impl<'p, 'h> Search<'p, 'h> {
         } else if self.spread.is_multiple_of(2) {
             self.choices.required(&self.store, gap)
         } else {
-            // A required write can do harm if it comes too early. Every second order leaves its place to chance.
+            // Placing a required write too early can mislead the search, so every second restart prefers no candidate.
             Vec::new()
         };
         self.frames.push(Frame {
@@ -384,7 +387,8 @@ impl<'p, 'h> Search<'p, 'h> {
         (gap, self.store.fingerprint(), self.choices.used_fingerprint)
     }
 
-    /// Fills the newest gap with the next candidate that fits. An error: there is none, and the gap is closed.
+    /// Fills the newest gap with the next candidate that fits. If none is left, pops the frame and returns the
+    /// conflict.
     fn choose(&mut self) -> Result<(), KeySet> {
         while let Some(c) = self.next_alternative() {
             self.count_state();
@@ -399,7 +403,7 @@ impl<'p, 'h> Search<'p, 'h> {
             self.store.rollback(frame.mark);
             frame.conflict.extend(self.plan.candidates[c].keys.iter().copied());
             if self.effort >= self.effort_max {
-                // A conflict found from here on proves nothing.
+                // The search is no longer exhaustive, so a conflict does not prove a violation.
                 self.out_of_budget = true;
                 break;
             }
@@ -434,7 +438,7 @@ impl<'p, 'h> Search<'p, 'h> {
         Err(conflict)
     }
 
-    /// Takes choices back until one of them has an alternative. Returns false if none has.
+    /// Undoes choices until a gap has another candidate that fits. Returns false if no gap has.
     fn backtrack(&mut self, mut conflict: KeySet) -> bool {
         while let Some(c) = self.frames.last().and_then(|frame| frame.chosen) {
             self.backtracks += 1;
@@ -484,7 +488,7 @@ impl<'p, 'h> Search<'p, 'h> {
         Some(c)
     }
 
-    /// Executes `c` at the newest gap. Returns whether it wrote anything, and all answers allow it.
+    /// Executes `c` at the newest gap. Returns whether it wrote anything, and all responses allow it.
     fn fits(&mut self, c: usize) -> bool {
         let mark = self.store.mark();
         let wrote = match self.plan.candidates[c].write {
@@ -549,7 +553,8 @@ fn granted(op: &Operation) -> Option<i64> {
     }
 }
 
-/// Whether a transaction reads an old revision. Then a situation is more than the present contents.
+/// Whether a transaction reads an old revision. If so, the current contents do not identify a situation, and failures
+/// cannot be memoized.
 fn reads_the_past(request: &Request) -> bool {
     match request {
         Request::Txn(txn) => txn.operations().any(|op| match op {

@@ -1,8 +1,8 @@
-//! Answers that no etcd can give to their request, whatever its state.
+//! Responses that no etcd can give to their request, whatever its state.
 
 use crate::history::{KeyValue, Operation, Request, Response, TxnRequest, TxnResponse};
 
-/// The first error in the form of an operation's answer.
+/// The first error in the form of an operation's response.
 pub(super) fn flaw(op: &Operation, origin: i64) -> Option<String> {
     let response = op.response()?;
     let revision = response.revision();
@@ -48,13 +48,13 @@ fn txn_form(request: &TxnRequest, response: &TxnResponse, upto: i64) -> Option<S
     branch.iter().zip(&response.responses).find_map(|(request, response)| form(request, response, upto))
 }
 
-/// Finds a pair that is newer than the revision of its own answer.
+/// Finds a pair that is newer than the revision of its own response.
 fn newer(kvs: &[KeyValue], upto: i64) -> Option<String> {
     let kv = kvs.iter().find(|kv| kv.mod_revision > upto || kv.create_revision > kv.mod_revision)?;
     Some(format!("it shows {}, and its answer says revision {upto}", super::execute::describe_kv(kv)))
 }
 
-/// Whether the answer says that the store changed. The answer to a revoke never does.
+/// Whether the response says that the store changed. The response to a revoke never does.
 pub(crate) fn has_written(response: &Response) -> bool {
     match response {
         Response::Put(_) => true,

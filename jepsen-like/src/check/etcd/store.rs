@@ -75,7 +75,7 @@ impl<'h> Store<'h> {
     /// The pair at `revision`, which must not be before [`Store::origin`].
     pub fn live_at(&self, key: usize, revision: i64) -> Option<&Version<'h>> {
         let versions = &self.versions[key];
-        // The replay asks for its newest revision nearly always.
+        // Fast path: the replay nearly always reads the newest revision.
         let newest = versions.last().filter(|version| version.revision <= revision);
         let version = newest.or_else(|| {
             let upto = versions.partition_point(|version| version.revision <= revision);
@@ -113,7 +113,6 @@ impl<'h> Store<'h> {
         self.push(key, Version { revision: self.revision + 1, create: 0, version: 0, lease: 0, value: &[] });
     }
 
-    /// Whether anything was written since the mark.
     pub fn is_dirty(&self, since: Mark) -> bool {
         self.journal.len() > since.journal
     }

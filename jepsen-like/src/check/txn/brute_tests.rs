@@ -19,8 +19,7 @@ impl Rng {
 
 const KEYS: u64 = 2;
 
-/// Transactions that overlap more or less, with reads of values that were written, of nothing, and of values that never
-/// were.
+/// Generates partly overlapping transactions. A read returns a written value, nil, or a value that was never written.
 fn history(rng: &mut Rng) -> Vec<Txn> {
     let count = 2 + rng.below(5);
     let length = 1 + rng.below(12);
@@ -289,7 +288,7 @@ fn long_history(rng: &mut Rng, len: u64) -> Vec<Txn> {
     txns
 }
 
-/// Without an answer, its reads are not known.
+/// Drops the transaction's response, which makes its outcome and its reads unknown.
 fn lost(mut txn: Txn) -> Txn {
     txn.accesses.retain(|access| matches!(access, Access::Write(..)));
     Txn { fate: Fate::Unknown, ..txn }

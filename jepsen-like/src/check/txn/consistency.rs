@@ -40,7 +40,7 @@ const MODELS: &[(&str, Isolation, Order)] = &[
     ("consistent-view", Isolation::ParallelSnapshot, Order::Any),
     ("snapshot-isolation", Isolation::Snapshot, Order::Any),
     ("serializable", Isolation::Serializable, Order::Any),
-    // It differs from serializability only in predicate reads, which these histories do not have.
+    // Repeatable read differs from serializability only in predicate reads, which these histories do not have.
     ("repeatable-read", Isolation::Serializable, Order::Any),
     ("strong-session-read-uncommitted", Isolation::ReadUncommitted, Order::Session),
     ("strong-session-read-committed", Isolation::ReadCommitted, Order::Session),

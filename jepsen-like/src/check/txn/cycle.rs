@@ -1,4 +1,4 @@
-//! Cycles: transactions that each came before the next, and the last before the first.
+//! Finds and classifies cycles in the dependency graph.
 
 use std::collections::VecDeque;
 
@@ -14,7 +14,7 @@ use crate::{
     formats::Value,
 };
 
-/// Transactions with the reason why each came before the next one.
+/// The transactions of a cycle, each with its edge to the next transaction.
 pub(super) type Cycle<'t> = Vec<(usize, Dependency<'t>)>;
 
 /// The maximum number of nodes at which the search for a short cycle starts.
@@ -95,7 +95,7 @@ fn components(graph: &Graph<'_>, rank: u8) -> (Vec<u32>, Vec<u32>) {
                 }
             }
             if let Some(to) = deeper {
-                // The loop returns to this node after `to`, and takes over its lowest index.
+                // Revisit this edge after `to` is finished, to propagate the lowlink of `to`.
                 calls.push((node, edge));
                 calls.push((to, 0));
                 continue;

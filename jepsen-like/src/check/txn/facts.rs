@@ -65,7 +65,7 @@ impl<'t> Facts<'t> {
             .flatten()
             .flat_map(|done| done.reads.iter().filter_map(|(_, writer)| Some(((*writer)?, done.ret))))
             .collect();
-        // A value that was read had been written before the answer.
+        // A write took effect no later than the response of any transaction that read it.
         for &(writer, ret) in &read {
             if let Some(done) = &mut effects[writer as usize] {
                 done.ret = done.ret.min(ret);

@@ -1,27 +1,27 @@
-//! The graph of transactions: which one came before which, and why.
+//! The dependency graph. An edge says that its source transaction precedes its target, and why.
 
 use super::{Fate, Isolation, Txn};
 use crate::formats::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dependency<'t> {
-    /// The second overwrote a value of the first.
+    /// Write-write: the target overwrote the source's value.
     Overwritten(&'t Value),
-    /// The second read a value of the first.
+    /// Write-read: the target read the source's value.
     Seen(&'t Value),
-    /// The first read the key before the second wrote it.
+    /// Read-write: the source read the key before the target wrote it.
     Missed(&'t Value),
-    /// The second must have overwritten the value of the first or a later one, because real time allows no other order.
+    /// Write-write, inferred from real time: the target overwrote the source's value or a later value.
     Followed(&'t Value),
-    /// The first read the key, and by real time the second wrote it later.
+    /// Read-write, inferred from real time: the target wrote the key after the source read it.
     Preceded(&'t Value),
-    /// This reader saw a write of the first, and read the key from the second, although the first wrote the key too.
+    /// Both transactions wrote the key. The given reader saw a write of the source, yet read this key from the target.
     Superseded(&'t Value, u32),
-    /// The first had ended when the second began.
+    /// Real time: the source completed before the target started.
     Time,
-    /// The same process ran the first and then the second.
+    /// Session order: the same process ran the source and then the target.
     Process,
-    /// Continues from a virtual node, for the reason that led there.
+    /// An edge out of a virtual node. It inherits the dependency of the edge into that node.
     Same,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Graph<'t> {
     pub edges: Vec<Vec<(u32, Dependency<'t>)>>,
 }
 
-/// Nodes that can be reached together by one or two edges.
+/// A set of nodes that one or two edges can reach through virtual nodes, which avoids an edge per member.
 pub(super) struct Group {
     members: Vec<usize>,
     /// The first virtual node.
@@ -77,7 +77,7 @@ impl<'t> Graph<'t> {
         members.sort_unstable();
         members.dedup();
         let first_virtual = self.edges.len();
-        // Two virtual nodes for each member: one leads to it and all later ones, the other to it and all earlier ones.
+        // Two virtual nodes per member: `later` reaches it and all later members, `earlier` it and all earlier members.
         for (n, &member) in members.iter().enumerate() {
             let (later, earlier) = (self.virtual_node(), self.virtual_node());
             self.add(later, member, Dependency::Same);
@@ -110,7 +110,7 @@ impl<'t> Graph<'t> {
         }
     }
 
-    /// Adds one virtual node per answer, in a chain, instead of an edge for each pair of transactions.
+    /// Adds one virtual node per response, in a chain, instead of an edge for each pair of transactions.
     pub fn add_real_time(&mut self, txns: &[Txn]) {
         let mut events = Vec::with_capacity(2 * txns.len());
         for (id, txn) in txns.iter().enumerate().filter(|(_, txn)| txn.fate != Fate::Aborted) {

@@ -1,4 +1,4 @@
-//! Lists that are only appended to: the longest one that was read has all versions in order.
+//! Dependencies of append-only lists. The longest read of a list gives its version order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,7 +112,7 @@ fn order<'t>(
         if let Some(last) = list.last() {
             writers.seen(txns, *by, key, last, true)?;
         }
-        // A transaction's own appends say nothing about others.
+        // A transaction's own appends imply no dependency on other transactions.
         let own = list.iter().rev().take_while(|value| writers.by_value[&(key, *value)].0 == *by).count();
         let len = list.len() - own;
         if let Some(before) = len.checked_sub(1) {

@@ -54,7 +54,7 @@ use crate::formats::Value;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Txn {
     pub call: u64,
-    /// The time of the answer, if there was one.
+    /// The time of the response, if there was one.
     pub ret: Option<u64>,
     pub fate: Fate,
     /// The operations in their order. Only the reads of a committed transaction are known.
@@ -204,10 +204,10 @@ fn prove<'t>(
     if isolation < Isolation::ParallelSnapshot {
         return Ok(Proof::Complete);
     }
-    // Registers need more than the known order of versions.
+    // Reads of registers give only a partial version order, so an acyclic graph is no proof yet.
     let Some(facts) = Facts::of(txns, writers, &graph) else { return Ok(Proof::Complete) };
     if isolation == Isolation::ParallelSnapshot {
-        // No search knows this model. A weaker model can refute the history, and a stronger model can prove it.
+        // There is no search for this model. A weaker model can refute the history, and a stronger model can prove it.
         atomic::infer(txns, writers, &mut graph)?;
         graph.edges.iter_mut().for_each(|edges| edges.retain(|(_, why)| !why.is_anti()));
         return match cycle::shortest(&graph) {
@@ -261,7 +261,7 @@ impl<'t> Writers<'t> {
         Ok(Self { by_value, keys: keys.len(), isolation })
     }
 
-    /// The writer of a value that `reader` read. An error: the value was aborted or intermediate.
+    /// The writer of a value that `reader` read. Fails for an aborted read (G1a) or an intermediate read (G1b).
     fn seen(
         &self,
         txns: &[Txn],

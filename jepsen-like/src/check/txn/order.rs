@@ -17,16 +17,16 @@ fn budget(txns: usize) -> usize {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SearchResult {
     Order,
-    /// No order exists. None of these transactions can come next where an order leads furthest.
+    /// No order exists. None of these transactions can extend the longest partial order.
     NoOrder(Vec<usize>),
-    /// The budget is used up.
+    /// The budget is exhausted.
     Unknown,
 }
 
 /// The effects of one transaction, for backtracking.
 struct Step {
     txn: u32,
-    /// The nodes that it released: itself, and virtual ones.
+    /// The nodes that the step released: the transaction's node, and virtual nodes.
     released: Vec<u32>,
     before: Vec<(u32, Version)>,
 }
@@ -41,13 +41,13 @@ struct Choice {
 struct Search<'f, 't> {
     facts: &'f Facts<'t>,
     graph: &'f Graph<'t>,
-    /// The number of nodes that must come before a node.
+    /// For each node, the number of predecessors that are not placed yet.
     waiting: Vec<u32>,
-    /// Transactions that can come next by the graph, by the time of their answers.
+    /// Transactions that can come next by the graph, by the time of their responses.
     ready: BTreeSet<(u64, u32)>,
-    /// The present version of each key.
+    /// The current version of each key.
     now: Vec<Version>,
-    /// The number of transactions that have still to read a version.
+    /// For each version, the number of readers that are not placed yet.
     readers: BTreeMap<Version, u32>,
     /// Hashes of the finished transactions, and of the keys' versions.
     state: (u128, u128),
@@ -102,7 +102,7 @@ impl Search<'_, '_> {
             }
             let mut next = if seen.insert(self.state) { self.writers() } else { Vec::new() };
             choices.last_mut().expect("the first is never taken back").steps.append(&mut steps);
-            // Transactions are tried in the order of their answers.
+            // Transactions are tried in the order of their responses.
             next.reverse();
             loop {
                 if let Some(txn) = next.pop() {
@@ -195,7 +195,7 @@ impl Search<'_, '_> {
         self.set_ready(txn, true);
     }
 
-    /// Makes `version` the present one of `key`. Returns the version before.
+    /// Makes `version` the current version of `key`, and returns the previous version.
     fn hold(&mut self, key: u32, version: Version) -> Version {
         let of = |(key, writer): Version| hash_words([key.into(), writer.map_or(u64::MAX, u64::from)]);
         let before = std::mem::replace(&mut self.now[key as usize], version);
@@ -212,7 +212,7 @@ impl Search<'_, '_> {
         }
     }
 
-    /// Releases these nodes, and the virtual ones behind them. Returns all of them in order.
+    /// Releases `nodes` and the virtual nodes that they unblock. Returns all released nodes in order.
     fn release(&mut self, mut nodes: Vec<u32>) -> Vec<u32> {
         let mut at = 0;
         while let Some(&node) = nodes.get(at) {

@@ -1,6 +1,5 @@
-//! Versions of registers by real time: if a value existed before another one was written, and is still read later, it
-//! was written after the other. Every such order can imply further ones, so the rule is applied until nothing new
-//! follows.
+//! Infers the version order of registers from real time: if a write precedes a read that returns another write's value,
+//! the other write came later. Each inferred edge can imply more edges, so the rule is iterated to a fixed point.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +15,9 @@ const CLOCKS_MAX: usize = 100_000_000;
 /// The maximum number of rounds of inference. A few are enough for most histories; the search finds the rest.
 const ROUNDS_MAX: usize = 100;
 
-/// Transactions in chains: each had ended before the next one in its chain began.
+/// A partition of the transactions into chains. Within a chain, each transaction completed before the next started.
 struct Chains {
-    /// The chain of each transaction, and its place there from 1 on.
+    /// The chain of each transaction, and its 1-based position in that chain.
     of: Vec<Option<(u32, u32)>>,
     count: usize,
 }
@@ -56,8 +55,8 @@ impl Chains {
     }
 }
 
-/// Vector clocks: for each node and chain, the last place from which a path leads to the node; 0 if the graph has a
-/// cycle.
+/// Vector clocks: for each node and chain, the last position in the chain that has a path to the node, or 0. They are
+/// incomplete if the graph has a cycle.
 struct Clocks {
     width: usize,
     of: Vec<u32>,
@@ -127,8 +126,8 @@ pub(super) fn infer<'t>(facts: &Facts<'t>, graph: &mut Graph<'t>) -> Option<Cycl
             let Some(done) = done else { continue };
             let clock = clocks.at(id);
             let id = id as u32;
-            // The last transaction of each chain that wrote the key before this one. All others of the chain came
-            // earlier.
+            // For each chain, the last writer of the key that precedes this transaction. Earlier writers follow by
+            // transitivity.
             let before = |key: u32| {
                 writers[key as usize].iter().filter_map(|(&chain, places)| {
                     let known = places.partition_point(|(place, _)| *place <= clock[chain as usize]);

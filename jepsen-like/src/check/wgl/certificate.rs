@@ -6,7 +6,7 @@ use super::Call;
 use crate::model::Model;
 
 /// Checks that `orders`, one for each part, explain `calls`: every answered operation is there once, at a place that
-/// real time allows, and `model` allows its answer there. An error says why not.
+/// real time allows, and `model` allows its response there. An error says why not.
 pub fn verify<M: Model>(
     model: &M,
     calls: &[Call<M::Op, M::Ret>],

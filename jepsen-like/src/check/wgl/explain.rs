@@ -1,4 +1,4 @@
-//! The text of a violation.
+//! Formats the message of a violation.
 
 use super::{Call, Illegal};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 /// The maximum number of operations that the text lists.
 const LINES_MAX: usize = 24;
 
-/// `number` gives the number by which users know a call.
+/// Explains an illegal history. `number` maps a call's index to the operation number that users see.
 pub(crate) fn violation<M: Model>(
     model: &M,
     calls: &[Call<M::Op, M::Ret>],
@@ -70,7 +70,7 @@ fn is_concurrent<Op, Ret>(calls: &[Call<Op, Ret>], one: usize, other: usize) -> 
     !ends_before(&calls[one], &calls[other]) && !ends_before(&calls[other], &calls[one])
 }
 
-/// The states in which no order can go on.
+/// The model states in which the partial orders reach the impossible operation.
 fn states_before<M: Model>(model: &M, calls: &[Call<M::Op, M::Ret>], illegal: &Illegal) -> Option<String> {
     let mut told: Vec<String> = Vec::new();
     for (order, _) in illegal.partials.iter().filter(|(_, stuck)| *stuck == illegal.impossible) {

@@ -1,14 +1,14 @@
-//! Calls and answers by time, in a linked list. An operation leaves the list when it is linearized, and returns when
+//! Calls and responses by time, in a linked list. An operation leaves the list when it is linearized, and returns when
 //! the search backtracks.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
     Call(u32),
-    /// The answer of this operation.
+    /// The response of this operation.
     Answer(u32),
 }
 
-/// A circular list: after the last event comes [`HEAD`], which is no event.
+/// A circular doubly linked list, with [`HEAD`] as its sentinel.
 pub(super) struct Events {
     events: Vec<Event>,
     previous: Vec<u32>,
@@ -46,7 +46,7 @@ impl Events {
         self.previous[next as usize] = previous;
     }
 
-    /// Undoes the newest [`Events::unlink`] that was not undone; `place` must be its place.
+    /// Undoes the [`Events::unlink`] of `place`. Unlinks must be undone in reverse order.
     pub fn relink(&mut self, place: u32) {
         let (previous, next) = (self.previous(place), self.next(place));
         self.next[previous as usize] = place;

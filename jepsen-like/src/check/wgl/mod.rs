@@ -2,7 +2,7 @@
 //! states).
 //!
 //! The search is exponential in the worst case and quick in most: the model's parts are checked one by one, reads need
-//! no guess, and only one of several equal operations without an answer is tried.
+//! no guess, and only one of several equal operations without a response is tried.
 //!
 //! ```
 //! use detcd_jepsen_like::{
@@ -51,8 +51,8 @@ use crate::model::Model;
 pub struct Call<Op, Ret> {
     pub call: u64,
     pub op: Op,
-    /// The time and value of the answer. `None`: there was none, so the operation may take effect at any time after the
-    /// call, or never.
+    /// The time and value of the response. `None`: there was none, so the operation may take effect at any time after
+    /// the call, or never.
     pub answer: Option<(u64, Ret)>,
 }
 
@@ -99,7 +99,7 @@ pub struct Progress {
 #[derive(Clone, Debug)]
 pub struct Findings {
     pub verdict: Verdict,
-    /// For a legal history, an order of each part's operations that [`verify`] accepts. Operations without an answer
+    /// For a legal history, an order of each part's operations that [`verify`] accepts. Operations without a response
     /// are in it only if they took effect.
     pub orders: Vec<Vec<usize>>,
     /// For an illegal history, the reasons.
@@ -111,12 +111,13 @@ pub struct Findings {
 pub struct Illegal {
     /// All operations of the part.
     pub part: Vec<usize>,
-    /// No order explains the answer of this operation. All earlier answers can be explained.
+    /// No order explains the response of this operation. All earlier responses can be explained.
     pub impossible: usize,
-    /// A few operations that cannot be explained together, whether and whenever the others took effect that had begun
-    /// by then; in the order of their calls.
+    /// A small set of operations that contradict each other, in call order. The contradiction holds regardless of
+    /// whether and when the other started operations took effect.
     pub smallest: Vec<usize>,
-    /// The longest orders, each with the operation that it cannot explain; the one that leads furthest comes first.
+    /// The longest partial orders, each with the operation that it cannot explain. The order that gets furthest is
+    /// first.
     pub partials: Vec<(Vec<usize>, usize)>,
 }
 
@@ -205,10 +206,10 @@ struct Shared<'o> {
     options: &'o Options<'o>,
 }
 
-/// The states of each part in the first round, and the growth in each later round.
+/// The state budget of each part in the first round, and the factor by which it grows per round.
 const STATES_FIRST: u64 = 1 << 16;
 const STATES_GROWTH: u64 = 4;
-/// Operations per thread in the first round, below which another thread does not pay.
+/// The minimum number of operations per thread in the first round. Fewer do not justify another thread.
 const CALLS_EACH: usize = 4_096;
 
 /// Checks all parts with a small budget, then the remaining ones with more: an illegal part is often found quickly, and
@@ -313,7 +314,7 @@ impl<'s> Budget<'s> {
         Self { shared, part, left: 0, taken: 0, own }
     }
 
-    /// Counts a state. Fails if the budget is used up.
+    /// Counts a state. Fails if the budget is exhausted.
     fn spend(&mut self) -> Result<(), SearchResult> {
         if let Some(own) = &mut self.own {
             if *own == 0 {

@@ -1,8 +1,8 @@
 //! The search through one part of a history: Wing and Gong's algorithm, with Lowe's cache of visited situations.
 //!
-//! A situation is the set of operations that have taken effect and the resulting state. From each, every operation that
-//! was called before the first outstanding answer may be next. Reads are never a choice: a read that fits the state
-//! takes effect at once, because every operation that could come before it can come after it as well.
+//! A situation is the set of linearized operations and the resulting state. Any operation called before the first
+//! outstanding response may be linearized next. Reads need no backtracking: a read that matches the state is linearized
+//! immediately, because every operation that could precede it can also follow it.
 
 use super::{
     Budget, Call,
@@ -11,16 +11,16 @@ use super::{
 };
 use crate::{check::fingerprint, model::Model};
 
-/// The part that an operation plays in a search.
+/// How a search treats an operation. The shrinker weakens roles to find the operations that a violation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     /// The operation takes part as it was recorded.
     Recorded,
-    /// The operation takes part without its answer.
+    /// The operation takes part without its response.
     Open,
-    /// It may take effect at any time, even before its call, or never.
+    /// The operation may take effect at any time, even before its call, or never.
     Optional,
-    /// It may take effect any number of times, at any time.
+    /// The operation may take effect any number of times, at any time.
     Repeatable,
     /// The operation is left out.
     Left,
@@ -29,15 +29,15 @@ pub(super) enum Role {
 pub(super) enum SearchResult {
     /// An order that explains the part.
     Linearizable(Vec<u32>),
-    /// No order explains the answer of this operation. All answers before it can be explained.
+    /// No order explains the response of this operation. All responses before it can be explained.
     Stuck(u32),
-    /// The budget of this search is used up.
+    /// The budget of this search is exhausted.
     Paused,
-    /// The common budget is used up, for this reason.
+    /// The common budget is exhausted, for this reason.
     GaveUp(String),
 }
 
-/// An order up to an answer that it cannot explain.
+/// An order up to a response that it cannot explain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Partial {
     pub order: Vec<u32>,
@@ -61,20 +61,21 @@ pub(super) struct Search<'a, M: Model> {
     calls: &'a [Call<M::Op, M::Ret>],
     ids: &'a [u32],
     events: Events,
-    /// The place of an operation's answer, or [`HEAD`] without one.
+    /// The list position of each operation's response, or [`HEAD`] if it has no response.
     answers: Vec<u32>,
     answers_left: usize,
     is_read: Vec<bool>,
     is_repeatable: Vec<bool>,
-    /// An equal operation without an answer that was called before. It goes first, because the order makes no
-    /// difference.
+    /// For each operation, an equal, earlier operation without a response. Twins are interchangeable, so only the order
+    /// with the earlier twin first is tried.
     twins: Vec<Option<u32>>,
     done: Vec<bool>,
     done_fingerprint: u128,
     memory: Visited,
     steps: Vec<Step<M::State>>,
     furthest: u32,
-    /// The longest order for each answer that stopped one, latest answers first, up to a limit.
+    /// The longest partial order for each response at which the search got stuck: the latest `partials_max` responses,
+    /// latest first.
     pub partials: Vec<(u32, Partial)>,
     partials_max: usize,
 }
@@ -170,7 +171,7 @@ impl<'a, M: Model> Search<'a, M> {
                 }
                 continue;
             }
-            // The answer of an operation that has not taken effect: an earlier choice must change.
+            // The response of an operation that has not taken effect: an earlier choice must change.
             self.note_stuck(place);
             match self.step_back() {
                 Some((place_before, before, None)) => {
@@ -207,7 +208,8 @@ impl<'a, M: Model> Search<'a, M> {
         self.calls[self.ids[n as usize] as usize].answer.as_ref().map(|(_, ret)| ret)
     }
 
-    /// Linearizes every possible read from `place` to the first answer that stays, and returns the first call.
+    /// Linearizes every read that matches `state`, from `place` up to the first outstanding response. Returns the
+    /// position of the first remaining event.
     fn read_on(&mut self, mut place: u32, state: &M::State) -> u32 {
         while let Some(Event::Call(n)) = self.events.at(place) {
             if self.is_read[n as usize] {
@@ -231,8 +233,8 @@ impl<'a, M: Model> Search<'a, M> {
             return None;
         }
         let op = &self.calls[self.ids[n as usize] as usize].op;
-        // If the next operation overwrites the effect of the last one, which has no answer, the last one can be left
-        // out.
+        // Prune: this operation would overwrite an unacknowledged operation that no read observed, which is equivalent
+        // to omitting that operation.
         if self.last_is_unnoticed() && self.model.forgets(op) {
             return None;
         }
@@ -252,7 +254,7 @@ impl<'a, M: Model> Search<'a, M> {
         Some(after)
     }
 
-    /// Whether the last operation had no answer.
+    /// Whether the last linearized operation has no response.
     fn last_is_unnoticed(&self) -> bool {
         self.steps.last().is_some_and(|step| match self.events.at(step.place) {
             Some(Event::Call(n)) => self.answers[n as usize] == HEAD,
@@ -260,7 +262,7 @@ impl<'a, M: Model> Search<'a, M> {
         })
     }
 
-    /// Whether the state after `n` makes a read impossible that must come before the next operation that could help.
+    /// Whether `state`, the state after `n`, rules out a read that returns before any overwriting operation is called.
     fn is_hopeless(&self, state: &M::State, n: u32) -> bool {
         // The search for partial orders must go as far as possible.
         if !self.model.grows() || self.partials_max > 0 {
@@ -288,8 +290,8 @@ impl<'a, M: Model> Search<'a, M> {
         false
     }
 
-    /// Takes back the newest choice. Returns its place, the state before it, and another state after it, if there is
-    /// one that leads to a new situation; the choice then stays.
+    /// Undoes the newest choice, and returns its position and the state before it. If the operation has an untried
+    /// result that leads to a new situation, it stays linearized, and that state is returned too.
     fn step_back(&mut self) -> Option<(u32, M::State, Option<M::State>)> {
         while let Some(Step { place, choice }) = self.steps.pop() {
             let Some(Event::Call(n)) = self.events.at(place) else {
@@ -311,7 +313,7 @@ impl<'a, M: Model> Search<'a, M> {
         None
     }
 
-    /// The fingerprint of the finished operations, with `n`.
+    /// The fingerprint of the set of linearized operations after adding `n`.
     fn with(&self, n: u32) -> u128 {
         if self.is_repeatable[n as usize] {
             return self.done_fingerprint;

@@ -1,8 +1,8 @@
-//! Finds a few operations that prove a history illegal.
+//! Finds a small set of operations that proves a history illegal.
 //!
-//! An operation cannot just be left out, because others may have read its value. Instead it is set free (unless it only
-//! read): it may take effect at any time, or never. Every order that explains the history explains this weaker one,
-//! too. So if none does, the operations that were not set free cannot be explained.
+//! A write cannot simply be removed, because other operations may have read its value. Instead it is relaxed: it may
+//! take effect at any time, or never. Every linearization of the history also linearizes the relaxed history. So if the
+//! relaxed history is illegal, the unrelaxed operations prove the violation.
 
 use std::time::Instant;
 
@@ -27,7 +27,7 @@ struct Shrinker<'a, M: Model> {
     spent: u64,
 }
 
-/// The reasons why the part `ids` is illegal. `stuck` is the first operation whose answer no order explains.
+/// The reasons why the part `ids` is illegal. `stuck` is the first operation whose response no order explains.
 pub(super) fn illegal<M: Model>(
     model: &M,
     calls: &[Call<M::Op, M::Ret>],
@@ -57,9 +57,8 @@ pub(super) fn illegal<M: Model>(
 }
 
 impl<M: Model> Shrinker<'_, M> {
-    /// In a model that [`Model::grows`], a search backtracks as soon as a later answer becomes impossible. So the
-    /// answer that stopped it is not always the first impossible one, which is found here: the first one up to which
-    /// the history is illegal.
+    /// Finds the response that ends the shortest illegal prefix of the history. It can differ from `stuck`: in a model
+    /// that [`Model::grows`], the search backtracks as soon as a later response becomes impossible.
     fn first_impossible(&mut self, stuck: u32) -> u32 {
         let mut later: Vec<(u64, u32)> = (0..self.ids.len() as u32).filter_map(|n| self.ret(n)).collect();
         later.retain(|&ret| self.ret(stuck).is_some_and(|stuck| ret >= stuck));
@@ -71,20 +70,21 @@ impl<M: Model> Shrinker<'_, M> {
         later.get(first).map_or(stuck, |&(_, n)| n)
     }
 
-    /// When `n` was answered, with `n` to order equal times.
+    /// The response time of `n`, with `n` as the tie-breaker.
     fn ret(&self, n: u32) -> Option<(u64, u32)> {
         let answer = self.calls[self.ids[n as usize] as usize].answer.as_ref();
         answer.map(|(ret, _)| (*ret, n))
     }
 
-    /// The operations that had begun when `stuck` was answered, without later answers if the history is illegal without
-    /// them.
+    /// The roles that cut the history off at the response of `stuck`. Later responses are dropped if the history stays
+    /// illegal without them.
     fn until(&mut self, stuck: u32) -> Vec<Role> {
         let (without, with) = (self.begun(stuck, Role::Open), self.begun(stuck, Role::Recorded));
         if self.is_illegal(&without) { without } else { with }
     }
 
-    /// The operations that had begun when `stuck` was answered; those answered later are `late`.
+    /// The roles that keep only the operations called before `stuck` returned. Operations that return later get the
+    /// role `late`.
     fn begun(&self, stuck: u32, late: Role) -> Vec<Role> {
         let end = self.ret(stuck).expect("an operation without an answer cannot be impossible");
         let role = |(n, &id): (u32, &u32)| {

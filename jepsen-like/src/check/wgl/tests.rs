@@ -241,7 +241,7 @@ fn wrong_orders_are_rejected() {
 
 #[test]
 fn threads_do_not_change_the_result() {
-    // Enough for three threads at once.
+    // Enough operations for three threads.
     let mut calls: Vec<_> = (0..4_200)
         .flat_map(|n| {
             let register = (n % 100) as u32;
@@ -263,7 +263,7 @@ fn threads_do_not_change_the_result() {
     assert_eq!((alone.verdict, alone.illegal), (together.verdict, together.illegal));
 }
 
-/// The history of a correct register: every client waits for its answer, every operation takes effect in between, and
+/// The history of a correct register: every client waits for its response, every operation takes effect in between, and
 /// no value is written twice.
 fn correct_history(seed: u64) -> Vec<RegisterCall> {
     let mut state = seed;
@@ -275,7 +275,7 @@ fn correct_history(seed: u64) -> Vec<RegisterCall> {
     let mut free_at = [0_u64; 5];
     for now in (1..=60).map(|n| n * 10) {
         let client = rng(5) as usize;
-        // The client's call lies between its last answer and this moment.
+        // The client's call lies between its last response and this moment.
         let call = free_at[client].max(now - rng(30).min(now)) + 1;
         if call > now {
             continue;

@@ -135,7 +135,8 @@ impl Sum {
         Self { begun: Running::new(begun, add), ended: Running::new(ended, add) }
     }
 
-    /// Checks that the changes in between can explain the difference of any two reads. The initial value may be unknown.
+    /// Checks that the changes in between can explain the difference of any two reads. The initial value may be
+    /// unknown.
     fn check_differences(&self, reads: &[(Span, i64)], name: &str) -> Result<(), Refutation> {
         let (decrements, increments) = self.begun.until(u64::MAX).unwrap_or_default();
         // A sum that may have wrapped around has no bounds.

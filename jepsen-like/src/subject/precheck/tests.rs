@@ -68,7 +68,8 @@ fn possible_responses_are_not_refuted() {
     }
 }
 
-/// A history of three clients with random responses. `$` in a template is a number from 0 to 3, and `%` is 3 minus that number.
+/// A history of three clients with random responses. `$` in a template is a number from 0 to 3, and `%` is 3 minus that
+/// number.
 fn random_history(templates: &[(&str, &str)], rng: &mut impl FnMut(usize) -> usize) -> String {
     let (mut text, mut open) = (String::new(), [const { None }; 3]);
     for _ in 0..6 + rng(12) {

@@ -12,7 +12,7 @@ pub struct Expected {
 const VERDICTS: [&str; 5] = ["legal", "illegal", "unknown", "empty", "unread"];
 
 impl Expected {
-    /// Each line is a verdict and the end of a path, in which `*` matches a part of one name; `#` starts a comment.
+    /// Each line is a verdict and a path suffix, in which `*` matches within one component; `#` starts a comment.
     pub fn read(text: &str) -> Result<Self, String> {
         let mut rules = Vec::new();
         for (n, line) in (1..).zip(text.lines()) {
@@ -62,7 +62,7 @@ impl Expected {
         self.rules.iter().find(|(pattern, _)| fits(pattern)).map(|(_, verdict)| *verdict)
     }
 
-    /// The number of verdicts compared, and of those that differ.
+    /// The number of compared verdicts, and the number of mismatches.
     pub fn counts(&self) -> (usize, usize) {
         (self.compared, self.different)
     }

@@ -1,4 +1,4 @@
-//! `jepsen-like check`: verdicts on recorded histories. The checkers themselves are the library's.
+//! `jepsen-like check`: runs the library's checkers on recorded histories.
 
 mod expected;
 mod progress;
@@ -122,7 +122,7 @@ struct Checked {
     basis: Basis,
     verdict: Verdict,
     chart: Chart,
-    /// A limit of the verdict, such as members' logs that could not be used.
+    /// A caveat to the verdict, such as WALs that could not be read.
     remark: Option<String>,
     /// The time for checking, without reading the file.
     took: Duration,
@@ -329,7 +329,7 @@ fn without_missing_writes(history: &History, verdict: Verdict) -> Verdict {
     let ops = history.ops();
     let first = ops.iter().filter_map(|op| Some((op.ret?, op.response()?.revision()))).min();
     let Some((ret, revision)) = first else { return verdict };
-    // Each write that started before the first answer can account for one revision.
+    // Each write that started before the first response can account for one revision.
     let start = ops
         .iter()
         .filter(|op| op.call <= ret && op.request.can_write() && !matches!(op.outcome, Outcome::Failed(_)));

@@ -1,15 +1,15 @@
-//! Answers of a server, and the fields in which two answers differ.
+//! Responses of a server, and the fields in which two responses differ.
 
 use prost_reflect::text_format::FormatOptions;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage as _, Value};
 
-/// How the server under test begins the error of a method that it does not implement yet.
+/// The prefix of the error with which the server under test rejects an unimplemented method.
 const UNIMPLEMENTED: &str = "unimplemented:";
 
 /// The maximum number of characters of a value that a report shows.
 const SHOWN_MAX: usize = 300;
 
-/// The answer to one call, with all messages of a stream.
+/// The response to one call, with all messages of a stream.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Answer {
     pub messages: Vec<DynamicMessage>,
@@ -37,7 +37,7 @@ impl Answer {
         self.messages.iter().filter_map(header_revision).max()
     }
 
-    /// The answer as text, one message per line.
+    /// The response as text, one message per line.
     pub fn text(&self) -> String {
         let mut text = String::new();
         for message in &self.messages {
@@ -75,7 +75,7 @@ fn shortened(text: &str, max: usize) -> String {
     format!("{kept}… ({} bytes)", text.len())
 }
 
-/// A field in which two answers differ; `None` where it is missing.
+/// A field in which two responses differ; `None` where it is missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     /// The path of the field, like `[0].kvs[2].lease` or `status`.
@@ -107,7 +107,7 @@ pub fn differences(a: &Answer, b: &Answer) -> Vec<Difference> {
             a: Some(a.status_text()),
             b: Some(b.status_text()),
         });
-        // With different statuses, differences of the messages say nothing more.
+        // If the statuses differ, comparing the messages would only add noise.
         return found;
     }
     if a.http != b.http {

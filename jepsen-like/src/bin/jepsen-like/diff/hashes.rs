@@ -56,7 +56,7 @@ pub async fn run(args: &HashesArgs) -> Result<ExitCode, String> {
     Ok(exit_code::of(different, 0))
 }
 
-/// The number of hashes that differ.
+/// Runs one round and returns the number of hashes that differ.
 async fn round(args: &HashesArgs, seed: u64) -> Result<usize, String> {
     let folder = args.dir.join(format!("jepsen-like-{}-hashes", std::process::id()));
     let (a, b) = (Target::parse(&args.a, &args.tls)?, Target::parse(&args.b, &args.tls)?);

@@ -1,4 +1,5 @@
-//! The identity of a server. Two servers that `diff` did not start have IDs, names and URLs of their own, which their answers repeat.
+//! Masks the identity of a server. Servers that `diff` did not start have different IDs, names and URLs, which appear
+//! in their responses.
 
 use detcd_proto::etcdserverpb as pb;
 use prost_reflect::{DynamicMessage, Value};
@@ -10,11 +11,11 @@ use crate::etcd::{PEER_ADDRESS, Server, path};
 /// Placeholders for member IDs begin here. Workloads use smaller and larger numbers.
 const FIRST_ID: u64 = 1 << 50;
 
-/// The members of a server's cluster, by name. Empty for servers that were started alike.
+/// The members of a server's cluster, by name. Empty if `diff` started both servers, since their identities are equal.
 #[derive(Debug, Default)]
 pub struct Identity {
     members: Vec<pb::Member>,
-    /// The server's peer URL, unless it is the one that workloads name.
+    /// The server's peer URL, if it differs from the URL in generated requests.
     peer_url: Option<String>,
 }
 
@@ -38,8 +39,8 @@ impl Identity {
         Identity { members: Vec::new(), peer_url: Some(format!("https://{PEER_ADDRESS}")) }
     }
 
-    /// Workloads name the peer URL of a server that `diff` starts. Replaces it by this server's own, so that every server
-    /// finds the URL in use.
+    /// Replaces the default peer URL in a generated request by this server's peer URL, so that both servers see a URL
+    /// that is already in use.
     pub fn address(&self, request: &mut DynamicMessage) {
         let Some(own) = &self.peer_url else { return };
         each_value(request, &mut |value| {
@@ -51,7 +52,7 @@ impl Identity {
         });
     }
 
-    /// Replaces IDs, names and URLs in an answer by numbers that are the same for every server.
+    /// Replaces IDs, names and URLs in a response by numbers that are the same for every server.
     pub fn hide(&self, path: &str, answer: &mut Answer) {
         if self.members.is_empty() {
             return;
@@ -77,7 +78,7 @@ impl Identity {
                     if let Some((_, kind)) = urls.find(|(url, _)| *url == text) {
                         *text = format!("({kind} URL of member {number})");
                     } else if text.starts_with("memberID:") {
-                        // An alarm, in the errors of Status.
+                        // The `errors` of a Status response describe alarms, with member IDs inside the strings.
                         *text = text.replace(&member.id.to_string(), &number.to_string());
                     }
                 }

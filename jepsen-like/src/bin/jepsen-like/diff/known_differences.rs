@@ -8,7 +8,7 @@ use super::mismatch::Mismatch;
 use super::step::Token;
 use crate::etcd::{Release, path};
 
-/// An accepted difference in the answers to one method, in the fields that `applies` accepts.
+/// An accepted difference in the responses to one method, in the fields that `applies` accepts.
 pub struct KnownDifference {
     pub name: &'static str,
     /// The first release without the difference.
@@ -428,7 +428,7 @@ fn a_reports(difference: &Difference, text: &str) -> bool {
     difference.kind() == "status" && difference.a.as_ref().is_some_and(|a| a.contains(text))
 }
 
-/// The names of the entries that explain each difference, or `None` if one is not known.
+/// The name of the table entry that explains each difference, or `None` if any difference is unexplained.
 pub fn explain(mismatch: &Mismatch) -> Option<Vec<&'static str>> {
     let explain = |difference: &Difference| {
         let fits = |entry: &&KnownDifference| {

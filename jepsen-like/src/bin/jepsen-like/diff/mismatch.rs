@@ -1,4 +1,4 @@
-//! The result of one step: equal answers, or a mismatch with all that is needed to explain it.
+//! The result of one step: equal responses, or a mismatch with all that is needed to explain it.
 
 use prost_reflect::DynamicMessage;
 
@@ -27,12 +27,12 @@ pub struct Mismatch {
     pub compactions: Vec<i64>,
     /// The older release of the two servers.
     pub release: Release,
-    /// Exit status and log of each server that has ended.
+    /// The exit status and log of each server that has exited.
     pub exits: Vec<String>,
 }
 
 impl Mismatch {
-    /// Whether one server may have written and the other not. Later answers cannot be compared then.
+    /// Whether one server may have written and the other not. Later responses cannot be compared then.
     pub fn may_diverge(&self) -> bool {
         let [a, b] = self.answers.each_ref().map(Answer::is_ok);
         a != b && [path::PUT, path::DELETE_RANGE, path::TXN].contains(&self.path)

@@ -1,8 +1,8 @@
-//! `jepsen-like diff` and `hashes`: the same calls to two servers, one after the other, and every answer compared. Histories
-//! of concurrent clients are not checked here; that is for `check` and `run`.
+//! `jepsen-like diff` and `hashes`: the same calls to two servers, one after the other, and every response compared.
+//! Histories of concurrent clients are not checked here; that is for `check` and `run`.
 //!
-//! A round goes from [`generate`] (steps from a seed) over [`pair`] (both servers) and [`normalise`] (what may differ) to
-//! [`known_differences`]. [`shrink`] then looks for a shorter list of steps that still shows the mismatch.
+//! A round goes from [`generate`] (steps from a seed) over [`pair`] (both servers) and [`normalise`] (what may differ)
+//! to [`known_differences`]. [`shrink`] then looks for a shorter list of steps that still shows the mismatch.
 
 mod answer;
 mod generate;
@@ -104,10 +104,10 @@ pub async fn run(args: &DiffArgs) -> Result<ExitCode, String> {
     let findings = RefCell::new(Findings::default());
     let progress = RefCell::new(Progress::new(args.calls));
     let next = Cell::new(args.seed);
-    // A server that runs already is fresh only once.
+    // An external server cannot be reset, so it gets all calls in one round.
     let is_running = targets.iter().any(|target| matches!(target, Target::Address(_)));
     let calls_per_round = if is_running { args.calls.max(1) } else { args.round };
-    // A round often waits for a timer or a disk; others can run meanwhile.
+    // Rounds run concurrently, since each often waits for a timer or a disk.
     let worker = async |number: u64| {
         let folder = args.dir.join(format!("jepsen-like-{}-{number}", std::process::id()));
         let mut rounds = Rounds::new(targets.clone(), release, folder, args.keep);
@@ -163,7 +163,7 @@ async fn describe(
     let budget = Duration::from_secs(args.shrink);
     let attempt = async |steps: &[Step]| rounds.run(steps, |_, _, _| {}).await;
     let small = shrink::shrink(&schema, steps.to_vec(), mismatch, budget, attempt).await?;
-    // Once more, to describe the steps with the revisions that they had.
+    // Rerun the shrunk steps, so that the report shows their resolved revisions.
     let mut lines = Vec::new();
     let again = rounds.run(&small.steps, |pair, step, _| lines.push(pair.describe(step))).await?;
     let mismatch = again.map_or(small.mismatch, |(_, mismatch)| mismatch);
@@ -172,8 +172,8 @@ async fn describe(
 
 /// Sends a third of the steps through the gateway.
 ///
-/// While authentication is on, the gateway refuses a client whose certificate has a common name. So with TLS, the steps that
-/// clean up stay on gRPC: a short lease that is left over would expire at different times on the two servers.
+/// While authentication is on, the gateway refuses a client whose certificate has a common name. So with TLS, the steps
+/// that clean up stay on gRPC: a short lease that is left over would expire at different times on the two servers.
 fn use_gateway(steps: &mut [Step], seed: u64, has_certificate: bool) {
     let mut rng = Rng::new(!seed);
     for step in steps {

@@ -1,4 +1,4 @@
-//! Makes answers of two servers comparable: hides values that always differ, and sorts what etcd returns in no fixed
+//! Makes responses of two servers comparable: hides values that always differ, and sorts what etcd returns in no fixed
 //! order.
 
 use prost_reflect::{DynamicMessage, Value};
@@ -38,7 +38,7 @@ impl Normaliser {
                         .for_each(hide_server_chosen_id);
                     sort(message, "leases");
                 }
-                // etcd keeps its alarms in a map.
+                // etcd keeps its alarms in a Go map, so their order is random.
                 path::STATUS => sort(message, "errors"),
                 path::ALARM => sort(message, "alarms"),
                 path::AUTHENTICATE => hide_token(message),
@@ -92,7 +92,7 @@ fn hide_remaining_ttl(message: &mut DynamicMessage) {
     sort(message, "keys");
 }
 
-/// Hides lease IDs that the server chose. Those of workloads are much smaller.
+/// Hides server-assigned lease IDs. The IDs that workloads choose are much smaller.
 fn hide_server_chosen_id(message: &mut DynamicMessage) {
     const CHOSEN_MIN: i64 = 1 << 40;
     if let Some(Value::I64(id)) = field_mut(message, "ID")

@@ -29,7 +29,8 @@ pub struct Revisions {
 }
 
 impl Revisions {
-    /// `value` itself, or the number for a relative revision. That is never negative, which etcd treats differently.
+    /// Resolves a relative revision; other values pass unchanged. A resolved revision is never negative, since etcd
+    /// gives negative revisions another meaning.
     pub fn resolve(&self, value: i64) -> i64 {
         let offset = |base: i64| value.checked_sub(base).filter(|offset| (-SPAN..SPAN).contains(offset));
         if let Some(offset) = offset(NEWEST) {

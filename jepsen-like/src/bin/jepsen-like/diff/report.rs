@@ -10,7 +10,7 @@ use crate::etcd::Release;
 
 /// The maximum number of steps that a report shows; earlier ones are left out.
 const STEPS_MAX: usize = 40;
-/// Messages shown of one answer, besides the last one.
+/// The maximum number of messages shown per response, not counting the last message.
 const MESSAGES_MAX: usize = 6;
 
 /// The result of one step, after known differences have been looked up.
@@ -70,7 +70,7 @@ impl Summary {
         }
     }
 
-    /// The table of all calls. `release` is the older one of the two servers.
+    /// The table of all calls. `release` is the older release of the two servers.
     pub fn text(&self, kinds: &BTreeMap<String, u64>, release: Release, took: Duration) -> String {
         let mut lines = vec![format!(
             "{:44} {:>9} {:>9} {:>13} {:>9}",
@@ -125,7 +125,7 @@ pub fn mismatch(seed: u64, at: usize, steps: &[String], mismatch: &Mismatch) -> 
     text + &answers(mismatch)
 }
 
-/// Both answers, and the fields that differ.
+/// Both responses, and the fields that differ.
 fn answers(mismatch: &Mismatch) -> String {
     let mut text = String::new();
     for (name, answer) in ["a", "b"].iter().zip(&mismatch.answers) {

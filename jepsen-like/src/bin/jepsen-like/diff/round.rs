@@ -1,4 +1,4 @@
-//! One round: fresh servers, and steps up to the first mismatch that is not known.
+//! One round: starts fresh servers and runs steps until the first unexplained mismatch.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ impl Rounds {
         self.targets.iter().all(|target| matches!(target, Target::Program { .. }))
     }
 
-    /// Runs the steps until the first mismatch that is not known, and reports each to `on_step`.
+    /// Runs the steps until the first unexplained mismatch, and reports each step to `on_step`.
     pub async fn run(
         &mut self,
         steps: &[Step],
@@ -95,7 +95,7 @@ impl Rounds {
 impl Drop for Rounds {
     fn drop(&mut self) {
         if !self.keep {
-            // The folder does not exist if no server was started.
+            // The directory does not exist if no server was started.
             let _ = std::fs::remove_dir_all(&self.folder);
         }
     }

@@ -1,4 +1,4 @@
-//! Descriptors of etcd's messages and services. Answers are compared by descriptor, so that no field is forgotten.
+//! Descriptors of etcd's messages and services. Responses are compared by descriptor, so that no field is forgotten.
 
 use bytes::Bytes;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, Value};
@@ -74,7 +74,7 @@ pub fn field_mut<'m>(message: &'m mut DynamicMessage, name: &str) -> Option<&'m 
     if message.has_field_by_name(name) { message.get_field_by_name_mut(name) } else { None }
 }
 
-/// Visits the numbers and texts of a message, at any depth.
+/// Visits the scalar values of a message, at any depth.
 pub fn each_value(message: &mut DynamicMessage, visit: &mut dyn FnMut(&mut Value)) {
     fn descend(value: &mut Value, visit: &mut dyn FnMut(&mut Value)) {
         match value {

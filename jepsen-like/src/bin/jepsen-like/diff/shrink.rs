@@ -1,5 +1,5 @@
-//! Delta debugging (Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing Input, 2002): removes steps, then
-//! parts of requests, as long as the same kind of mismatch remains. Every attempt has fresh servers.
+//! Delta debugging (Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing Input, 2002): removes steps,
+//! then parts of requests, as long as the same kind of mismatch remains. Every attempt has fresh servers.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use super::mismatch::Mismatch;
 use super::schema::Schema;
 use super::step::{Action, Step};
 
-/// Requests are simplified only if no more steps than these remain.
+/// Requests are simplified only once at most this many steps remain.
 const SIMPLIFIED_MAX: usize = 12;
 
 /// The index of the step that differs, and the mismatch.
@@ -44,7 +44,7 @@ pub async fn shrink<E>(
         small.mismatch = mismatch;
         Ok(Some(candidate[..=at].to_vec()))
     };
-    // Synchronising watch streams is slow and mostly needed only at the end, so these steps go first.
+    // Synchronising watch streams is slow and mostly needed only at the end, so try removing these steps first.
     if let Some((last, before)) = steps.split_last() {
         let is_sync = |step: &&Step| matches!(step.action, Action::SyncWatches);
         let candidate: Vec<Step> =

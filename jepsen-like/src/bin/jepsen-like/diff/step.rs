@@ -23,7 +23,7 @@ pub enum Token {
     None,
     /// The user's newest token, if there is one, as the metadata `key` with a prefix.
     User { name: String, key: &'static str, prefix: &'static str },
-    /// A text that was never a token.
+    /// A string that no server has issued as a token.
     Garbage(&'static str),
 }
 
@@ -55,7 +55,7 @@ pub enum Action {
         path: &'static str,
         request: Bytes,
     },
-    /// Sends all requests, half-closes, then reads all answers or the first `take`.
+    /// Sends all requests, half-closes, then reads all responses or the first `take`.
     Stream {
         path: &'static str,
         requests: Vec<Bytes>,
@@ -71,13 +71,13 @@ pub enum Action {
     },
     /// Waits until every watch stream has delivered all events so far, and compares them.
     SyncWatches,
-    /// Starts a call that blocks. Its place in the queue is `key`.
+    /// Starts a blocking lock or campaign call, which enqueues `key`.
     Start {
         path: &'static str,
         request: Bytes,
         key: Bytes,
     },
-    /// Waits for the answer to the blocked call.
+    /// Waits for the response to the blocked call.
     Finish {
         path: &'static str,
     },
@@ -115,7 +115,6 @@ impl Step {
         Step { caller, ..self }
     }
 
-    /// Whether the step counts as a call.
     pub fn is_call(&self) -> bool {
         !matches!(self.action, Action::SyncWatches | Action::CloseWatch { .. } | Action::Start { .. })
     }

@@ -1,4 +1,4 @@
-//! Where a server listens, and connections to it, with TLS or without.
+//! Server addresses, and plain or TLS connections to them.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -135,7 +135,7 @@ impl Address {
     }
 }
 
-/// Opens the connections of gRPC.
+/// The connector for tonic's gRPC channels.
 impl Service<Uri> for Address {
     type Response = Stream;
     type Error = std::io::Error;

@@ -1,4 +1,4 @@
-//! Certificates for servers that are started here: an authority, one certificate for all members, and one for clients.
+//! Certificates for spawned servers: a CA, one certificate for all members, and one for all clients.
 
 use std::path::{Path, PathBuf};
 
@@ -10,11 +10,11 @@ use rcgen::{
 use super::address::{ClientFiles, ClientTls};
 use crate::util::at_path;
 
-/// The name in the client certificate. With authentication, calls without a token have the permissions of this user, which
-/// the workloads of `diff` create and delete, and the JSON gateway rejects every call.
+/// The client certificate's common name. With authentication enabled, calls without a token run as this user, whom
+/// `diff`'s workloads create and delete, and the JSON gateway rejects every call.
 const CLIENT: &str = "u1";
 
-/// The names of a member, also when it calls another one.
+/// The subject alternative names of the members' certificate.
 const HOSTS: [&str; 2] = ["127.0.0.1", "localhost"];
 
 #[derive(Debug)]
@@ -34,7 +34,7 @@ impl Certificates {
         Ok(Certificates { folder: folder.to_owned(), client: files.open()? })
     }
 
-    /// The flags of a member that demands certificates of clients and peers.
+    /// The flags that make a member require mutual TLS of clients and peers.
     pub fn flags(&self) -> Vec<String> {
         let side = |prefix| {
             let file = |flag, name| format!("--{prefix}{flag}={}", self.folder.join(name).display());
@@ -59,7 +59,7 @@ fn write_all(folder: &Path) -> Result<(), Box<dyn std::error::Error>> {
 
     let mut member = params("member")?;
     member.subject_alt_names = CertificateParams::new(HOSTS.map(str::to_owned))?.subject_alt_names;
-    // A member is a client of its peers, and a real one of its own gateway.
+    // A member needs `ClientAuth` to dial its peers. etcd's JSON gateway also dials its own member.
     member.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let mut client = params(CLIENT)?;

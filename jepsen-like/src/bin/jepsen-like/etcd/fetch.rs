@@ -44,7 +44,7 @@ pub fn run(args: &FetchArgs) -> Result<ExitCode, String> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The folder with the binaries of `version`, below `dir`.
+/// The directory with the binaries of `version`, below `dir`.
 pub fn fetch(version: Version, dir: &Path) -> Result<PathBuf, String> {
     let version_folder = dir.join(version.name());
     let binaries = match version {
@@ -52,7 +52,8 @@ pub fn fetch(version: Version, dir: &Path) -> Result<PathBuf, String> {
         Version::V3_4 => version_folder.join("usr/bin"),
     };
     if !binaries.join("etcdctl").exists() {
-        // Another process may be fetching the same version: the rename makes a complete folder appear at once.
+        // Another process may be fetching the same version, so unpack into a private directory and rename it
+        // atomically.
         let fresh = dir.join(format!("{}.{}", version.name(), std::process::id()));
         std::fs::create_dir_all(&fresh).map_err(at_path(&fresh))?;
         match version {

@@ -1,5 +1,5 @@
-//! An etcd from the outside: its binaries, processes and calls. `run`, `diff` and `leases` share it; how answers are
-//! checked is theirs.
+//! Black-box access to an etcd: binaries, processes and RPCs. Shared by `run`, `diff` and `leases`, which check the
+//! responses themselves.
 
 mod address;
 mod certificates;

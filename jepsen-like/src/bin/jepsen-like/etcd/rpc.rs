@@ -38,7 +38,7 @@ impl Connection {
     pub async fn connect(address: &Address) -> Result<Connection, String> {
         let wrong = |error: &dyn std::fmt::Display| format!("{address}: {error}");
         let origin = address.url().parse().map_err(|error: InvalidUri| wrong(&error))?;
-        // `address` adds TLS itself. tonic refuses https here if a feature of other crates turns its own TLS on.
+        // `address` adds TLS itself. tonic would reject https here if another crate enabled tonic's TLS feature.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| wrong(&error))?
             .origin(origin)

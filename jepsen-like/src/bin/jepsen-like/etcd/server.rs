@@ -1,5 +1,5 @@
-//! Servers with one member: started on loopback, or already running. All that are started have the same settings but for
-//! their ports.
+//! Single-member servers, either spawned on loopback or already running. Spawned servers have the same settings, except
+//! for their ports.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -18,7 +18,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STARTS_MAX: u32 = 3;
 const READY_POLL: Duration = Duration::from_millis(20);
 
-/// Advertised addresses, the same for all servers since member IDs derive from the peer address. They are never dialled.
+/// Advertised addresses, the same for all servers since member IDs derive from the peer address. They are never
+/// dialled.
 pub const PEER_ADDRESS: &str = "127.0.0.1:2380";
 const CLIENT_ADDRESS: &str = "127.0.0.1:2379";
 
@@ -27,7 +28,7 @@ pub enum Target {
     /// A program to start, each time with an empty data directory.
     Program {
         path: PathBuf,
-        /// Whether it gets certificates and demands them of clients.
+        /// Whether the server is started with mutual TLS.
         tls: bool,
     },
     /// A running server.
@@ -106,7 +107,7 @@ impl Server {
                 let mut tries = 1;
                 loop {
                     match Server::start(path, folder, *tls).await {
-                        // Another process may have taken one of its ports.
+                        // Another process may have taken one of the server's ports.
                         Err(_) if tries < STARTS_MAX => tries += 1,
                         result => return result,
                     }
@@ -161,7 +162,7 @@ impl Server {
         }
     }
 
-    /// The exit status and the end of the log, if the process was started here and has ended.
+    /// The exit status and the log's tail, if the server was spawned here and has exited.
     pub fn exit_report(&mut self) -> Option<String> {
         let member = self.member.as_mut()?;
         let status = member.exit_status()?;
@@ -169,7 +170,7 @@ impl Server {
     }
 }
 
-/// The response to a GET, with its head.
+/// The raw response to a GET, including the status line and headers.
 pub async fn http_get(address: &Address, path: &str) -> std::io::Result<String> {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let mut socket = address.dial(HTTP1).await?.into_inner();
@@ -181,15 +182,14 @@ pub async fn http_get(address: &Address, path: &str) -> std::io::Result<String> 
     Ok(answer)
 }
 
-/// Whether the member reports the cluster version. It has committed it then, so no write of its own follows.
+/// Whether the member reports the cluster version. By then it has committed the version, its last write of startup.
 async fn is_ready(address: &Address) -> bool {
     let answer = tokio::time::timeout(Duration::from_secs(1), http_get(address, "/version")).await;
     answer
         .is_ok_and(|answer| answer.is_ok_and(|text| text.contains("200 OK") && !text.contains("not_decided")))
 }
 
-/// The default folder for data of servers that live for one run: in memory where possible, since a real etcd syncs its
-/// disk for every write.
+/// The default directory for temporary server data: tmpfs where available, since etcd calls fsync for every write.
 pub fn temp_folder() -> PathBuf {
     let memory = PathBuf::from("/dev/shm");
     if memory.is_dir() { memory } else { std::env::temp_dir() }

@@ -54,7 +54,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Seed and number determine what the client does, as far as answers allow.
+    /// `seed` and `number` determine the client's random choices. Its requests also depend on the responses.
     pub fn new(context: &Arc<ClientContext>, seed: u64, number: u32) -> Client {
         let mut rng = Rng::new(seed ^ (u64::from(number) << 32));
         let member = rng.below(context.addresses.len() as u64) as usize;
@@ -119,7 +119,7 @@ impl Client {
         Some(outcome)
     }
 
-    /// Records a request that the server may make by itself, at any time.
+    /// Records, with an unknown outcome, a request that the server may issue itself, such as revoking an expired lease.
     pub fn record_possible(&self, request: Request) {
         self.context.recorder.call(self.number, request);
     }

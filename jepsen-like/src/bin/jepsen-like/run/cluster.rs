@@ -14,11 +14,11 @@ use crate::util::at_path;
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Attempts to start a member whose port another process has taken.
 const STARTS_MAX: u32 = 5;
-/// A member ends within this time if its port is taken.
+/// A member normally exits within this time if its port is taken.
 const FAILED_START: Duration = Duration::from_millis(300);
 /// The text in etcd's log when a port is taken.
 pub const PORT_TAKEN: &str = "address already in use";
-/// The folder for the members' recordings.
+/// The directory for the members' recordings.
 pub const RECORDINGS: &str = "recordings";
 
 pub struct Cluster {
@@ -33,26 +33,26 @@ pub struct Cluster {
 /// Settings that only some clusters have.
 #[derive(Default)]
 pub struct Settings<'a> {
-    /// Folders for the data of some members.
+    /// Overrides the data location of some members, by member index.
     pub disks: &'a [(usize, PathBuf)],
     /// Certificates for mutual TLS with clients and peers.
     pub certificates: Option<Certificates>,
-    /// The ports that members tell clients, if they are not those of the links.
+    /// The advertised client ports, if they differ from the proxies' ports.
     pub advertised: &'a [u16],
     /// The members run with `--record`, which only this project's etcd has.
     pub records: bool,
-    /// The links between members stay open, so their proxies need not know which member calls.
+    /// Whether links between members always stay open, so that their proxies need not identify the caller.
     pub has_no_partitions: bool,
 }
 
-/// The place of a member, which a replacement inherits with its ports.
+/// A position in the cluster. A replacement member inherits the slot and its ports.
 struct Slot {
     /// The number of earlier members in this slot.
     predecessors: u32,
-    /// The folder for its data, if it is not the run's.
+    /// The location of the member's data, if it is not the run's directory.
     disk: Option<PathBuf>,
     client: Proxy,
-    /// The port that clients are told, if it is not that of `client`.
+    /// The advertised client port, if it differs from the port of `client`.
     advertised: Option<u16>,
     peer: Proxy,
     state: State,
@@ -161,7 +161,7 @@ impl Cluster {
         self.folder.join(format!("{}.log", self.name(member)))
     }
 
-    /// The folder of a member's recording.
+    /// The directory of a member's recording.
     fn recording(&self, member: usize) -> PathBuf {
         self.folder.join(RECORDINGS).join(self.name(member))
     }
@@ -232,7 +232,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The exit status of a member that has ended by itself.
+    /// The exit status of a member that has exited on its own.
     pub fn ended(&mut self, member: usize) -> Option<ExitStatus> {
         match &mut self.slots[member].state {
             State::Up { server, .. } => server.exit_status(),
@@ -249,7 +249,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends SIGTERM and waits until the member has ended.
+    /// Sends SIGTERM and waits for the member to exit.
     pub async fn stop(&mut self, member: usize) -> Result<(), String> {
         self.signal(member, Signal::TERM)?;
         // After the timeout the member is killed, as service managers do.
@@ -279,7 +279,7 @@ impl Cluster {
         server.signal(signal)
     }
 
-    /// Makes room for a new, empty member. The old one must be down; its data is deleted.
+    /// Prepares the slot for a new, empty member. The old member must be down; its data is deleted.
     pub fn replace(&mut self, member: usize) -> Result<(), String> {
         let data = self.data(member);
         std::fs::remove_dir_all(&data).map_err(at_path(&data))?;

@@ -16,7 +16,7 @@ use crate::etcd::path;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(200);
-/// The client number of these reads in the history.
+/// The client number of the final reads in the history.
 const READER: u32 = 900;
 
 /// Runs all checks and records violations.
@@ -25,7 +25,7 @@ pub async fn run(
     context: &Arc<ClientContext>,
     observations: &Observations,
 ) -> Result<(), String> {
-    // No fault excuses a member that ends from now on.
+    // The faults are over, so none can excuse a member's exit.
     injector.restart_ended(None).await?;
     for member in 0..injector.cluster.len() {
         observations.note("members", read_all(context, member, &injector.cluster.name(member)).await);
@@ -47,7 +47,7 @@ async fn read_all(context: &Arc<ClientContext>, member: usize, name: &str) -> Re
     .await
 }
 
-/// All leases expire, since no client renews them any more.
+/// Checks that all leases expire, now that no client renews them.
 async fn all_leases_expire(injector: &FaultInjector) -> Result<(), String> {
     until(async || {
         let leases: Result<pb::LeaseLeasesResponse, String> =
@@ -60,7 +60,7 @@ async fn all_leases_expire(injector: &FaultInjector) -> Result<(), String> {
     .await
 }
 
-/// Every watcher receives a last write below its prefix.
+/// Checks that every watcher receives a final write under its prefix.
 async fn all_watchers_catch_up(
     context: &Arc<ClientContext>,
     observations: &Observations,
@@ -93,7 +93,7 @@ async fn all_watchers_catch_up(
     Ok(())
 }
 
-/// All members have the same revision and the same HashKV.
+/// Checks that all members converge on the same revision and HashKV.
 async fn all_members_equal(injector: &FaultInjector) -> Result<(), String> {
     until(async || {
         let mut first: Option<(i64, i64, u32)> = None;

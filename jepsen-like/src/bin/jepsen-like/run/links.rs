@@ -1,4 +1,4 @@
-//! The network of a run: a proxy before every port, and a link state for each direction between two endpoints.
+//! The network of a run: a proxy in front of every port, and a link state for each direction between two endpoints.
 //!
 //! It needs no privileges. A proxy finds out which member has dialled by looking for the process that owns the socket.
 //! Each direction of a connection has its own link state, so partitions can be one-way. Bytes that are held back arrive
@@ -28,7 +28,7 @@ pub enum Link {
     Lossy(u64),
     /// Holds everything back, without an error.
     Stalled,
-    /// Closes connections, and new ones too.
+    /// Closes existing and new connections.
     Cut,
 }
 
@@ -95,7 +95,7 @@ impl Links {
         self.table.send_replace(table);
     }
 
-    /// Opens a proxy before a member. Unless it is `for_peers`, all callers count as clients.
+    /// Opens a proxy in front of a member. Unless `for_peers` is set, all callers count as clients.
     pub async fn proxy(&self, member: usize, for_peers: bool) -> std::io::Result<Proxy> {
         let target = Arc::new(AtomicU16::new(0));
         let (table, processes, leads_to) = (self.table.subscribe(), self.processes.clone(), target.clone());
@@ -136,7 +136,7 @@ pub async fn listen(
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => accepted(stream),
-                // `accept` fails if no descriptor is free, or if the caller has already left.
+                // `accept` fails if no file descriptor is free, or if the caller has already disconnected.
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
         }
@@ -211,7 +211,7 @@ impl Direction {
                 Link::Lossy(_) => return true,
                 Link::Stalled => None,
             };
-            // A new link state applies at once.
+            // A new link state applies immediately.
             let changed = match wait {
                 None => self.table.changed().await,
                 Some(span) => match tokio::time::timeout(span, self.table.changed()).await {
@@ -236,7 +236,6 @@ fn owner(caller: &TcpStream, processes: &[AtomicU32]) -> Option<usize> {
 mod tests {
     use super::*;
 
-    /// An echo server.
     async fn echo() -> u16 {
         let echo = |mut caller: TcpStream| {
             tokio::spawn(async move {

@@ -1,5 +1,5 @@
-//! `jepsen-like run`: runs a cluster of real processes with clients and faults, and checks the recorded history. A
-//! simulated cluster is `etcdsim`'s.
+//! `jepsen-like run`: runs a cluster of real processes with clients and faults, and checks the recorded history. For
+//! simulated clusters, see `etcdsim`.
 
 mod checkers;
 mod client;
@@ -245,7 +245,7 @@ async fn run_cluster(args: &RunArgs) -> Result<ExitCode, String> {
     print_at(context.recorder.now(), "the members are stopped; checking the history");
     let (history, keep, out) = (context.recorder.take(), args.keep, folder.clone());
     let workloads = workloads.to_vec();
-    // Checkers may take minutes. On a thread of their own they do not delay the handling of an interrupt.
+    // Checkers may take minutes. On a dedicated thread they do not delay the handling of an interrupt.
     let checked = tokio::task::spawn_blocking(move || {
         let info = results::RunInfo { folder: &out, facts, workloads, faults, data, broken };
         results::report(info, &history, &observations, keep)
@@ -255,13 +255,13 @@ async fn run_cluster(args: &RunArgs) -> Result<ExitCode, String> {
         print(&format!("to replay the members: etcdsim replay {}/*", folder.join(RECORDINGS).display()));
     }
     if let Some((_, mount)) = &mount {
-        // The members' data was not deleted, so it has to leave the small disk, which is unmounted.
+        // The members' data is being kept, so copy it off the tmpfs before unmounting.
         mount.save(&folder)?;
     }
     Ok(code)
 }
 
-/// The client number of administration in the history.
+/// The client number of administrative requests in the history.
 const ADMIN: u32 = 800;
 
 /// Injects faults until `duration` is over.
@@ -280,7 +280,7 @@ async fn inject_faults(
         }
         injector.inject(&step.fault).await?;
     }
-    // There are no faults, so no member has a reason to end.
+    // Without faults, no member has a reason to exit.
     tokio::time::sleep(duration.saturating_sub(start.elapsed())).await;
     injector.restart_ended(None).await
 }
@@ -290,7 +290,7 @@ pub fn any_seed() -> u64 {
     u64::from(now.subsec_nanos()) % 1_000_000
 }
 
-/// Creates an empty folder for the run.
+/// Creates an empty directory for the run.
 pub fn folder(requested: Option<&Path>, seed: u64) -> Result<PathBuf, String> {
     let folder = match requested {
         Some(folder) if folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) => {

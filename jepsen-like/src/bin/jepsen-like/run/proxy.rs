@@ -1,5 +1,5 @@
-//! `--proxy`: one `etcd grpc-proxy` between all clients and the members. It connects through the members' links, so it meets
-//! their faults.
+//! `--proxy`: one `etcd grpc-proxy` between all clients and the members. It connects through the members' links, so
+//! network faults affect it.
 
 use std::path::Path;
 
@@ -26,7 +26,7 @@ impl GrpcProxy {
         Ok(GrpcProxy { server, address: Address::new(address, None) })
     }
 
-    /// Fails if the proxy has ended by itself, which no fault explains.
+    /// Fails if the proxy has exited, which no fault excuses.
     pub fn check(&mut self) -> Result<(), String> {
         match self.server.exit_status() {
             Some(status) => {

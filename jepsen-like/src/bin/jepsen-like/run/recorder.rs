@@ -10,7 +10,7 @@ use crate::util::Locked as _;
 /// The client number of events that watchers received.
 pub const WATCH_CLIENT: u32 = 1_000;
 
-/// One history for all clients. Times are microseconds since the start, and no two events have the same.
+/// The history that all clients share. Timestamps are unique, in microseconds since the start.
 #[derive(Clone)]
 pub struct Recorder(Arc<Mutex<Inner>>);
 
@@ -51,7 +51,7 @@ impl Recorder {
         self.0.locked().history.len()
     }
 
-    /// Takes the history. Calls without an answer keep their unknown outcome.
+    /// Takes the history. Calls without a response keep their unknown outcome.
     pub fn take(&self) -> History {
         std::mem::take(&mut self.0.locked().history)
     }

@@ -24,7 +24,7 @@ use crate::util::at_path;
 const SEARCH_MAX: Duration = Duration::from_secs(60);
 /// The number of operations around a violation that the report shows.
 const NEIGHBOURS: usize = 30;
-/// Violations shown of one rule. A broken member usually violates it again and again.
+/// The maximum number of violations shown per rule. A broken member usually violates a rule repeatedly.
 const FINDINGS_MAX: usize = 5;
 
 /// The facts of a run besides its history.
@@ -56,7 +56,8 @@ impl Checked {
         Checked { rule, facts, verdict: Verdict::Unknown(NO_EVIDENCE.to_owned()), chart: Chart::default() }
     }
 
-    /// Whether the verdict counts for a run of these workloads. A rule that none of them exercises leaves no run open.
+    /// Whether the verdict counts for a run of these workloads. A rule that no workload exercises must not make the run
+    /// inconclusive.
     fn counts_for(&self, workloads: &[Workload]) -> bool {
         let workload = match self.rule {
             "lists" => Workload::Append,
@@ -110,7 +111,7 @@ pub fn report(
             write(&format!("sets/{}.edn", set.number), text.as_bytes())?;
             checked.push(jepsen("sets", &text, Subject::Set)?);
         }
-        // The worst verdict stands for all sets.
+        // Report only the worst verdict among the sets.
         let worst = checked.iter().position(|one| one.verdict.violation().is_some());
         let worst = worst.or_else(|| checked.iter().position(|one| !one.verdict.is_ok())).unwrap_or(0);
         let mut worst = checked.swap_remove(worst);
@@ -224,7 +225,7 @@ fn rules(history: &History, observations: &Observations, broken: Option<&str>) -
     let checked = |(rule, facts, has_evidence): (&'static str, String, bool)| {
         let texts: Vec<&str> =
             findings.iter().filter(|found| found.rule == rule).map(|found| found.text.as_str()).collect();
-        // Without all checks there is no positive verdict.
+        // A rule cannot pass if some of its checks did not run.
         let open = if rule == "locks" { disagree } else { broken };
         let verdict = match (texts.len(), open) {
             (0, None) if !has_evidence => return Checked::without_evidence(rule, facts),

@@ -6,7 +6,7 @@ use std::fmt;
 use detcd_client_lints::record::{Call, Delivered, Record, Request, SECOND, Time};
 use serde::{Deserialize, Serialize};
 
-/// Parts of the errors after which a request may still take effect.
+/// Substrings of the errors after which a request may still take effect.
 const AMBIGUOUS: [&str; 5] =
     ["timed out", "deadline exceeded", "canceled", "leader changed", "server stopped"];
 
@@ -16,10 +16,11 @@ pub struct Basis {
     pub ok: usize,
     pub failed: usize,
     pub unknown: usize,
-    /// Requests about keys that the record lacks.
+    /// Key-value requests that the proxy forwarded without recording them.
     pub not_judged: usize,
     pub faults: usize,
-    /// A stalled process can exit before the deadline of a rule, which hides a stale cache or a lost registration.
+    /// Time lost to stalls. A stalled process can exit before a rule's deadline, which hides a stale cache or a lost
+    /// registration.
     pub stalled_seconds: u64,
 }
 

@@ -1,9 +1,9 @@
-//! The time of day of a record's moments, as the logs of the application have it.
+//! Converts a record's timestamps to local time, so that they can be matched with the application's logs.
 
 use chrono::{DateTime, Local, SecondsFormat, TimeDelta};
 use detcd_client_lints::record::Time;
 
-/// The beginning of a record, in the time zone of this machine.
+/// The start time of a record, in this machine's time zone.
 #[derive(Clone, Copy)]
 pub struct Clock(DateTime<Local>);
 
@@ -16,12 +16,12 @@ impl Clock {
         self.0 + TimeDelta::microseconds(at.cast_signed())
     }
 
-    /// As in 14:03:07.250.
+    /// The time of day, such as 14:03:07.250.
     pub fn of_day(self, at: Time) -> String {
         self.at(at).format("%H:%M:%S%.3f").to_string()
     }
 
-    /// With the date and the zone, by RFC 3339.
+    /// The RFC 3339 timestamp, with date and time zone.
     pub fn whole(self, at: Time) -> String {
         self.at(at).to_rfc3339_opts(SecondsFormat::Millis, true)
     }

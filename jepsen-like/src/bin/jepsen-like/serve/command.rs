@@ -1,4 +1,4 @@
-//! The application's command. It runs in a process group of its own, which ends with the session.
+//! Runs the application's command in a separate process group, which is terminated with the session.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -14,13 +14,13 @@ use tokio::time::{sleep, timeout};
 
 use super::terminal::Terminal;
 
-/// An interrupted command may take this long to end.
+/// The grace period for an interrupted command to exit.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
-/// The processes that the command leaves behind may take this long to end.
+/// The grace period for the command's leftover processes to exit.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(25);
 
-/// Runs the command until it ends by itself, or is interrupted. Sets `is_interactive` when it uses the terminal.
+/// Runs the command until it exits or is interrupted. Sets `is_interactive` when the command uses the terminal.
 pub async fn run(
     program: &OsStr,
     arguments: &[OsString],
@@ -40,7 +40,7 @@ pub async fn run(
     let mut ctrl_c = signal(SignalKind::interrupt())?;
     let mut child = command.spawn()?;
     let group = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())).ok_or(io::ErrorKind::NotFound)?;
-    // An image may have no shell.
+    // The watchdog is optional, since a container image may have no shell.
     let watchdog = watchdog(group).ok();
     let mut terminal = Terminal::open(group);
     let has_terminal = terminal.is_some();
@@ -100,7 +100,7 @@ async fn share(terminal: Option<&mut Terminal>, is_interactive: &Cell<bool>) -> 
     }
 }
 
-/// Starts a process that ends the group if this program is killed, which closes the pipe.
+/// Spawns a shell that terminates the group if this process is killed. The shell notices that by EOF on a pipe.
 fn watchdog(group: Pid) -> io::Result<Child> {
     let (group, seconds) = (group.as_raw_nonzero(), GROUP_TIMEOUT.as_secs());
     let script =

@@ -1,4 +1,4 @@
-//! The requests that a proxy can read.
+//! Decodes the requests that the proxy understands.
 
 use bytes::Bytes;
 use detcd_client_lints::messages::KnownRequest;

@@ -1,5 +1,5 @@
-//! Which request meets which fault. The choice depends on the seed, on the request's method and key, and on how many such
-//! requests came before; never on time or on other requests.
+//! Chooses the fault for each request. The choice depends only on the seed, the request's method and key, and the
+//! number of earlier such requests. Timing and other requests have no influence, so a seed repeats its faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,14 +53,14 @@ pub enum Action {
     LoseAnswer {
         resets: bool,
     },
-    /// The answer comes when this lease has ended.
+    /// Holds back the response until this lease has expired.
     Outlive(i64),
     Delay(Duration),
     Refuse,
     Reset,
 }
 
-/// Faults with their chances in a thousand.
+/// Faults with their probabilities, per mille.
 type Odds = &'static [(Fault, u64)];
 
 const READ: Odds =
@@ -79,9 +79,9 @@ const WATCH: Odds = &[(Fault::Compaction, 500), (Fault::Reset, 250)];
 const WATCH_START: Odds = &[(Fault::LateWatch, 400)];
 const RENEWAL: Odds = &[(Fault::Lease, 40), (Fault::Reset, 10)];
 
-/// A watch loses its connection or its history after at most this many events.
+/// The maximum number of events that a watch delivers before its reset or compaction.
 const EVENTS_MAX: u64 = 6;
-/// The longest TTL, in seconds, of a lease that a fault lets expire. Applications would wait too long for others.
+/// The longest TTL, in seconds, of a lease that a fault lets expire. Longer TTLs would block the application too long.
 const TTL_MAX: i64 = 20;
 
 pub struct Faults {
@@ -94,19 +94,19 @@ pub struct Faults {
     /// The number of requests by method and key.
     seen: BTreeMap<(String, String), u64>,
     leases: BTreeMap<i64, Lease>,
-    /// Clients that acquired a lock, with its lease.
+    /// The clients that hold a lock, each with the lock's lease.
     holders: Vec<(usize, i64)>,
 }
 
-/// A fault with the request that meets it.
+/// A fault that was drawn for a specific request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Drawn {
-    /// The same in each run, for `--only-faults`.
+    /// The ID for `--only-faults`, which is stable across runs.
     pub id: String,
     pub text: String,
 }
 
-/// A request by its method and key, and the number of such requests.
+/// Identifies a request across runs: its method, its key, and its ordinal among such requests.
 struct Place<'m> {
     hash: u64,
     method: &'m str,
@@ -166,7 +166,7 @@ impl Faults {
         self.admit(&place, &effect).then_some(action)
     }
 
-    /// A fault for a new watch, with the number of events that it delivers before.
+    /// Draws a fault for a new watch, and the number of events to deliver before the fault.
     pub fn for_watch(&mut self, span: &Span) -> Option<(Fault, u64)> {
         let (mut rng, place) = self.draw("watch", &span.key);
         let (fault, events) = (self.choose(&mut rng, WATCH)?, 1 + rng.below(EVENTS_MAX));
@@ -176,7 +176,7 @@ impl Faults {
             .then_some((fault, events))
     }
 
-    /// The time by which a watch without a start revision reaches the member late.
+    /// Draws the delay with which a watch without a start revision reaches the member.
     pub fn for_watch_start(&mut self, span: &Span) -> Option<Duration> {
         let (mut rng, place) = self.draw("watch from now", &span.key);
         self.choose(&mut rng, WATCH_START)?;
@@ -184,7 +184,7 @@ impl Faults {
         self.admit(&place, &format!("begins {:.1} s late", delay.as_secs_f64())).then_some(delay)
     }
 
-    /// A fault for a lease's renewal: its end, or a reset connection.
+    /// Draws a fault for a renewal: the lease's expiry, or a connection reset.
     pub fn for_renewal(&mut self, lease: i64) -> Option<Fault> {
         let name = self.leases.get(&lease).map(|lease| lease.name.clone()).unwrap_or_default();
         let (mut rng, place) = self.draw("renew", name.as_bytes());
@@ -198,7 +198,7 @@ impl Faults {
         self.admit(&place, effect).then_some(fault)
     }
 
-    /// Notes a fault, unless `only` leaves it out.
+    /// Records a drawn fault and returns true, unless `only` excludes the fault.
     fn admit(&mut self, place: &Place<'_>, effect: &str) -> bool {
         let id = format!("{:08x}", place.hash >> 32);
         let is_admitted = self.only.as_ref().is_none_or(|only| only.contains(&id));
@@ -218,7 +218,7 @@ impl Faults {
         self.holders.push((client, lease));
     }
 
-    /// Forgets the lock of `lease`, or without one all locks of `client`.
+    /// Forgets the lock held with `lease`, or all locks of `client` if `lease` is `None`.
     pub fn released(&mut self, client: usize, lease: Option<i64>) {
         match lease {
             Some(lease) => self.holders.retain(|(_, held)| *held != lease),
@@ -235,7 +235,7 @@ impl Faults {
         self.leases.get(&lease).is_some_and(|lease| lease.ttl <= TTL_MAX)
     }
 
-    /// Random numbers for the next request of its kind.
+    /// The random number generator for the next request with this method and key.
     fn draw<'m>(&mut self, method: &'m str, key: &[u8]) -> (Rng, Place<'m>) {
         let key = self.stable(key);
         let seen = self.seen.entry((method.to_owned(), key.clone())).or_default();
@@ -245,7 +245,8 @@ impl Faults {
         (Rng::new(self.seed ^ hash), Place { hash, method, key, nth: *seen })
     }
 
-    /// The key, with a name for a lease's ID at its end: clients of locks make such keys, and IDs differ in each run.
+    /// Replaces a trailing lease ID in `key` by the lease's stable name. Lock keys end with such an ID, which differs
+    /// between runs.
     fn stable(&self, key: &[u8]) -> String {
         let text = String::from_utf8_lossy(key).into_owned();
         let Some((folder, last)) = text.rsplit_once('/') else { return text };
@@ -256,7 +257,7 @@ impl Faults {
         }
     }
 
-    /// Draws one of the faults. Turning one off does not change when the others are drawn.
+    /// Draws a fault from `odds`. Disabling one kind of fault does not change when the other kinds are drawn.
     fn choose(&self, rng: &mut Rng, odds: Odds) -> Option<Fault> {
         let mut at = rng.below(1_000);
         for (fault, chance) in odds {
@@ -279,7 +280,7 @@ fn ordinal(number: u64) -> String {
     }
 }
 
-/// The words for a request before its key.
+/// The phrase that precedes the key in a request's description, such as "get of".
 fn noun(method: &str) -> String {
     match method.rsplit('/').next().unwrap_or_default() {
         "Range" => "get of".to_owned(),
@@ -291,8 +292,8 @@ fn noun(method: &str) -> String {
     }
 }
 
-/// FNV-1a, followed by the last step of SplitMix64, since FNV mixes the last bytes badly. It must never change: a seed has to
-/// find its failure again.
+/// FNV-1a with SplitMix64's finalizer, since FNV mixes the last bytes badly. The hash must never change, or a seed
+/// would no longer reproduce its failure.
 fn hash(bytes: &[u8]) -> u64 {
     let mut hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)

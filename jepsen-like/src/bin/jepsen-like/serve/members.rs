@@ -1,4 +1,4 @@
-//! The members behind the proxies, and what the faults ask of them.
+//! The members behind the proxies, and the administrative calls that faults need.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,12 +10,12 @@ use crate::run::cluster::{Cluster, PORT_TAKEN, Settings};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The addresses of the members themselves.
+/// The members' direct addresses, which bypass the proxies.
 pub struct Members {
     addresses: Vec<Address>,
 }
 
-/// Starts members that tell clients the ports in `advertised`, and waits until all of them serve.
+/// Starts members with the client ports in `advertised` as their advertised ports, and waits until all members serve.
 pub async fn start(
     program: &Path,
     folder: &Path,
@@ -51,7 +51,7 @@ pub async fn start(
     Ok((cluster, members))
 }
 
-/// Describes the first member that has ended by itself, which no fault explains.
+/// Describes the first member that has exited, which no fault excuses.
 pub fn ended(cluster: &mut Cluster) -> Option<String> {
     (0..cluster.len()).find_map(|member| {
         let status = cluster.ended(member)?;
@@ -102,14 +102,13 @@ impl Members {
         self.ask::<_, pb::CompactionResponse>(0, path::COMPACT, &request).await.map(drop)
     }
 
-    /// Whether a lease still exists.
     pub async fn has_lease(&self, lease: i64) -> Result<bool, String> {
         let request = pb::LeaseTimeToLiveRequest { id: lease, keys: false };
         let answer: pb::LeaseTimeToLiveResponse = self.ask(0, path::LEASE_TIME_TO_LIVE, &request).await?;
         Ok(answer.ttl >= 0)
     }
 
-    /// Makes the next member lead. Returns the old and the new leader.
+    /// Transfers leadership to the next member. Returns the old and the new leader.
     pub async fn change_leader(&self) -> Result<(usize, usize), String> {
         let mut ids = Vec::new();
         let mut leader = 0;

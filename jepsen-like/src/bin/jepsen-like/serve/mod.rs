@@ -1,5 +1,5 @@
-//! `jepsen-like serve`: real members for an application's tests. Faults follow the application's requests, and the rules of
-//! `detcd-client-lints` say what the application did wrong.
+//! `jepsen-like serve`: real members for an application's tests. Faults follow the application's requests, and the
+//! rules of `detcd-client-lints` say what the application did wrong.
 
 mod basis;
 mod clock;
@@ -165,7 +165,8 @@ pub async fn run(args: &ServeArgs) -> Result<ExitCode, String> {
     code.map(ExitCode::from)
 }
 
-/// Removes what an earlier session left, so that the same command can be repeated. Folders with other files stay.
+/// Removes an earlier session's files, so that the same command can be rerun. A directory with other files is left
+/// alone.
 fn remove_earlier(folder: &Path) -> Result<(), String> {
     let Ok(entries) = folder.read_dir() else { return Ok(()) };
     let entries: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();

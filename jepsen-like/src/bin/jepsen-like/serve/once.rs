@@ -41,7 +41,7 @@ pub async fn run(args: &ServeArgs, etcd: &Path, interrupted: impl Future<Output 
         () = &mut interrupted => Err("interrupted; the members were killed".to_owned()),
     };
     if started.is_err() {
-        // The members are dead. Their logs stay.
+        // The members are dead: remove their data, but keep their logs.
         for member in 1..=args.members {
             std::fs::remove_dir_all(folder.join(format!("m{member}.etcd"))).ok();
         }
@@ -50,7 +50,7 @@ pub async fn run(args: &ServeArgs, etcd: &Path, interrupted: impl Future<Output 
     session.begin(members);
     let urls: Vec<String> = addresses.iter().map(|address| format!("http://{address}")).collect();
     let urls = urls.join(",");
-    // `println!` ends this program without its members if the reader of standard output has gone.
+    // Not `println!`: on a closed pipe it would exit this process and orphan the members.
     writeln!(std::io::stdout(), "ETCD_ENDPOINTS={urls}\nETCDCTL_ENDPOINTS={urls}").ok();
 
     let (is_interactive, timed_out) = (Cell::new(args.command.is_empty()), Cell::new(None));
@@ -81,7 +81,7 @@ pub async fn run(args: &ServeArgs, etcd: &Path, interrupted: impl Future<Output 
     for data in cluster.end().await? {
         std::fs::remove_dir_all(&data).map_err(at_path(&data))?;
     }
-    // A command that cannot start leaves no data either.
+    // Propagate a spawn error only now, after the members' data was removed.
     let status = status.transpose()?;
     let command: Vec<_> = args.command.iter().map(|word| word.to_string_lossy()).collect();
     let command = if command.is_empty() { "no command".to_owned() } else { command.join(" ") };
@@ -91,7 +91,7 @@ pub async fn run(args: &ServeArgs, etcd: &Path, interrupted: impl Future<Output 
     let mut report = Report::new(facts, &session, end, &answers);
     (report.timed_out, report.has_crashed) = (timed_out.get(), crashed.is_some());
     results::write(&folder, &report)?;
-    // `--timeout` may be the planned end of a service. The default timeout never is.
+    // An explicit `--timeout` may be the intended way to stop a service. Reaching the default timeout means a hang.
     let has_hung = report.timed_out.is_some() && args.timeout.is_none();
     let has_failed = has_hung || status.is_some_and(|status| !status.success());
     // A command that fails at its first fault has a failure worth reducing.
@@ -99,7 +99,7 @@ pub async fn run(args: &ServeArgs, etcd: &Path, interrupted: impl Future<Output 
     crashed.map_or(Ok(code(report.mistakes().count(), is_unjudged, has_failed)), Err)
 }
 
-/// Returns the timeout in seconds once it is over. The default does not apply to a person at a terminal.
+/// Waits for the timeout and returns it, in seconds. The default timeout does not apply to an interactive command.
 pub async fn expired(timeout: Option<u64>, default: u64, is_interactive: &Cell<bool>) -> u64 {
     let seconds = timeout.unwrap_or(default);
     tokio::time::sleep(Duration::from_secs(seconds)).await;
@@ -128,7 +128,7 @@ async fn open_proxies(args: &ServeArgs, session: &Arc<Session>) -> Result<Vec<So
     Ok(addresses)
 }
 
-/// Ends when the process that has started this one is gone.
+/// Completes when the parent process has exited.
 pub fn orphaned() -> impl Future<Output = ()> {
     let parent = getppid();
     async move {

@@ -11,7 +11,7 @@ use super::results::{Report, shell_word};
 /// The maximum number of rows in a table, since more make browsers slow. The page says how many it leaves out.
 const ROWS_MAX: usize = 5_000;
 
-/// A time, its source, and a text.
+/// A table row: timestamp, source and message.
 type Row = (Time, String, String);
 
 pub fn page(report: &Report) -> String {

@@ -11,14 +11,14 @@ use super::session::Session;
 
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// Prints a line at each interval at which there are details.
+/// Prints a progress line at each interval, unless `details` returns `None`.
 pub async fn report(seed: u64, details: impl Fn() -> Option<String>) -> Infallible {
     let begin = Instant::now();
     loop {
         tokio::time::sleep(INTERVAL).await;
         if let Some(details) = details() {
             let seconds = begin.elapsed().as_secs();
-            // A reader that has gone must not prevent the cleanup.
+            // Ignore a closed pipe, which must not prevent the cleanup.
             writeln!(std::io::stderr(), "seed {seed} is still running after {seconds} s; {details}").ok();
         }
     }

@@ -1,13 +1,13 @@
-//! Finds the fewest faults that a failure needs, by delta debugging. A real application does not run the same way twice, so a
-//! fault can stay that another run would not have needed.
+//! Minimizes the faults of a failure by delta debugging. A real application is not deterministic, so the result may
+//! still contain unnecessary faults.
 
-/// A reduction ends after so many runs that do not fail.
+/// A reduction gives up after this many passing runs.
 const RUNS_MAX: usize = 120;
-/// With the empty set, the first parts keep four jobs busy.
+/// The initial number of chunks. Three chunks and the empty set keep four jobs busy.
 const PARTS: usize = 3;
 
-/// `fails` runs several sets of faults at once. It returns the faults that happened in the first set that fails, or an error to
-/// end the search. Returns the smallest set that has failed, if one is smaller than `faults`.
+/// Returns the smallest failing set found, if it is smaller than `faults`. `fails` runs several sets in parallel, and
+/// returns the faults injected in the first failing run, or an error that aborts the search.
 pub async fn reduce<T: Clone + PartialEq, E>(
     faults: &[T],
     jobs: usize,
@@ -30,7 +30,7 @@ pub async fn reduce<T: Clone + PartialEq, E>(
             }
             tried.extend_from_slice(batch);
             if let Some(fewer) = fails(batch).await? {
-                // Other sets of this batch may fail, too.
+                // Other sets of this batch may also fail, so they must not be remembered as passing.
                 tried.truncate(tried.len() - batch.len());
                 parts = if fewer.len() <= size { PARTS } else { parts.saturating_sub(1).max(2) };
                 best = fewer;

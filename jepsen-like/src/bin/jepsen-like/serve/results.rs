@@ -31,14 +31,14 @@ pub struct Report {
     pub clock: Clock,
     /// Mistakes, and then questions.
     pub findings: Vec<Finding>,
-    /// The number of findings that `--allow` has taken away.
+    /// The number of findings that `--allow` suppressed.
     pub allowed: usize,
-    /// The number of requests about keys that the record lacks.
+    /// The number of key-value requests that the proxy forwarded without recording them.
     pub unread: usize,
     pub drawn: Vec<Drawn>,
     /// The timeout in seconds, if it ended the session.
     pub timed_out: Option<u64>,
-    /// Whether a member ended by itself.
+    /// Whether a member exited on its own.
     pub has_crashed: bool,
 }
 
@@ -116,12 +116,12 @@ impl Report {
 /// Writes all files, and prints the summary.
 pub fn write(folder: &Path, report: &Report) -> Result<(), String> {
     let texts = [page(report), junit(report), list(report), summary(report), format!("{:#}\n", json(report))];
-    // findings.json comes last: where it exists, the others do, too.
+    // findings.json is written last, so its presence means that the other files exist.
     for (name, text) in FILES.iter().zip(&texts) {
         let path = folder.join(name);
         std::fs::write(&path, text).map_err(at_path(&path))?;
     }
-    // The reader may have gone with the parent of this process.
+    // The pipe may be closed if the parent process has exited.
     writeln!(std::io::stdout(), "{}report: {}", texts[3], folder.join(FILES[0]).display()).ok();
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `--seeds`: many sessions side by side, and the first failure with the fewest faults.
+//! `--seeds`: runs many sessions in parallel, and minimizes the faults of the first failure.
 
 use std::collections::BTreeMap;
 use std::num::NonZero;
@@ -31,7 +31,7 @@ pub fn parse(text: &str) -> Result<Range<u64>, String> {
     seeds.ok_or_else(|| "expected a number of seeds such as 50, or a range such as 100..150".to_owned())
 }
 
-/// Whether `--seeds` gives this name to a file or a folder.
+/// Whether `--seeds` gives this name to a file or a directory.
 pub fn is_own(name: &str) -> bool {
     let numbered = name.trim_end_matches(".log").split_once('-');
     name == SUMMARY
@@ -58,7 +58,7 @@ pub async fn run(
         args.out.clone().unwrap_or_else(|| format!("runs/seeds-{}-{}", seeds.start, seeds.end).into());
     remove_earlier(&folder)?;
     let folder = run::folder(Some(&folder), seeds.start)?;
-    // It marks the folder, also of a search that is killed.
+    // Write the summary file first, so that the directory is recognised even if the search is killed.
     std::fs::write(folder.join(SUMMARY), "{}\n").map_err(at_path(&folder))?;
     let jobs = args
         .jobs
@@ -108,7 +108,8 @@ impl Search<'_> {
         Trial { args, etcd, seed, only, timeout: args.timeout, folder: self.folder.join(name) }
     }
 
-    /// Returns the outcomes in the order of their ends. Only the first seed and those with something to see keep their files.
+    /// Runs the seeds and returns their outcomes in completion order. Only the first outcome and outcomes with a
+    /// failure or a question keep their files.
     async fn explore(&self, seeds: Range<u64>) -> Result<Vec<Outcome>, String> {
         let (planned, stop) = (seeds.end - seeds.start, watch::Sender::new(false));
         let trials = seeds.take_while(|_| !*stop.borrow());
@@ -138,9 +139,9 @@ impl Search<'_> {
         }
     }
 
-    /// Returns the run with the fewest faults that fails alike, if one has fewer.
+    /// Returns the run with the fewest faults that fails in the same way, or `None` if no fault could be removed.
     async fn reduce(&self, failure: &Outcome) -> Result<Option<Outcome>, String> {
-        // With other faults, the command may hang.
+        // A subset of the faults may make the command hang, so each run needs a timeout.
         let timeout = self
             .args
             .timeout
@@ -172,7 +173,7 @@ impl Search<'_> {
         Ok(best)
     }
 
-    /// Prints the result of a session, and makes its report that of the whole search.
+    /// Prints a session's result, and copies its report to the search's top-level directory.
     fn show(&self, outcome: &Outcome) -> Result<(), String> {
         for name in FILES.iter().filter(|name| outcome.folder.join(name).exists()) {
             std::fs::copy(outcome.folder.join(name), self.folder.join(name))

@@ -14,14 +14,15 @@ use super::faults::{Fault, Faults};
 use super::members::Members;
 use crate::util::Locked as _;
 
-/// The longest wait for a lease to expire. One that lasts longer is renewed by another client.
+/// The longest wait for a lease to expire. A lease that lives longer is being renewed by another client.
 const END_TIMEOUT: Duration = Duration::from_secs(60);
-/// The wait after a lease has expired. An application counts the TTL from its last answer, so it notices the end later.
+/// The extra wait after a lease has expired. An application counts the TTL from the last response, so it notices the
+/// expiry later than the member.
 const MARGIN: Duration = Duration::from_millis(1_300);
 
 pub struct Session {
     members: OnceLock<(Instant, Clock, Members)>,
-    /// The number of requests about keys that the record lacks.
+    /// The number of key-value requests that the proxy forwarded without recording them.
     unread: AtomicUsize,
     record: Mutex<Record>,
     faults: Mutex<Faults>,
@@ -54,7 +55,7 @@ impl Session {
         self.members.get().map_or_else(Clock::now, |(_, clock, _)| *clock)
     }
 
-    /// Notes requests that pass without a record.
+    /// Counts requests that were forwarded without being recorded.
     pub fn passed_unread(&self, client: usize, requests: usize) {
         if requests > 0 {
             self.record().clients[client].is_partly_unread = true;
@@ -78,7 +79,7 @@ impl Session {
         self.faults.locked()
     }
 
-    /// Notes a request and returns its number.
+    /// Records a request and returns its number.
     pub fn called(
         &self,
         client: usize,
@@ -90,7 +91,7 @@ impl Session {
         self.record().called(client, Some(member), at, asked, caller)
     }
 
-    /// Notes a member's successful answer.
+    /// Records a member's successful response.
     pub fn answered(&self, call: usize, answer: Answer) {
         let (client, request) = {
             let mut record = self.record();
@@ -114,7 +115,7 @@ impl Session {
         }
     }
 
-    /// Notes the result that the application receives now.
+    /// Records the result that the application receives now.
     pub fn told(&self, call: usize, told: Delivered) {
         let at = self.now();
         self.record().calls[call].told = Some((at, told));
@@ -125,7 +126,7 @@ impl Session {
         self.record().faults.push(Injected { at, fault: fault.name(), text, call });
     }
 
-    /// Holds back a lease's renewals until it has ended.
+    /// Holds back a lease's renewals until the lease has expired.
     pub fn hold_back(self: &Arc<Session>, lease: i64) {
         if self.unrenewed.send_if_modified(|leases| leases.insert(lease)) {
             let session = self.clone();

@@ -1,4 +1,4 @@
-//! Samples a client process, so that the rules can tell a process that does nothing from a process that cannot run.
+//! Samples a client process, so that the rules can tell an idle process from a stalled process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use rustix::process::{Pid, test_kill_process};
 use super::session::Session;
 
 const INTERVAL: Time = SECOND / 10;
-/// Timers are this late on an idle machine too.
+/// The timer delay that is normal on an idle machine, and so does not count as a stall.
 const JITTER: Time = INTERVAL / 10;
 
 /// Records the stalls of a client until it exits. If its threads are unknown, only late samples show a stall.
@@ -30,7 +30,7 @@ pub async fn observe(session: Arc<Session>, client: usize, process: Option<u32>)
     }
 }
 
-/// `None` if the process has exited.
+/// The statistics of the process's threads, or `None` if it has exited.
 async fn sample(process: Option<u32>) -> Option<Vec<ThreadStats>> {
     let Some(process) = process else { return Some(Vec::new()) };
     let threads = tokio::task::spawn_blocking(move || thread_stats_of(process)).await.ok()?;
@@ -38,7 +38,8 @@ async fn sample(process: Option<u32>) -> Option<Vec<ThreadStats>> {
     (!matches!(threads[..], [ThreadStats { state: 'Z', .. }])).then_some(threads)
 }
 
-/// A sleeping thread has nothing left to do. Any other thread has advanced only by the CPU time that it got.
+/// The process's progress between two samples: the least CPU time that a busy thread got, at most `INTERVAL`. Sleeping
+/// threads are idle, not stalled, and do not count.
 fn running_time(before: &[ThreadStats], now: &[ThreadStats]) -> Time {
     let advance = |thread: &ThreadStats| {
         let earlier = before.iter().find(|earlier| earlier.id == thread.id);

@@ -1,5 +1,5 @@
-//! Job control for the command. Its process group gets the terminal only when it tries to use it, as under sudo. Until then
-//! Ctrl-C reaches this program, and a pager in the same pipeline keeps working.
+//! Job control for the command. Its process group gets the terminal only when it tries to use it, as under sudo. Until
+//! then Ctrl-C reaches this program, and a pager in the same pipeline keeps working.
 
 use std::fs::File;
 
@@ -8,7 +8,7 @@ use rustix::process::{
 };
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
 
-/// The controlling terminal. Dropping it takes it back from the command.
+/// The controlling terminal. Dropping this value takes the terminal back from the command.
 pub struct Terminal {
     file: File,
     group: Pid,

@@ -64,7 +64,7 @@ async fn the_default_timeout_spares_an_interactive_command_and_inf_disables_it()
     }
 }
 
-/// A proxy before a server.
+/// Starts a proxy in front of `server`.
 async fn proxied(server: Address, faults: Faults) -> (Address, Arc<Session>) {
     let session = Session::new(faults);
     let port = proxy::open(session.clone(), 0, ANY_PORT).await.unwrap();
@@ -72,7 +72,7 @@ async fn proxied(server: Address, faults: Faults) -> (Address, Arc<Session>) {
     (Address::new(format!("127.0.0.1:{port}"), None), session)
 }
 
-/// Puts a key again and again, and returns what a client hears.
+/// Puts a key repeatedly, and returns the results that the client saw.
 async fn puts(seed: u64) -> (Vec<String>, Record) {
     let server = fake::serve(Bug::None).await;
     let faults = Faults::new(seed, vec![Fault::LostAnswer, Fault::Busy]);
@@ -118,7 +118,7 @@ async fn an_unknown_path_passes_unread_and_is_not_judged() {
         socket.read_exact(&mut request).await.unwrap();
         assert_eq!(&request, b"GET /v3/kv HTT");
         socket.write_all(b"HTTP/1.0 200 OK\r\n\r\nhealthy").await.unwrap();
-        // Unread bytes would make the system reset the connection.
+        // Unread bytes would make the kernel reset the connection.
         socket.shutdown().await.unwrap();
         socket.read_to_end(&mut Vec::new()).await.ok();
     });

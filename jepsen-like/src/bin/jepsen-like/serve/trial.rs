@@ -1,4 +1,4 @@
-//! A session in a process of its own, as one of many.
+//! One session of a `--seeds` search, run as a child process.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use super::{ServeArgs, progress};
 use crate::exit_code;
 use crate::util::at_path;
 
-/// The output of the session and its command, in the session's folder.
+/// The output of the session and its command, in the session's directory.
 pub const OUTPUT: &str = "output.log";
 
 pub struct Trial<'a> {
@@ -44,7 +44,7 @@ pub struct Outcome {
 }
 
 impl Trial<'_> {
-    /// The arguments that decide what happens, as a person would give them.
+    /// The arguments that determine the session's behaviour, as a user would type them.
     fn arguments(&self) -> Vec<OsString> {
         let args = self.args;
         let mut flags = vec![("--seed", self.seed.to_string())];
@@ -73,12 +73,12 @@ impl Trial<'_> {
         format!("jepsen-like serve {}", words.join(" "))
     }
 
-    /// Returns `None`, and leaves no files, if `stop` came first.
+    /// Runs the session. If `stop` fires first, returns `None` and leaves no files.
     pub async fn run(self, mut stop: watch::Receiver<bool>) -> Result<Option<Outcome>, String> {
         if *stop.borrow() {
             return Ok(None);
         }
-        // A session begins with an empty folder.
+        // The log starts outside the session's directory, which must be empty.
         let log = self.folder.with_extension("log");
         let output = std::fs::File::create(&log).map_err(at_path(&log))?;
         let this =
@@ -95,7 +95,7 @@ impl Trial<'_> {
         };
         let Some(status) = status else {
             if let Some(process) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
-                // It may have ended by now.
+                // The child may have exited already.
                 kill_process(process, Signal::TERM).ok();
             }
             child.wait().await.map_err(at_path(&this))?;
@@ -145,7 +145,7 @@ impl Outcome {
         self.mistakes.first()?.split(':').next()
     }
 
-    /// Whether it fails in the same way as `other`.
+    /// Whether this session failed in the same way as `other`.
     pub fn is_like(&self, other: &Outcome) -> bool {
         let has = |rule| self.mistakes.iter().any(|mistake| mistake.split(':').next() == Some(rule));
         self.code == other.code && other.rule().is_none_or(has)

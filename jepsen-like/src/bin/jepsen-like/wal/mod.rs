@@ -1,4 +1,4 @@
-//! The requests that took effect, in order, from the write-ahead logs in the members' data directories.
+//! The requests that took effect, in order, from the WALs in the members' data directories.
 //! docs/reference/formats/wal.md describes the format.
 
 mod requests;
@@ -14,8 +14,8 @@ use detcd_proto::raftpb::{Entry, EntryType};
 
 use crate::util::at_path;
 
-/// All requests in the logs of these data directories. It is an error if the first entries are missing, or if the logs
-/// do not tell which requests took effect.
+/// All requests in the WALs of these data directories. Fails if the first entries are missing, or if the WALs do not
+/// show which requests took effect.
 pub fn requests(data: &[PathBuf]) -> Result<Vec<Request>, String> {
     let mut logs = Vec::new();
     for folder in data {

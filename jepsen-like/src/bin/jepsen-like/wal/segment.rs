@@ -1,4 +1,4 @@
-//! Reads one segment file of a write-ahead log.
+//! Reads one segment file of a WAL.
 
 use crc::{CRC_32_ISCSI, Crc};
 use detcd_proto::{Message, raftpb::Entry, walpb::Record};
@@ -8,11 +8,11 @@ static CASTAGNOLI: Crc<u32> = Crc::<u32>::new(&CRC_32_ISCSI);
 const ENTRY: i64 = 2;
 const CRC: i64 = 4;
 
-/// The last of the types of records.
+/// The highest valid record type.
 const TYPE_MAX: i64 = 5;
 
-/// The entries up to the end or to the first torn record, which a killed member can leave. A damaged record is an error, with
-/// its offset: the entries behind it are unknown.
+/// The entries up to the end of the file or to a torn tail, which a killed member can leave. Fails with the offset of a
+/// corrupt record, since the entries after it are unknown.
 pub fn entries(file: &[u8]) -> Result<Vec<Entry>, usize> {
     let (mut entries, mut bytes, mut sum) = (Vec::new(), file, 0);
     while let Some((record, rest)) = record(bytes) {

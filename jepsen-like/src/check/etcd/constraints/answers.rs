@@ -1,4 +1,4 @@
-//! Collects what the answers of a history show: the state of keys at revisions, and the writes behind gaps.
+//! Collects what the responses of a history show: the state of keys at revisions, and the writes behind gaps.
 use super::{Constraints, Fact, Seen, Shown, Sighting};
 use crate::{
     check::etcd::{plan::Plan, shape::has_written},
@@ -94,7 +94,7 @@ impl<'h> Constraints<'h> {
         }
     }
 
-    /// Records the state at revision `at`, as the answer shows it. Returns whether the request left that state
+    /// Records the state at revision `at`, as the response shows it. Returns whether the request left that state
     /// unchanged.
     pub(super) fn note_sightings(
         &mut self,
@@ -136,7 +136,7 @@ impl<'h> Constraints<'h> {
         request: &'h TxnRequest,
         succeeded: bool,
     ) {
-        // If several comparisons fail together, any of them may have held.
+        // If a conjunction of several comparisons fails, nothing follows about any single comparison.
         if !succeeded && request.compares.len() != 1 {
             return;
         }
@@ -223,7 +223,7 @@ impl<'h> Constraints<'h> {
     }
 }
 
-/// The operations of the branch that ran, with their answers.
+/// The operations of the branch that ran, with their responses.
 fn branch<'h>(
     request: &'h TxnRequest,
     response: &'h TxnResponse,

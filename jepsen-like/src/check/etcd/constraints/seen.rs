@@ -1,7 +1,7 @@
-//! A key's state at a revision, as an answer shows it.
+//! A key's state at a revision, as a response shows it.
 use crate::history::{Compare, CompareResult, CompareTarget, KeyValue};
 
-/// A key's state at a revision, as an answer shows it. Fields that the answer leaves open are `None`.
+/// A key's state at a revision, as a response shows it. Fields that the response leaves open are `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
     Absent,

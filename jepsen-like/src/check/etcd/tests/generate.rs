@@ -1,5 +1,5 @@
 //! Generates histories that are legal by construction: a sequential execution on the plain model, with longer
-//! intervals, lost answers, and requests that are delayed or never executed. Every choice is a byte, so that proptest
+//! intervals, lost responses, and requests that are delayed or never executed. Every choice is a byte, so that proptest
 //! can shrink.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +73,7 @@ struct Generator<'c> {
     store: Keyspace,
     /// A lagging member.
     follower: Keyspace,
-    /// Requests without an answer that may be executed later.
+    /// Requests without a response that may be executed later.
     delayed: Vec<(OpId, Request)>,
     values: u32,
     leases: Vec<i64>,
@@ -133,7 +133,7 @@ impl Generator<'_> {
             return;
         }
         match fate % 4 {
-            // Executed, and the answer got lost.
+            // Executed, and the response got lost.
             0 | 1 => {
                 self.execute(&request);
             }
@@ -219,7 +219,7 @@ impl Generator<'_> {
             SortTarget::ModRevision,
             SortTarget::Value,
         ];
-        // The general checker does not know that equal pairs can change places.
+        // The general checker does not allow for etcd's unstable sort, so avoid ties.
         let known = if self.features.has_unique_values { targets.len() } else { 1 };
         request.sort_target = targets[rng.below(known)];
         match rng.below(6) {

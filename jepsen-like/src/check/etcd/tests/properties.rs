@@ -18,7 +18,7 @@ use crate::{
     model,
 };
 
-/// Changes its order all the time.
+/// A policy that restarts the search as often as possible.
 const HASTY: Restarts = Restarts { patience: 1, choices_back: 1 };
 
 fn config(cases: u32) -> Config {
@@ -33,7 +33,7 @@ fn options(features: &Features) -> Options {
     Options { lease_expiry: features.has_expiry, ..Options::default() }
 }
 
-/// Changes one number or value somewhere in one answer.
+/// Changes one number or value somewhere in one response.
 fn tamper(history: &History, target: usize, how: u8) -> Option<History> {
     let mut ops: Vec<Operation> = history.ops().to_vec();
     let answered: Vec<usize> = (0..ops.len())
@@ -167,7 +167,7 @@ proptest! {
     }
 }
 
-/// The pairs that an answer shows, those inside transactions too.
+/// The pairs that a response shows, those inside transactions too.
 fn shown(response: &mut Response) -> Vec<&mut KeyValue> {
     match response {
         Response::Range(range) => range.kvs.iter_mut().filter(|kv| !kv.value.is_empty()).collect(),
@@ -276,7 +276,7 @@ proptest! {
     }
 }
 
-/// The properties above would hold for a checker that never looks, on histories without any operations.
+/// Guards against vacuous properties: the tests above would also pass on empty histories.
 #[test]
 fn random_histories_exercise_the_checker() {
     let mut runner = TestRunner::new(config(1));

@@ -1,4 +1,4 @@
-//! One wrong answer of each kind in a short history, and the violation that the checker reports.
+//! One wrong response of each kind in a short history, and the violation that the checker reports.
 
 use crate::{
     check::{
@@ -303,7 +303,7 @@ fn unknown_writes_are_told_apart_by_what_came_of_them() {
     scenario.lost(Request::put("a", "1"));
     scenario.lost(Request::delete("a"));
     scenario.lost(Request::put("a", "2"));
-    // 2, 3 and 4 are theirs, and a first version at 4 needs the delete at 3.
+    // The writes of unknown outcome fill revisions 2 to 4. Version 1 at revision 4 forces the delete to revision 3.
     scenario.get("a", 4, &[kv("a", "1", 4, 4, 1)]);
     scenario.passes();
     scenario.then(at_revision("a", 3), found(4, &[]));
@@ -481,7 +481,7 @@ fn a_lease_takes_its_keys_with_it() {
     let known =
         Options { internal: vec![Internal::LeaseExpired { revision: 4, lease: 7 }], ..Options::default() };
     assert!(check(&scenario.history, &known).is_ok());
-    // All of them, in one revision.
+    // An expiry must delete all of the lease's keys in one revision.
     let read =
         scenario.then(at_revision("b", 4), found(4, &[KeyValue { lease: 7, ..kv("b", "1", 3, 3, 1) }]));
     assert!(!check(&scenario.history, &expiring).is_ok());
@@ -507,8 +507,8 @@ fn a_revoked_lease_takes_its_keys_with_it() {
     scenario.fails(ViolationKind::WriteMismatch, revoke, "it revoked lease 8, and its revision still has a");
 }
 
-/// A lease's key is gone at revision 8, which changed nothing else. No answer names the writes of 3 to 8. `more` may be
-/// among them.
+/// A lease's key is gone at revision 8, which changed nothing else. No response names the writes of 3 to 8. `more` may
+/// be among them.
 fn deleted_at_8(more: &[Request]) -> (Scenario, Options) {
     let mut scenario = Scenario::default();
     grant(&mut scenario, 7);

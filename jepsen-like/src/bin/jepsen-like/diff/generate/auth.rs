@@ -16,7 +16,7 @@ const USERS: [&str; 5] = ["root", "u1", "u2", "u3", ""];
 const ROLES: [&str; 5] = ["root", "r1", "r2", "r3", ""];
 const PASSWORDS: [&str; 3] = ["secret", "", "other"];
 
-/// The stream of watches that are closed at once. Synchronising an open one would need write permission.
+/// The number of a watch stream that is closed immediately: synchronising an open stream needs write permission.
 const STREAM: u8 = 100;
 
 pub fn manage(rng: &mut WorkloadRng) -> Step {
@@ -163,8 +163,8 @@ pub fn with_auth_enabled(
                 // Before 3.6 etcd does not authorise writes while an alarm is active.
                 let is_alarmed = steps.iter().any(is_alarm);
                 let caller = if is_alarmed && !rng.is_modern() { as_root() } else { caller };
-                // The caller that raises an alarm must be able to disarm it, and the one that waits for a lease to
-                // expire must be able to list leases.
+                // Use root where the sequence must complete: disarming an alarm needs permission, and so does listing
+                // leases while waiting for an expiry.
                 let needs_root = |step: &Step| {
                     steps.len() > 1 && is_alarm(step) || matches!(step.action, Action::AwaitExpiry { .. })
                 };

@@ -58,7 +58,7 @@ pub fn nests(step: &Step) -> bool {
     has_operation(step, |op| matches!(op, Op::RequestTxn(_)))
 }
 
-/// Whether a transaction has such an operation in either branch.
+/// Whether the step is a transaction with an operation that satisfies `predicate`, in either branch.
 pub fn has_operation(step: &Step, is_such: impl Fn(&Op) -> bool) -> bool {
     let Action::Unary { path: path::TXN, request } = &step.action else { return false };
     let ops = pb::TxnRequest::decode(request.clone()).unwrap_or_default();
@@ -70,7 +70,7 @@ fn alarm(action: AlarmAction, alarm: i32, member_id: u64) -> Step {
     Step::unary(path::ALARM, &pb::AlarmRequest { action: action as i32, member_id, alarm })
 }
 
-/// Never starts a downgrade.
+/// A Downgrade request that never actually starts a downgrade.
 fn downgrade(rng: &mut WorkloadRng) -> Step {
     let (action, versions): (i32, &[&str]) = match rng.below(4) {
         0 | 1 => (

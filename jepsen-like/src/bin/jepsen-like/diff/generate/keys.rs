@@ -72,7 +72,7 @@ impl DerefMut for WorkloadRng {
 }
 
 impl WorkloadRng {
-    /// `release` is the older one of the two servers.
+    /// `release` is the older release of the two servers.
     pub fn new(seed: u64, release: Release) -> WorkloadRng {
         WorkloadRng { rng: Rng::new(seed), is_modern: release >= Release(3, 6) }
     }
@@ -90,7 +90,6 @@ impl WorkloadRng {
         }
     }
 
-    /// The end of a range.
     pub fn end(&mut self) -> Bytes {
         Bytes::from_static(self.pick(ENDS))
     }

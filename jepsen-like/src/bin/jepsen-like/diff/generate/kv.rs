@@ -29,7 +29,7 @@ pub fn step(rng: &mut WorkloadRng, leases: &[i64]) -> Vec<Step> {
     }
 }
 
-/// Whether a range is a request of its own. Before 3.6, etcd handles sort options differently in transactions.
+/// Whether a range stands alone or in a transaction. Before 3.6, etcd handles sort options differently in transactions.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Nesting {
     Alone,

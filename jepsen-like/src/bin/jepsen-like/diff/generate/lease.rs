@@ -1,4 +1,4 @@
-//! Leases. Most outlive the round; a short one is revoked at once, or its expiry is awaited.
+//! Leases. Most outlive the round; a short one is revoked immediately, or its expiry is awaited.
 
 use bytes::Bytes;
 use detcd_proto::etcdserverpb as pb;
@@ -7,7 +7,7 @@ use super::WorkloadRng;
 use crate::diff::step::{Action, Step};
 use crate::etcd::{encoded, path};
 
-/// The IDs of long leases. Those that the server chooses are much larger.
+/// The IDs of long-lived leases. Server-assigned IDs are much larger, so they cannot collide.
 pub const LEASES: [i64; 6] = [1, 2, 3, 4, 5, -7];
 const SHORT: i64 = 50;
 const UNKNOWN: [i64; 4] = [404, -404, i64::MAX, i64::MIN];

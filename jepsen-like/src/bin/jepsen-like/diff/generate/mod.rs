@@ -44,7 +44,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// `release` is the older one of the two servers.
+    /// `release` is the older release of the two servers.
     pub fn new(seed: u64, areas: &[Area], release: Release) -> Workload {
         Workload { rng: WorkloadRng::new(seed, release), areas: areas.to_vec(), ready: VecDeque::new() }
     }
@@ -107,7 +107,7 @@ fn weight(area: Area) -> u64 {
     }
 }
 
-/// Most calls have no metadata. Authentication is disabled, so tokens have no effect.
+/// A random caller, usually without metadata. Authentication is disabled, so tokens have no effect.
 fn caller(rng: &mut WorkloadRng) -> Caller {
     let mut caller = Caller::default();
     match rng.below(40) {

@@ -22,8 +22,8 @@ pub fn step(rng: &mut WorkloadRng) -> Vec<Step> {
         4 => return vec![Step::new(Action::CloseWatch { stream })],
         5 => return vec![Step::sync_watches()],
         _ => {
-            // Before 3.6 etcd accepts a negative start revision and uses up a watch ID, so this stream is closed at
-            // once.
+            // Before 3.6 etcd accepts a negative start revision and uses up a watch ID, so this stream is closed
+            // immediately.
             let start_revision = rng.pick(&[-1, i64::MIN]);
             let create = pb::WatchCreateRequest { start_revision, ..create(rng) };
             let union = Some(RequestUnion::CreateRequest(create));

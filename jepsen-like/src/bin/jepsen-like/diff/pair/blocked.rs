@@ -17,7 +17,7 @@ const POLL: Duration = Duration::from_millis(5);
 pub struct BlockedCall(JoinHandle<Result<Bytes, Status>>);
 
 impl BlockedCall {
-    /// Returns once `key`, the call's place in the queue, exists, or the call has ended.
+    /// Starts the call and waits until it has enqueued `key` or has completed.
     pub async fn start(
         side: &Side,
         caller: &Caller,

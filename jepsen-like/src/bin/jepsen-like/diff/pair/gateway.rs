@@ -1,5 +1,5 @@
-//! Calls through the JSON gateway. An answer has to be the protobuf JSON mapping of its message, which is then compared
-//! like that of a gRPC call.
+//! Calls through the JSON gateway. A response has to be the protobuf JSON mapping of its message, which is then
+//! compared like that of a gRPC call.
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};

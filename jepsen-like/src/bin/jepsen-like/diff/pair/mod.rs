@@ -1,4 +1,4 @@
-//! Two servers that receive the same calls in the same order: each call is made when both have answered the one before.
+//! Drives two servers in lockstep: the next call is sent only after both have responded.
 
 mod blocked;
 mod gateway;
@@ -197,7 +197,7 @@ impl<'r> ServerPair<'r> {
 
     /// Starts a call that blocks on both servers.
     async fn start(&mut self, caller: &Caller, path: &'static str, request: &Bytes, key: &Bytes) -> Outcome {
-        // Workloads make a call that does not block first.
+        // Workloads first make a non-blocking call of this method, which shows whether it is implemented.
         if !self.implemented.contains(path) {
             return Outcome::Unimplemented;
         }
@@ -288,7 +288,7 @@ impl<'r> ServerPair<'r> {
         }
     }
 
-    /// Compares two answers after normalisation.
+    /// Compares two responses after normalisation.
     fn compare(
         &mut self,
         path: &'static str,

@@ -1,4 +1,4 @@
-//! One of the two servers, with the state that only its own answers tell.
+//! One of the two servers, with its per-server state, such as tokens and watch streams.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -46,7 +46,8 @@ impl Side {
         message
     }
 
-    /// The metadata of a call. Before 3.6 etcd rejects tokens while authentication is off, so only reads carry one then.
+    /// The metadata of a call. Before 3.6 etcd rejects tokens while authentication is off, so only reads carry one
+    /// then.
     pub fn metadata(&self, caller: &Caller, path: &str) -> Metadata {
         let mut metadata: Metadata =
             caller.metadata.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();

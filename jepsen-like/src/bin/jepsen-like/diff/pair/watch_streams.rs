@@ -2,8 +2,8 @@
 //!
 //! A server is free to spread events over replies and over time, so replies are not compared one by one. Instead the
 //! streams are synchronised: `diff` writes [`SYNC_KEY`], which a watcher of its own on every stream waits for. A stream
-//! delivers events in order of their revisions, so this event comes after all earlier ones. Unsynced watchers, which started
-//! in the past, are served separately; one more watcher that starts in the past tells when they have caught up.
+//! delivers events in order of their revisions, so this event comes after all earlier ones. Unsynced watchers, which
+//! started in the past, are served separately; one more watcher that starts in the past tells when they have caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,8 +20,8 @@ use crate::etcd::{CallStream, Received, encoded};
 /// The key that is written to synchronise watch streams.
 pub const SYNC_KEY: &[u8] = b"settle";
 
-/// Watchers of [`SYNC_KEY`]: one for new events, one that starts in the past. Explicit IDs do not advance the IDs that the
-/// server assigns.
+/// Watchers of [`SYNC_KEY`]: one for new events, one that starts in the past. Explicit IDs do not advance the IDs that
+/// the server assigns.
 const SYNC_WATCHER: i64 = 1 << 40;
 const CATCH_UP_WATCHER: i64 = SYNC_WATCHER + 1;
 
@@ -35,7 +35,7 @@ pub struct WatchStream {
     /// Watchers below the compacted revision. The server has cancelled them; the client has not yet.
     compacted: BTreeSet<i64>,
     has_sync_watcher: bool,
-    /// Whether a watcher may be unsynced.
+    /// Whether any watcher of the stream may be unsynced.
     may_lag: bool,
     /// Replies that are not compared yet.
     pending: Vec<pb::WatchResponse>,
@@ -166,13 +166,13 @@ impl WatchStream {
         None
     }
 
-    /// An answer without messages, which carries the status of a stream that has ended.
+    /// A response without messages, which carries the status of a stream that has ended.
     pub fn status(&self) -> Answer {
         Answer { status: self.end.clone().unwrap_or_default(), ..Answer::default() }
     }
 
-    /// Everything that the watchers received before `revision` and since the last call. Per watcher, in order of their IDs,
-    /// all consecutive events are one message.
+    /// Everything that the watchers received before `revision` and since the last call. Per watcher, in order of their
+    /// IDs, all consecutive events are one message.
     pub fn take_received(&mut self, revision: i64, kind: &MessageDescriptor) -> Answer {
         let mut answer = Answer::default();
         let mut watchers: BTreeMap<i64, Vec<pb::WatchResponse>> = BTreeMap::new();
@@ -248,8 +248,8 @@ fn mod_revision(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
-/// The guarantee of etcd's watch API that a reply breaks, if any. `newest` is the last revision that the watcher received;
-/// `is_fragmented` says that this reply continues the one before.
+/// The guarantee of etcd's watch API that a reply breaks, if any. `newest` is the last revision that the watcher
+/// received; `is_fragmented` says that this reply continues the one before.
 fn broken_rule(reply: &pb::WatchResponse, newest: Option<i64>, is_fragmented: bool) -> Option<&'static str> {
     let revisions: Vec<i64> = reply.events.iter().map(mod_revision).collect();
     let header = reply.header.as_ref();

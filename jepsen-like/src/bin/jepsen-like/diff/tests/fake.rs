@@ -1,4 +1,4 @@
-//! A server with Put and Range that can give wrong answers on purpose.
+//! A server with Put and Range that can give wrong responses on purpose.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,7 +20,7 @@ pub enum Bug {
     None,
     /// The second put of a key does not increase its version.
     Version,
-    /// Another error text for an empty key.
+    /// Another error message for an empty key.
     Text,
     Unimplemented,
 }

@@ -1,4 +1,4 @@
-//! Tests of `diff` itself, with fixed answers and with a server that gives wrong answers on purpose.
+//! Tests of `diff` itself, with fixed responses and with a server that gives wrong responses on purpose.
 
 pub mod fake;
 
@@ -270,7 +270,7 @@ fn requests_are_simplified_part_by_part() {
     assert_eq!(choices, expected.map(|put| Step::unary(path::PUT, &put)));
 }
 
-/// Runs steps on a correct server and on one with wrong answers.
+/// Runs steps on a correct server and on one with wrong responses.
 async fn attempt(schema: &Schema, steps: &[Step], bug: Bug) -> Option<MismatchAt> {
     let normaliser = Normaliser { hide_ids: false };
     let mut implemented = BTreeSet::new();

@@ -9,7 +9,7 @@ use crate::util::Locked as _;
 #[derive(Clone, Default)]
 pub struct EdnHistory(Arc<Mutex<String>>);
 
-/// A call that has no answer yet.
+/// A call that has no response yet.
 pub struct Open {
     process: u32,
     f: &'static str,
@@ -17,7 +17,7 @@ pub struct Open {
 }
 
 pub enum Completion {
-    /// It took effect; the text is the answer's value.
+    /// The operation took effect and returned this EDN value.
     Ok(String),
     Failed,
     Unknown,
@@ -56,7 +56,7 @@ pub struct Sets(Arc<Mutex<Vec<Set>>>);
 pub struct Set {
     pub number: u64,
     pub history: EdnHistory,
-    /// The number of elements assigned to it.
+    /// The number of elements assigned to this set.
     elements: u64,
 }
 

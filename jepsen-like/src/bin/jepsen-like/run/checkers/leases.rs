@@ -1,8 +1,7 @@
-//! Leases: [`lease::Leases`], by the clock of this program.
+//! Checks leases with [`lease::Leases`], on this process's clock.
 //!
-//! The end of a lease is the deletion of its key, at the time when a watcher is told of it. Both delays favour the
-//! member. That every lease ends is checked once all faults are over (`final_checks`), however long that takes a busy
-//! machine.
+//! A lease counts as expired when a watcher receives the deletion of its key. Delays can only make a lease look longer,
+//! so they cause no false alarm. `final_checks` verifies that every lease eventually expires.
 
 use std::sync::{Arc, Mutex};
 
@@ -15,7 +14,7 @@ use crate::util::Locked as _;
 pub struct Leases(Arc<Mutex<lease::Leases>>);
 
 impl Leases {
-    /// A client asked at `asked` and was told that the lease has `ttl` seconds.
+    /// Records that a grant or renewal sent at `asked` was acknowledged with a TTL of `ttl` seconds.
     pub fn promise(&self, id: i64, asked: u64, ttl: i64) -> Result<(), String> {
         let mut leases = self.0.locked();
         if let Some(before) = leases.gone_before(id, asked) {
@@ -28,12 +27,12 @@ impl Leases {
         Ok(())
     }
 
-    /// A client is about to revoke the lease or to delete its key.
+    /// Records that a client is about to revoke the lease or to delete its key.
     pub fn revoke(&self, id: i64) {
         self.0.locked().revoke(id);
     }
 
-    /// A watcher was told at `now` that the lease's key is deleted.
+    /// Records that a watcher received the deletion of the lease's key at `now`.
     pub fn end(&self, id: i64, now: u64) -> Result<(), String> {
         let mut leases = self.0.locked();
         let is_first = leases.end(id, now);
@@ -47,7 +46,7 @@ impl Leases {
         }
     }
 
-    /// The number of leases that were promised, and of those whose end was seen.
+    /// The number of acknowledged leases, and the number of leases that were seen to be gone.
     pub fn checked(&self) -> (usize, usize) {
         let leases = self.0.locked();
         (leases.promised(), leases.ended())

@@ -20,7 +20,7 @@ const KEYS: Keys<'static> = Keys { queue: QUEUE.as_bytes(), guarded: GUARDED.as_
 pub struct Grants(Arc<Mutex<Vec<lock::Granted>>>);
 
 impl Grants {
-    /// Records that a member's service granted the lock to `key` in an answer with this revision.
+    /// Records that a member's service granted the lock to `key` in a response with this revision.
     pub fn grant(&self, key: Vec<u8>, revision: i64) {
         let granted = lock::Granted { key, from: revision, to: revision };
         self.0.locked().push(granted);

@@ -1,4 +1,4 @@
-//! Checkers of a run for rules that no single answer shows: watches, leases and locks. The rules are the library's
+//! Checkers of a run for rules that no single response shows: watches, leases and locks. The rules are the library's
 //! (`check::{watch, lease, lock}`); the modules here record the evidence and word the findings.
 
 mod edn;
@@ -30,7 +30,7 @@ pub struct Observations {
     pub leases: Leases,
     pub grants: Grants,
     findings: Arc<Mutex<Vec<Finding>>>,
-    /// Changes that the history already has from a watcher.
+    /// The watch events that are already recorded in the history.
     seen: Arc<Mutex<BTreeSet<Seen>>>,
     watchers: Arc<Mutex<Vec<JoinHandle<()>>>>,
 }
@@ -57,7 +57,7 @@ impl Observations {
         self.findings.locked().clone()
     }
 
-    /// Whether no watcher has told of this change before.
+    /// Marks the change as seen. Returns whether this is the first watcher to report it.
     pub fn is_new_change(&self, revision: i64, key: &[u8]) -> bool {
         self.seen.locked().insert((revision, key.to_vec()))
     }
@@ -66,7 +66,7 @@ impl Observations {
         self.watchers.locked().push(watcher);
     }
 
-    /// Ends all watchers.
+    /// Aborts all watcher tasks.
     pub fn close(&self) {
         self.watchers.locked().drain(..).for_each(|task| task.abort());
     }

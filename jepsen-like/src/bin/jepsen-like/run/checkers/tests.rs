@@ -72,7 +72,7 @@ fn add_watcher(watches: &Watches, watcher: Watcher, reply: Reply) {
     watcher.locked().check_reply(reply).unwrap();
 }
 
-/// Two watchers of everything and one of `a`, each with what it is told.
+/// The verdict on two watchers of all keys and a watcher of `a`, given the events that each received.
 fn verdict(told: [&[(i64, &str, &str)]; 3], written: &[(i64, &str, &str)]) -> Result<(), String> {
     let watches = Watches::default();
     for (prefix, puts) in ["", "", "a"].into_iter().zip(told) {

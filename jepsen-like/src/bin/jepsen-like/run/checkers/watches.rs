@@ -1,6 +1,7 @@
 //! Checks the events of every watcher, by [`watch::Heard`].
 //!
-//! The store's changes are known from two sources: the watchers of all keys at all members, and the answered writes.
+//! The store's changes are known from two sources: the watchers of all keys at all members, and the acknowledged
+//! writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -14,7 +15,7 @@ use detcd_proto::etcdserverpb as pb;
 use crate::run::workload::prefix_end;
 use crate::util::Locked as _;
 
-/// A watcher of all keys with a prefix, and everything that it was told over all its streams.
+/// A watcher of a prefix, with all events that it received across reconnects.
 pub struct Watcher {
     /// The name in reports.
     pub name: String,
@@ -28,7 +29,7 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// Begins at the revision `start`; 0: from now on.
+    /// A watcher that starts at revision `start`, or with the next event if `start` is 0.
     pub fn new(name: String, prefix: &str, start: i64, prev_kv: bool) -> Watcher {
         let key = if prefix.is_empty() { vec![0] } else { prefix.into() };
         let filter = Filter { key, range_end: prefix_end(prefix), prev_kv, ..Filter::default() };
@@ -37,8 +38,8 @@ impl Watcher {
         Watcher { name, prefix: prefix.to_owned(), prev_kv, received, is_lost: false, is_over: false }
     }
 
-    /// Begins anew `back` revisions ago, like a client that was restored from an old copy. Returns the watcher as it
-    /// was.
+    /// Restarts the watcher `back` revisions earlier, like a client restored from a backup. Returns the previous
+    /// watcher.
     pub fn rewind(&mut self, back: i64) -> Watcher {
         let start = (self.received.next_revision() - back).max(1);
         let anew = Watcher::new(self.name.clone(), &self.prefix, start, self.prev_kv);
@@ -58,7 +59,7 @@ impl Watcher {
         }
     }
 
-    /// Checks a reply by itself. After an error the watcher is lost.
+    /// Checks a reply without knowing the store's changes. After an error the watcher is checked no further.
     pub fn check_reply(&mut self, reply: impl Into<Reply>) -> Result<Next, String> {
         self.received.hear(reply.into()).map_err(|error| {
             self.is_lost = true;
@@ -112,7 +113,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Finds an event that all watchers have missed alike.
+    /// Compares the events with the acknowledged writes, which catches an event that every watcher missed.
     fn check_answered(&self, answered: &[Written]) -> Result<(), String> {
         for (revision, key, value) in answered {
             if !key.starts_with(self.prefix.as_bytes()) || !self.received.covers(*revision) {
@@ -153,7 +154,7 @@ impl Watches {
         all.iter().map(|watcher| f(&watcher.locked())).collect()
     }
 
-    /// The changes that the watchers of all keys were told of. An error: two of them were told different ones.
+    /// The store's changes, according to the watchers of all keys. Fails if two of these watchers disagree.
     pub fn made(&self) -> Result<Made, String> {
         let mut made: BTreeMap<i64, (String, Vec<Event>)> = BTreeMap::new();
         let found = self.each(|watcher| {
@@ -163,7 +164,7 @@ impl Watches {
             for (&revision, events) in watcher.received.events() {
                 let (name, known) =
                     made.entry(revision).or_insert_with(|| (watcher.name.clone(), events.clone()));
-                // Not every watcher asks for previous pairs.
+                // Ignore `prev_kv`, which not every watcher requests.
                 let is_same =
                     |(one, other): (&Event, &Event)| one.change == other.change && one.kv == other.kv;
                 if known.len() != events.len() || !known.iter().zip(events).all(is_same) {
@@ -207,7 +208,7 @@ fn list<'e>(events: impl IntoIterator<Item = &'e Event>) -> String {
 /// A revision, a key and its new value; `None`: the key was deleted.
 type Written = (i64, Vec<u8>, Option<Vec<u8>>);
 
-/// The certain changes of an answered operation.
+/// The changes that an acknowledged operation is known to have made.
 fn written(op: &Operation) -> Vec<Written> {
     fn walk(request: &Request, response: &Response, at: i64, into: &mut Vec<Written>) {
         match (request, response) {

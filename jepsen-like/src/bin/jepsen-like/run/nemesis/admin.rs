@@ -1,4 +1,4 @@
-//! Administrative calls to members, past the proxies.
+//! Administrative calls to members. They bypass the proxies, so network faults do not affect them.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ async fn members(cluster: &Cluster) -> Result<(usize, pb::MemberListResponse), S
     Ok((leader, ask(cluster, leader, path::MEMBER_LIST, &pb::MemberListRequest::default()).await?))
 }
 
-/// Replaces a member that is down by a new one. It can be repeated after an error.
+/// Replaces a stopped member in the cluster's membership. Safe to retry after an error.
 pub async fn replace(cluster: &Cluster, old: u64, member: usize) -> Result<(), String> {
     let (via, list) = members(cluster).await?;
     if list.members.iter().any(|known| known.id == old) {

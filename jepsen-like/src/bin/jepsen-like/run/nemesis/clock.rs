@@ -1,5 +1,4 @@
-//! Wrong wall clocks. libfaketime changes the clock of a single process if it uses the C library, which programs in Go
-//! do not.
+//! Wall-clock skew for a single process. libfaketime intercepts libc's clock calls, which Go programs bypass.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +13,7 @@ const LIBRARY_PATHS: [&str; 6] = [
     "/opt/homebrew/lib/faketime/libfaketimeMT.so.1",
 ];
 
-/// The path of libfaketime. It is an error if it is not installed, or does not work for this program.
+/// The path of libfaketime. Fails if the library is not installed or cannot affect `program`.
 pub fn library(program: &Path) -> Result<PathBuf, String> {
     let found = LIBRARY_PATHS.iter().map(PathBuf::from).find(|place| place.exists());
     let found = found.ok_or("libfaketime is not installed")?;

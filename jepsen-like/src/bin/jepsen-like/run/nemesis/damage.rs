@@ -1,4 +1,4 @@
-//! Damages the write-ahead log of a member that is down.
+//! Damages the WAL of a member that is down.
 
 use std::fmt;
 use std::fs::File;
@@ -25,7 +25,7 @@ impl Damage {
         }
     }
 
-    /// Damages the log in a data directory and returns a description.
+    /// Corrupts the WAL in a data directory and returns a description of the damage.
     pub fn apply(self, data: &Path) -> Result<String, String> {
         let path = newest(&data.join("member/wal"))?;
         let file = File::options().read(true).write(true).open(&path).map_err(at_path(&path))?;

@@ -25,7 +25,7 @@ impl Mount {
             Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
             Err(error) => format!("mount: {error}"),
         };
-        // The folder is empty. It does no harm if it stays.
+        // Best effort: a leftover empty directory is harmless.
         std::fs::remove_dir(&folder).ok();
         Err(why)
     }
@@ -53,7 +53,7 @@ fn copy(from: &Path, into: &Path) -> std::io::Result<()> {
 
 impl Drop for Mount {
     fn drop(&mut self) {
-        // A lazy unmount waits for processes that still have files open.
+        // A lazy unmount succeeds even while processes still have files open.
         let unmounted = Command::new("umount").arg("--lazy").arg(&self.folder).status();
         if !unmounted.is_ok_and(|status| status.success()) {
             eprintln!("jepsen-like: {} is still mounted", self.folder.display());
@@ -67,7 +67,6 @@ fn filler(folder: &Path) -> PathBuf {
     folder.join("ballast")
 }
 
-/// Fills the file system.
 pub fn fill(folder: &Path) -> Result<(), String> {
     let path = filler(folder);
     let mut file = std::fs::File::create(&path).map_err(at_path(&path))?;

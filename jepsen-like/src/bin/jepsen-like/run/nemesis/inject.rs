@@ -1,4 +1,4 @@
-//! Injects faults, one at a time, and ends them.
+//! Injects and heals faults, one at a time.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -18,9 +18,9 @@ use crate::run::links::LinkTable;
 
 /// The longest wait for a healthy cluster before the next fault.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The longest wait for a member with a damaged log to serve or to end.
+/// The longest wait for a member with a corrupt WAL to serve or to exit.
 const DAMAGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// A member may need this long to end after it has found a full disk or a damaged log.
+/// The time that a member may need to exit after it detects a full disk or a corrupt WAL.
 const END_DELAY: Duration = Duration::from_secs(2);
 
 pub struct FaultInjector {
@@ -146,7 +146,7 @@ impl FaultInjector {
                 for _ in 0..*times {
                     let Some(from) = admin::leader(&self.cluster).await else { continue };
                     let to = (from + 1 + self.client.rng.below(members as u64 - 1) as usize) % members;
-                    // A member that lags rejects the leadership, which is correct.
+                    // A transfer to a lagging member may fail, which is no violation.
                     if admin::move_leader(&self.cluster, from, to).await.is_ok() {
                         moved.push(self.cluster.name(to));
                     }
@@ -189,8 +189,9 @@ impl FaultInjector {
         Ok(format!("{done}; {name} refused to start, which is correct; {replaced}"))
     }
 
-    /// Whether the other members commit a write. Then they are a majority with everything that was acknowledged, so the
-    /// damaged member may lose data. Otherwise it may hold the only copy besides a minority, which no etcd survives.
+    /// Whether the other members can commit a write. If so, they are a quorum with every acknowledged write, and the
+    /// damaged member may safely lose data. Otherwise the damage could leave a write on only a minority, which Raft
+    /// does not tolerate.
     async fn others_make_progress(&mut self) -> bool {
         let client = &mut self.client;
         let is_agreed = async |_: &mut Cluster| {
@@ -223,7 +224,7 @@ impl FaultInjector {
         Ok(format!("{} for {old}", self.cluster.name(member)))
     }
 
-    /// Restarts members that have ended by themselves. That is a violation unless a fault explains it.
+    /// Restarts members that have exited on their own. Such an exit is a violation unless a fault explains it.
     pub async fn restart_ended(&mut self, excused: Option<usize>) -> Result<(), String> {
         for member in 0..self.cluster.len() {
             if let Some(status) = self.cluster.ended(member) {
@@ -231,7 +232,7 @@ impl FaultInjector {
                 let log = log_tail(&self.cluster.log(member));
                 let excuse = match excused == Some(member) {
                     true => Some("for lack of space"),
-                    // On a busy machine the port can be found taken long after the start.
+                    // On a busy machine, a member can fail to bind its port long after it was spawned.
                     false => log.contains(PORT_TAKEN).then_some("because its port was taken"),
                 };
                 if let Some(why) = excuse {

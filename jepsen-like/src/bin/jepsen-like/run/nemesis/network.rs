@@ -8,7 +8,7 @@ use crate::run::links::{Endpoint, Link, LinkTable};
 pub enum Shape {
     /// A minority with the leader on one side.
     Halves,
-    /// The leader alone.
+    /// The leader is isolated from all other members.
     Alone,
     /// Each member has links to its neighbours in a ring only. Of three members, two are disconnected.
     Ring,

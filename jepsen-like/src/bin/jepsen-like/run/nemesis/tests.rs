@@ -56,7 +56,7 @@ fn damage_affects_only_written_records() {
 fn a_small_disk_leaves_only_saved_files() {
     let folder = std::env::temp_dir().join(format!("jepsen-like-disk-{}", std::process::id()));
     let small = folder.join("small");
-    // Without the right to mount, no folder stays behind.
+    // Without the privilege to mount, `Mount::new` must leave no directory behind.
     if let Ok(mount) = Mount::new(small.clone()) {
         std::fs::create_dir_all(small.join("m1.etcd/member")).unwrap();
         std::fs::write(small.join("m1.etcd/member/log"), "1").unwrap();

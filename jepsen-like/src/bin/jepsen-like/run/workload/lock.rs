@@ -1,6 +1,6 @@
-//! Locks. A contender uses a member's lock service, or joins the same queue itself with a key and a lease. The holder
-//! then writes to a shared key on the condition that its own key still has its create revision, as clients must that
-//! cannot know whether their lease has expired.
+//! Locks. A contender uses a member's lock service, or joins the same queue directly with a key and a lease. The holder
+//! cannot know whether its lease has expired, so it fences each write to the shared key with the create revision of its
+//! queue key.
 
 use detcd_jepsen_like::history::{Compare, PutRequest, Request, Response, TxnRequest};
 use detcd_proto::v3lockpb as lock;
@@ -37,7 +37,7 @@ pub async fn work(mut client: Client, observations: Observations) {
         };
         if let Some(entry) = entry {
             hold(&mut client, &observations, &entry, &mut writes).await;
-            // Some clients leave the lock to its lease.
+            // Some clients never unlock, so that the lease's expiry releases the lock.
             if client.rng.percent(85) {
                 client.ask(Request::delete(entry.key)).await;
             }
@@ -88,7 +88,7 @@ async fn queue(client: &mut Client, lease: i64, key: Vec<u8>) -> Option<QueueEnt
     Some(QueueEntry { lease, key, created })
 }
 
-/// Waits until no older key is in the queue. Returns false if the own key is gone.
+/// Waits until no older key is in the queue. Returns false if the client's key is gone.
 async fn wait(client: &mut Client, observations: &Observations, entry: &QueueEntry) -> bool {
     while !client.context.is_stopped() {
         if let Some(Response::Range(range)) = client.ask(prefix_range(QUEUE)).await {
@@ -105,7 +105,7 @@ async fn wait(client: &mut Client, observations: &Observations, entry: &QueueEnt
     false
 }
 
-/// Writes without checking whether the lock is still held, and may not renew its lease.
+/// Acts as the holder: writes without first checking the lock, and sometimes neglects to renew the lease.
 async fn hold(client: &mut Client, observations: &Observations, entry: &QueueEntry, writes: &mut u64) {
     let renews = client.rng.percent(70);
     for _ in 0..=client.rng.below(5) {

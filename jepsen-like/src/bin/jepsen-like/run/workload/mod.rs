@@ -45,7 +45,7 @@ impl Workload {
         }
     }
 
-    /// The prefix of its keys, which no other workload writes.
+    /// The workload's key prefix. No other workload writes under it.
     pub fn prefix(self) -> &'static str {
         match self {
             Workload::Register => "register/",

@@ -55,8 +55,8 @@ pub async fn work(mut client: Client, observations: Observations) {
     }
 }
 
-/// Follows a watcher from stream to stream until the task is aborted. One that `wanders` also leaves working streams
-/// for other members, requests progress, and sometimes watches old revisions again.
+/// Runs a watcher, reconnecting as needed, until the task is aborted. With `wanders`, the watcher also abandons healthy
+/// streams for other members, requests progress, and sometimes rewinds to old revisions.
 pub async fn follow(
     mut client: Client,
     watcher: Arc<Mutex<Watcher>>,

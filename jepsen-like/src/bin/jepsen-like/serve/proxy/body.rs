@@ -12,7 +12,7 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 pub type Item = Result<Frame<Bytes>, BoxError>;
 pub type Sender = mpsc::Sender<Item>;
 
-/// Frames that may wait for a slow receiver.
+/// The maximum number of frames buffered for a slow receiver.
 const WAITING_MAX: usize = 16;
 
 pub enum Body {
@@ -29,7 +29,7 @@ impl Body {
         (sender, Body::Frames(receiver))
     }
 
-    /// A body that is complete.
+    /// A complete body that consists of `frames`.
     pub fn of(frames: Vec<Frame<Bytes>>) -> Body {
         if frames.is_empty() {
             return Body::Empty;

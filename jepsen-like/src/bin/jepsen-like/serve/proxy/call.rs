@@ -1,4 +1,4 @@
-//! Calls with one request and one answer.
+//! Proxies unary calls.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub struct Failure {
     pub message: &'static str,
 }
 
-/// etcd's errors for a write whose fate is unknown, and for too many pending ones.
+/// etcd's errors for a write of unknown outcome, and for too many pending writes.
 const TIMED_OUT: Failure = Failure {
     code: Code::Unavailable as i32,
     http_status: StatusCode::SERVICE_UNAVAILABLE,
@@ -82,7 +82,7 @@ pub async fn serve(
     }
     let exchange = exchange(client.clone(), format.clone(), head, whole, call, asked);
     let answered = if matches!(request, Request::Write(_)) {
-        // The fate of a write is known even if the application gives up.
+        // A separate task records the write's outcome even if the application cancels the call.
         tokio::spawn(exchange).await??
     } else {
         exchange.await?
@@ -137,7 +137,7 @@ fn grpc_error(failure: Failure) -> Response<Body> {
     response
 }
 
-/// A member's complete answer.
+/// A member's complete response.
 struct Answered {
     head: response::Parts,
     data: Bytes,

@@ -38,7 +38,7 @@ impl Format {
         }
     }
 
-    /// A message of the proxy's own for a response stream.
+    /// Encodes a message that the proxy injects into a response stream.
     pub fn response(&self, message: &impl detcd_proto::Message) -> Message {
         let Format::Json(method) = self else { return Message::new(message) };
         let payload = Bytes::from(message.encode_to_vec());
@@ -48,7 +48,7 @@ impl Format {
 
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// The bytes that were sent.
+    /// The message's bytes on the wire, including its framing.
     pub whole: Bytes,
     payload: Option<Bytes>,
 }
@@ -85,13 +85,13 @@ fn grpc_payload(whole: &Bytes) -> Option<Bytes> {
     Some(plain.into())
 }
 
-/// Finds the messages in a stream of bytes.
+/// Splits a byte stream into messages.
 #[derive(Debug)]
 pub struct Splitter {
     format: Format,
     direction: Direction,
     held: BytesMut,
-    /// The number of held bytes that contain no line end. A large line arrives in many pieces.
+    /// The number of buffered bytes known to contain no newline. It avoids rescanning a long line for each chunk.
     searched: usize,
 }
 

@@ -17,7 +17,7 @@ pub fn method(head: &request::Parts) -> Option<&'static str> {
     routes::method(&format!("/v3/{rest}")).filter(|_| head.method == Method::POST)
 }
 
-/// Passes a request that the proxy cannot read, and counts it if it is a call of the API.
+/// Forwards a request that the proxy cannot decode, and counts it as unread if it is an API call.
 pub async fn pass_unread(
     client: &Client,
     head: request::Parts,

@@ -20,7 +20,8 @@ pub async fn connect(member: TcpStream) -> hyper::Result<(Requests, MemberGone)>
         .preserve_header_case(true)
         .handshake(TokioIo::new(member))
         .await?;
-    // A member may close the connection while a fault still delays its response, so only a failed request is a break.
+    // A member may close the connection while a fault still delays its response, so only a failed request counts as a
+    // broken connection.
     tokio::spawn(connection.with_upgrades());
     Ok((Requests::Http1(Mutex::new(requests)), std::future::pending().boxed()))
 }

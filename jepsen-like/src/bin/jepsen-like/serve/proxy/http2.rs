@@ -14,9 +14,9 @@ use super::{Client, HEADER_BYTES_MAX, MemberGone, Requests, answer};
 const STREAM_WINDOW: u32 = 1 << 24;
 /// h2 closes a connection when the overhead of unread small frames exceeds half of this window.
 const CONNECTION_WINDOW: u32 = 1 << 30;
-/// How many times, each millisecond, the proxy looks for the rest of an incomplete preface.
+/// The maximum number of polls, 1 ms apart, for the rest of an incomplete preface.
 const PREFACE_TRIES: u32 = 10_000;
-/// Streams that a client may reset before they are read. Tests cancel many calls at once.
+/// The number of streams that a client may reset before they are read. Tests cancel many calls together.
 const RESET_STREAMS_MAX: usize = 10_000;
 
 pub async fn connect(member: TcpStream) -> hyper::Result<(Requests, MemberGone)> {
@@ -59,7 +59,7 @@ pub async fn has_preface(stream: &TcpStream) -> std::io::Result<bool> {
         if seen == start.len() {
             return Ok(true);
         }
-        // A part of the preface stays readable, even after the client has left.
+        // Sleep to avoid spinning: a partial preface stays readable, even after the client has disconnected.
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     Err(std::io::ErrorKind::TimedOut.into())

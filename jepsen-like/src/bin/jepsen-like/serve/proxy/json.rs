@@ -1,4 +1,4 @@
-//! The JSON gateway's messages. The proxy converts them only to read them: the member and the application get each other's
+//! The JSON gateway's messages. The proxy converts them to protobuf only for inspection, and forwards the original
 //! bytes.
 
 use std::sync::LazyLock;

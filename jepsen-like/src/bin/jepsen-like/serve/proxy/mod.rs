@@ -1,5 +1,5 @@
-//! The proxy before a member's client port. It reads calls over gRPC and the JSON gateway, records them and lets faults
-//! happen to them. Everything else, such as WebSocket and unknown methods, passes unread.
+//! The proxy in front of a member's client port. It decodes gRPC and JSON gateway calls, records them and injects
+//! faults. Everything else, such as WebSocket and unknown methods, is forwarded unread.
 
 mod body;
 mod call;
@@ -51,11 +51,11 @@ pub async fn open(session: Arc<Session>, member: usize, at: SocketAddr) -> std::
     .await
 }
 
-/// A client's connection, with one of its own to the member.
+/// A client's connection, paired with a dedicated upstream connection to the member.
 pub struct Client {
     /// The number of the connection.
     pub id: usize,
-    /// The number of its process, which may have other connections.
+    /// The number of the client process, which may have several connections.
     pub owner: usize,
     pub member: usize,
     pub session: Arc<Session>,
@@ -96,7 +96,7 @@ async fn serve(session: Arc<Session>, member: usize, stream: TcpStream) {
         }
     };
     let is_broken = tokio::select! {
-        // A reset comes before anything that waits to be sent.
+        // A reset takes priority over pending output.
         biased;
         () = client.reset.notified() => {
             handle.set_zero_linger().ok();
@@ -105,7 +105,7 @@ async fn serve(session: Arc<Session>, member: usize, stream: TcpStream) {
         is_broken = from_client => is_broken,
         () = to_member => true,
     };
-    // The calls of the connection notice its end only after this.
+    // Record the close before the connection's calls notice it.
     session.record().close(id, session.now(), is_broken);
 }
 
@@ -126,7 +126,7 @@ async fn identify(session: &Arc<Session>, stream: &TcpStream) -> usize {
     client
 }
 
-/// The place in the application's code, from the metadata of a call.
+/// The application's call site, from the `caller` metadata.
 fn caller(head: &request::Parts) -> Option<String> {
     head.headers
         .get("caller")
@@ -167,7 +167,6 @@ async fn answer(client: Arc<Client>, request: http::Request<Incoming>) -> Result
 }
 
 impl Client {
-    /// Sends a request to the member.
     async fn forward(&self, mut head: request::Parts, body: Body) -> Result<Response<Incoming>, BoxError> {
         let mut requests = match &self.requests {
             Requests::Http1(requests) => {
@@ -178,7 +177,7 @@ impl Client {
             Requests::Http2(requests) => requests.clone(),
         };
         let mut uri = head.uri.into_parts();
-        // HTTP/2 needs both; etcd reads neither.
+        // HTTP/2 requires a scheme and an authority; etcd ignores both.
         uri.scheme.get_or_insert(Scheme::HTTP);
         uri.authority.get_or_insert_with(|| Authority::from_static("127.0.0.1"));
         head.uri = Uri::from_parts(uri)?;

@@ -67,7 +67,7 @@ impl Renewals {
         Renewals { client: client.clone(), stream: record.streams.len() - 1 }
     }
 
-    /// Sends a renewal when its lease has ended. Those of other leases pass.
+    /// Holds back a renewal until its lease has expired, without blocking the renewals of other leases.
     fn hold(&self, lease: i64, message: Message, to_member: &Sender) {
         let (session, to_member) = (self.client.session.clone(), to_member.clone());
         tokio::spawn(async move {

@@ -1,4 +1,4 @@
-//! Calls with many messages in both directions.
+//! Proxies bidirectional streaming calls.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub trait Conversation: Send + Sync + 'static {
     /// Handles a message of the member.
     fn answered(self: &Arc<Self>, message: Message, to_client: &Sender) -> impl Future<Output = ()> + Send;
 
-    /// The application has ended the call, or the member has, with this error.
+    /// Handles the end of the call: `None` if the application closed it, else the member's status message.
     fn ended(&self, error: Option<String>);
 }
 
@@ -123,7 +123,8 @@ async fn pass_answers<C: Conversation>(
                 if let Some(rest) = splitter.rest() {
                     pass(rest).await;
                 }
-                // The gateway sends no status for success. In gRPC's terms, the application and then the member end the call.
+                // The gateway sends no status for success. In gRPC's terms, the application and then the member end the
+                // call.
                 conversation.ended(None);
                 return conversation.ended(Some(String::new()));
             }

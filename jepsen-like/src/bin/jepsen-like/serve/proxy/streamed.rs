@@ -1,4 +1,4 @@
-//! Calls with one request and a stream of answers. They meet no faults of their own.
+//! Proxies server-streaming calls. No faults are drawn for them.
 
 use std::sync::{Arc, OnceLock};
 
@@ -64,7 +64,7 @@ impl Conversation for Streamed {
     }
 }
 
-/// A part of a range that is streamed.
+/// Decodes one chunk of a RangeStream response.
 fn range(payload: bytes::Bytes) -> Option<Answer> {
     let part: pb::RangeStreamResponse = detcd_proto::Message::decode(payload).ok()?;
     let payload = detcd_proto::Message::encode_to_vec(&part.range_response?);

@@ -1,7 +1,7 @@
-//! Streams of watches.
+//! Proxies watch streams.
 //!
-//! The compaction of a watch is a real one. The proxy holds back the watch's events, as for a client that reads slowly,
-//! until the members have a later revision, compacts up to there, and ends the watch as etcd does.
+//! The compaction fault really compacts the store. The proxy holds back the watch's events, as if the client were slow,
+//! until the members reach a later revision. It then compacts at that revision and cancels the watch as etcd would.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,21 +19,21 @@ use super::stream::{Conversation, send};
 use crate::serve::faults::Fault;
 use crate::util::Locked as _;
 
-/// How often, and how many times, the proxy looks for a later revision.
+/// The interval and the maximum number of polls for a later revision.
 const LATER_PAUSE: Duration = Duration::from_millis(100);
 const LATER_TRIES: u32 = 20;
 
 pub struct Watches {
     client: Arc<Client>,
     format: Format,
-    /// The place in the application that has opened the stream.
+    /// The application's call site that opened the stream.
     caller: Option<String>,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    /// Watches that the member has not confirmed yet. It does so in their order.
+    /// Watches that the member has not confirmed yet. Confirmations arrive in request order.
     pending: VecDeque<Open>,
     /// Watches by their IDs.
     open: BTreeMap<i64, Open>,
@@ -48,17 +48,17 @@ struct Open {
     events: u64,
     /// The watch's fault, and the number of events that are delivered before it.
     fault: Option<(Fault, u64)>,
-    /// Answers that are held back.
+    /// Responses that are held back.
     held: Option<Vec<Message>>,
-    /// Whether the proxy has ended the watch.
+    /// Whether the proxy has cancelled the watch.
     is_over: bool,
 }
 
-/// How the proxy handles an answer of the member.
+/// How the proxy handles a response of the member.
 enum Handling {
     Pass,
     Keep,
-    /// The answer was kept, and a compaction is due after this revision.
+    /// The response was kept, and a compaction is due after this revision.
     Compact(i64),
     Reset,
 }
@@ -132,7 +132,7 @@ impl Watches {
         self.state.locked()
     }
 
-    /// Notes a new watch and returns its number.
+    /// Records a new watch and returns its number.
     fn created(&self, create: &pb::WatchCreateRequest) -> usize {
         let at = self.client.session.now();
         let mut record = self.client.session.record();
@@ -183,7 +183,7 @@ impl Watches {
         }
     }
 
-    /// Sends an answer to the application, and notes what it learns.
+    /// Records a response and sends it to the application.
     async fn deliver(&self, answer: &pb::WatchResponse, message: Message, to_client: &Sender) {
         self.note(answer);
         send(message, to_client).await;
@@ -205,7 +205,8 @@ impl Watches {
         }
     }
 
-    /// Compacts past the events that are held back, and ends the watch. They are delivered if no later revision comes.
+    /// Compacts past the held events and cancels the watch. If the store reaches no later revision, delivers the events
+    /// instead.
     async fn compact(self: Arc<Self>, first: pb::WatchResponse, revision: i64, to_client: Sender) {
         let id = first.watch_id;
         let Some(members) = self.client.session.members() else { return };
@@ -247,7 +248,7 @@ impl Watches {
         self.deliver(&answer, self.format.response(&answer), &to_client).await;
     }
 
-    /// Delivers what was held back, in order.
+    /// Delivers the held responses in order.
     async fn release(&self, id: i64, to_client: &Sender) {
         loop {
             let messages = {
