@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     plan::token::Engine,
-    report::{Failure, files},
+    report::{Failure, explain::count, files},
     run::{self, Verdict},
     search::shrink::{self, faults, in_one_line},
 };
@@ -51,8 +51,9 @@ impl Shrink {
 
         let shrunk = shrink::shrink(&case.plan, case.options, self.budget, |plan, tried| {
             if is_terminal {
-                let (faults, members) = (faults(plan), plan.settings.members);
-                eprint!("\r{tried} plans run; {faults} faults, {members} members\x1b[K");
+                let (faults, members) =
+                    (count(faults(plan) as usize, "fault"), count(plan.settings.members, "member"));
+                eprint!("\r{tried} plans run; {faults}, {members}\x1b[K");
             }
         });
         if is_terminal {

@@ -18,7 +18,9 @@ mod traffic;
 mod users;
 mod words;
 
+pub(crate) use phrases::count;
 pub use text::Detail;
+pub(super) use words::recorded as describe_triggered;
 
 use crate::{
     plan::Plan,

@@ -45,7 +45,7 @@ class Diagram {
   // Each fault gets the first free row, or the last one.
   faultRows() {
     const ends = [];
-    this.faults = this.recording.faults.map((fault) => {
+    this.faults = this.data.faults.map((fault) => {
       let row = ends.findIndex((end) => end <= fault.from);
       if (row < 0) row = Math.min(ends.length, FAULT_ROWS - 1);
       ends[row] = Math.max(fault.upto, fault.from + (this.range.upto - this.range.from) / 40);

@@ -3,12 +3,16 @@
 //! The file is a template (`page.html`) with a style sheet, two scripts and the data as JSON. The data is derived here,
 //! where it can be tested; the scripts only draw.
 use crate::run::recording::{
-    Recording,
+    Fault, Recording,
     derive::{self, Flight, Track},
     renewals::{Renewal, renewals},
 };
-use crate::{check::checkers::READER, report::explain::summarize};
+use crate::{
+    check::checkers::READER,
+    report::explain::{describe_triggered, summarize},
+};
 use detcd_jepsen_like::report::escaped;
+use detcd_runtime_sim::{Event, Recorded};
 use serde::Serialize;
 
 const TEMPLATE: &str = include_str!("page.html");
@@ -21,6 +25,7 @@ struct Data<'a> {
     recording: &'a Recording,
     /// The text of each event, without its time.
     lines: Vec<String>,
+    faults: Vec<Fault>,
     flights: Vec<Flight>,
     tracks: Vec<Track>,
     renewals: Vec<Renewal>,
@@ -42,6 +47,7 @@ pub fn page(recording: &Recording) -> String {
     let data = Data {
         recording,
         lines: recording.events.iter().map(|kept| named(kept.event.to_string(), recording)).collect(),
+        faults: shown_faults(recording),
         flights,
         tracks,
         renewals: renewals(&recording.events),
@@ -57,6 +63,38 @@ pub fn page(recording: &Recording) -> String {
         ("diagram", DIAGRAM),
         ("script", SCRIPT),
     ])
+}
+
+/// The recording's faults, with triggered faults in plain words, followed by the epilogue's lost disks.
+fn shown_faults(recording: &Recording) -> Vec<Fault> {
+    let mut faults = recording.faults.clone();
+    for fault in &mut faults {
+        if let Some(text) = describe_triggered(recording, fault) {
+            fault.text = text;
+        }
+    }
+    faults.extend(epilogue_faults(recording));
+    faults
+}
+
+/// The disks that the epilogue wiped or rolled back. Without a label, a member's falling term would look like a bug.
+fn epilogue_faults(recording: &Recording) -> Vec<Fault> {
+    let Some(epilogue) = recording.configuration.iter().find(|line| line.label == "epilogue") else {
+        return Vec::new();
+    };
+    let mut faults = Vec::new();
+    let mut is_healed = false;
+    for (index, Recorded { at, event }) in recording.events.iter().enumerate() {
+        is_healed |= matches!(event, Event::Harness { line } if line == "everything heals");
+        if let Event::Disk { member, what, .. } = event
+            && what == "wiped"
+            && is_healed
+        {
+            let text = format!("disk of m{} replaced (epilogue: {})", member + 1, epilogue.text);
+            faults.push(Fault { from: *at, upto: *at, text, members: vec![*member], event: index });
+        }
+    }
+    faults
 }
 
 /// Gives real members their names. The members of an event are among the first words of its line.
@@ -91,7 +129,7 @@ fn escape_for_script(json: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detcd_runtime_sim::{Event, Recorded};
+    use crate::run::recording::Line;
 
     const NASTY: &str = "</script><script>alert(1)</script><!-- {{script}} \u{2028} \" & '";
 
@@ -122,6 +160,37 @@ mod tests {
         let recording = nasty();
         let back = crate::report::diff::recording_of_page(&page(&recording));
         assert_eq!(back.expect("it is there").events, recording.events);
+    }
+
+    #[test]
+    fn triggered_faults_and_the_disks_of_an_epilogue_are_labelled() {
+        let harness = |at: u64, line: &str| Recorded { at, event: Event::Harness { line: line.to_owned() } };
+        let wiped = |at: u64| Recorded {
+            at,
+            event: Event::Disk { member: 0, what: "wiped".to_owned(), name: String::new() },
+        };
+        let events = vec![
+            harness(1, "trap: m2 at Compacted"),
+            harness(2, "Pause of m2 for 300 us"),
+            wiped(3),
+            harness(4, "everything heals"),
+            wiped(5),
+        ];
+        let epilogue = Line { label: "epilogue".into(), text: "one member loses its disk".into() };
+        let recording = Recording {
+            configuration: vec![epilogue],
+            faults: derive::faults(&events),
+            events,
+            ..Recording::default()
+        };
+        let texts: Vec<String> = shown_faults(&recording).into_iter().map(|fault| fault.text).collect();
+        assert_eq!(
+            texts,
+            [
+                "m2 is paused for 0.3 ms; triggered when it has applied a compaction",
+                "disk of m1 replaced (epilogue: one member loses its disk)",
+            ]
+        );
     }
 
     #[test]

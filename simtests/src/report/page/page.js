@@ -22,6 +22,10 @@ function moment(ns, digits) {
   return new Date(Math.floor(us / 1e3)).toISOString().slice(11, 19) + (fraction && `.${fraction}`);
 }
 
+function counted(n, noun) {
+  return `${n.toLocaleString("en")} ${noun}${n === 1 ? "" : "s"}`;
+}
+
 function memberName(slot) {
   return recording.origin ? recording.origin.names[slot] : `m${slot + 1}`;
 }
@@ -110,8 +114,8 @@ function head() {
   element("command").textContent = recording.replay;
   element("copy").addEventListener("click", () => copy(recording.replay));
   const shown = recording.calls.filter((call) => call.client < READER).length;
-  element("figures").textContent = `${recording.title} · ${recording.members} members · ${events.length.toLocaleString("en")} events · ` +
-    `${shown.toLocaleString("en")} requests · ${recording.faults.length} faults · ${seconds(recording.simulated_ns, 3)} ${recording.seed ? "simulated seconds" : "seconds"}` +
+  element("figures").textContent = `${recording.title} · ${counted(recording.members, "member")} · ${counted(events.length, "event")} · ` +
+    `${counted(shown, "request")} · ${counted(data.faults.length, "fault")} · ${seconds(recording.simulated_ns, 3)} ${recording.seed ? "simulated seconds" : "seconds"}` +
     (verdict.word === "UNKNOWN" && recording.origin ? "" : verdict.judge ? ` · violation at ${moment(verdict.at)}` : "") +
     (recording.origin ? ` · ${new Date(recording.origin.wall_us / 1e3).toISOString().slice(0, 10)}, times in UTC` : "") +
     (recording.seed ? ` · transcript ${recording.digest}` : "");
@@ -137,7 +141,7 @@ function copy(text) {
 function tables() {
   const steps = data.steps.map(([at, text]) => ({ event: eventAt(at), cells: [((at - recording.verdict.at) / 1e6).toFixed(1), text] }));
   fold("steps", steps.length ? table([["ms", "number"], ["from the violation", ""]], steps) : null, true);
-  const faults = recording.faults.map((fault) => ({
+  const faults = data.faults.map((fault) => ({
     event: fault.event,
     // Faults after the violation have not caused it.
     className: recording.verdict.judge && fault.from > recording.verdict.at ? "later" : "",
