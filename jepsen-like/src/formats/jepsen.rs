@@ -30,7 +30,7 @@ pub fn read(text: &str) -> Result<Recording, ReadError> {
 pub(super) fn read_with_remark(text: &str) -> Result<(Recording, Option<String>), ReadError> {
     let text = text.trim_start_matches(encoding::MARK);
     let plain = log::strip_colors(text);
-    let result = if log::is_one(&plain) { log::read(&plain) } else { read_maps(text) };
+    let result = if log::has_format(&plain) { log::read(&plain) } else { read_maps(text) };
     result.map_err(|error| match error {
         ReadError::Line { line, .. } if text.lines().nth(line - 1).is_some_and(is_prefixed_map) => {
             ReadError::Line { line, why: "a prefix precedes the map; remove it with sed 's/^[^{]*//'".into() }

@@ -141,7 +141,7 @@ fn add(history: &mut History, line: usize, text: &str) -> Result<(), ReadError> 
 }
 
 /// Whether a line belongs to this format.
-pub(super) fn is_one(line: &str) -> bool {
+pub(super) fn has_format(line: &str) -> bool {
     let is_operation = line.contains("\"request\":") && line.contains("\"outcome\":");
     line.trim_start().starts_with('{') && is_operation
         || ["\"watch\"", "\"incomplete\""].iter().any(|name| begins_with(line, name))

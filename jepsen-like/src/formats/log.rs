@@ -29,7 +29,7 @@ struct LogLine<'l> {
     has_logger: bool,
     /// Whether the line has the 2014 format, `jepsen.util - `. In that format a read of nil means an empty register,
     /// and a failed cas means that the comparison did not hold.
-    is_of_2014: bool,
+    has_2014_format: bool,
 }
 
 impl<'l> LogLine<'l> {
@@ -40,17 +40,17 @@ impl<'l> LogLine<'l> {
         let found = LOGGERS.iter().filter_map(|logger| Some((line.find(logger)?, logger.len()))).min();
         // After an operation, a logger's name is part of a value or an error.
         let Some((at, len)) = found.filter(|&(at, _)| !starts(&line[..at]).any(is_strict_operation)) else {
-            return Self { text: line.into(), has_logger: false, is_of_2014: false };
+            return Self { text: line.into(), has_logger: false, has_2014_format: false };
         };
         let rest = &line[at + len..];
         let text = rest.strip_prefix(':').unwrap_or(rest).trim_start();
         // Logback's default pattern has the dash too, but also the thread name.
-        let is_of_2014 =
+        let has_2014_format =
             (text.starts_with("- ") || text.starts_with("-\t")) && !line[..at].contains("jepsen worker");
         Self {
             text: text.trim_start_matches("- ").trim_start_matches("-\t").into(),
             has_logger: true,
-            is_of_2014,
+            has_2014_format,
         }
     }
 
@@ -59,7 +59,7 @@ impl<'l> LogLine<'l> {
         let field = |name: &str| map.get(name).and_then(Value::word).unwrap_or_default();
         let has_logger = LOGGERS.contains(&field("logger_name"));
         let text = if has_logger { field("message").to_owned() } else { String::new() };
-        Self { text: text.into(), has_logger, is_of_2014: false }
+        Self { text: text.into(), has_logger, has_2014_format: false }
     }
 
     /// The message from the process on, if it looks like an operation.
@@ -131,7 +131,7 @@ fn is_process(word: &str) -> bool {
 }
 
 /// Whether `text` is a log of operations, judging by its beginning.
-pub(super) fn is_one(text: &str) -> bool {
+pub(super) fn has_format(text: &str) -> bool {
     let text = text.trim_start();
     let mut lines = text.lines();
     match text.chars().next() {
@@ -165,11 +165,11 @@ pub(super) fn read(text: &str) -> Result<(Recording, Option<String>), ReadError>
             }
             return Err(ReadError::Line { line, why: "this is not an operation".into() });
         };
-        nil_is_known |= parsed.is_of_2014;
+        nil_is_known |= parsed.has_2014_format;
         let (event, error) = event(line, operation)?;
         has_error = !error.is_empty();
         let Some(event) = event else { continue };
-        pairing.add(event, parsed.is_of_2014 && !has_error)?;
+        pairing.add(event, parsed.has_2014_format && !has_error)?;
     }
     if pairing.ops.is_empty()
         && let Some(n) = text.lines().position(|line| line.contains(":invoke") && !line.contains(":nemesis"))

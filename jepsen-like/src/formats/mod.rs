@@ -98,7 +98,7 @@ pub fn read_with_remark(mut from: impl BufRead) -> Result<(Recorded, Option<Stri
     if text.contains(&b'\r') && !text.contains(&b'\n') {
         return read_text(&decode([mark, text].concat()));
     }
-    if jsonl::is_one(&String::from_utf8_lossy(&text)) {
+    if jsonl::has_format(&String::from_utf8_lossy(&text)) {
         return jsonl::read(text.as_slice().chain(from)).map(|history| (Recorded::Etcd(history), None));
     }
     text.splice(..0, mark);
@@ -107,7 +107,7 @@ pub fn read_with_remark(mut from: impl BufRead) -> Result<(Recorded, Option<Stri
 }
 
 fn read_text(text: &str) -> Result<(Recorded, Option<String>), ReadError> {
-    if text.lines().find(|line| !line.trim().is_empty()).is_some_and(jsonl::is_one) {
+    if text.lines().find(|line| !line.trim().is_empty()).is_some_and(jsonl::has_format) {
         return jsonl::read(text.as_bytes()).map(|history| (Recorded::Etcd(history), None));
     }
     if let Some(history) = jsonl::read_objects(text) {

@@ -64,7 +64,7 @@ impl Report {
     /// The whole history, in the order of the calls.
     pub fn history(mut self) -> History {
         self.ops.sort_by_key(|op| (op.call, op.client));
-        number_compactions(&mut self.ops);
+        fill_compaction_revisions(&mut self.ops);
         let mut history: History = self.ops.into_iter().collect();
         self.watches.into_iter().for_each(|watch| history.watch(watch));
         history
@@ -87,7 +87,7 @@ fn fnv1a(bytes: &[u8]) -> u32 {
 
 /// Fills in the header revisions of compactions, which reports omit. Such a revision is at least the compacted
 /// revision, and at least the newest revision seen before the call.
-fn number_compactions(ops: &mut [Operation]) {
+fn fill_compaction_revisions(ops: &mut [Operation]) {
     let mut seen: Vec<(u64, i64)> =
         ops.iter().filter_map(|op| Some((op.ret?, op.response()?.revision()))).collect();
     seen.sort_unstable();

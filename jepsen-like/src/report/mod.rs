@@ -31,7 +31,7 @@ pub enum Picture<'s> {
 
 const LANE: u32 = 30;
 const LEFT: u32 = 70;
-const LETTER: f64 = 6.7;
+const CHARACTER_WIDTH: f64 = 6.7;
 const LABEL_MAX: usize = 44;
 
 pub fn page(sections: &[Section<'_>]) -> String {
@@ -207,7 +207,7 @@ fn caption(bar: &Bar) -> String {
 }
 
 fn width(bar: &Bar) -> u32 {
-    (caption(bar).chars().count() as f64 * LETTER) as u32 + 12
+    (caption(bar).chars().count() as f64 * CHARACTER_WIDTH) as u32 + 12
 }
 
 fn short(text: &str, most: usize) -> String {

@@ -83,7 +83,7 @@ impl Timeline<'_> {
 
         // The most important dots are on top.
         for fate in ["done", "refused", "open"] {
-            let ops = self.ops.iter().filter(|op| fate_of(&op.outcome) == fate);
+            let ops = self.ops.iter().filter(|op| css_class(&op.outcome) == fate);
             let places: BTreeSet<(u32, u32)> = ops
                 .filter_map(|op| op.ret.map(|ret| (x(op.call), y(ret - op.call))))
                 .map(|(x, y)| ((x / DOT) as u32, (y / DOT) as u32))
@@ -106,7 +106,7 @@ impl Timeline<'_> {
     }
 }
 
-const fn fate_of(outcome: &Outcome) -> &'static str {
+const fn css_class(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Ok(_) => "done",
         Outcome::Failed(_) => "refused",

@@ -11,7 +11,7 @@ use detcd_proto::etcdserverpb as pb;
 use prost::Message as _;
 
 use crate::etcd::{
-    Connection, Metadata, Received, Server, Target, TlsArgs, encoded, http_get, path, temp_folder,
+    Connection, Metadata, Received, Server, Target, TlsArgs, encoded, http_get, path, temp_directory,
 };
 use crate::util::at_path;
 
@@ -44,7 +44,7 @@ pub struct LeasesArgs {
     #[command(flatten)]
     tls: TlsArgs,
     /// The directory for the server's data
-    #[arg(long, value_name = "DIR", default_value_os_t = temp_folder())]
+    #[arg(long, value_name = "DIR", default_value_os_t = temp_directory())]
     dir: PathBuf,
 }
 

@@ -116,12 +116,12 @@ impl<'p, 'h> Choices<'p, 'h> {
 
     /// The index of the first candidate in `able` that was not called much later than `gap`. `able` must be sorted as
     /// by [`Choices::shuffle`].
-    fn called_by(&self, able: &[usize], gap: i64) -> usize {
+    fn first_called_by(&self, able: &[usize], gap: i64) -> usize {
         able.partition_point(|&c| self.plan.candidates[c].above >> self.span_bits > gap >> self.span_bits)
     }
 
     pub fn first_for(&self, gap: i64) -> usize {
-        self.called_by(&self.order, gap)
+        self.first_called_by(&self.order, gap)
     }
 
     /// The candidates that are consistent with the `facts` about `gap`.
@@ -155,7 +155,7 @@ impl<'p, 'h> Choices<'p, 'h> {
         for required in self.constraints.required_writes(self.plan, store, gap) {
             let able = if required.is_delete { &self.deleters } else { &self.putters };
             let able = able.get(&required.key).map_or(&[][..], Vec::as_slice);
-            for &c in &able[self.called_by(able, gap)..] {
+            for &c in &able[self.first_called_by(able, gap)..] {
                 if !preferred.contains(&c) && self.is_available(c, gap) {
                     preferred.push(c);
                 }

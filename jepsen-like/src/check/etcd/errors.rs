@@ -150,17 +150,17 @@ impl Checker<'_, '_> {
     fn check(&self, id: OpId) -> Option<Violation> {
         let op = &self.plan.ops[id];
         match &op.outcome {
-            Outcome::Ok(_) => self.too_late(id, op),
+            Outcome::Ok(_) => self.ignored_compaction(id, op),
             Outcome::Failed(ClientError::Compacted) => self.not_compacted(id, op),
             Outcome::Failed(ClientError::FutureRevision) => self.not_future(id, op),
-            Outcome::Failed(ClientError::KeyNotFound) => self.key_was_there(id, op),
-            Outcome::Failed(ClientError::LeaseNotFound) => self.lease_was_there(id, op),
+            Outcome::Failed(ClientError::KeyNotFound) => self.spurious_key_not_found(id, op),
+            Outcome::Failed(ClientError::LeaseNotFound) => self.spurious_lease_not_found(id, op),
             Outcome::Failed(ClientError::Other(_)) | Outcome::Unknown(_) => None,
         }
     }
 
     /// Finds an operation that succeeded although it had to fail with "compacted".
-    fn too_late(&self, id: OpId, op: &Operation) -> Option<Violation> {
+    fn ignored_compaction(&self, id: OpId, op: &Operation) -> Option<Violation> {
         let (bound, by) = self.compactions.certain(op.call)?;
         let sentence = match &op.request {
             Request::Compact { revision } if *revision <= bound => {
@@ -240,7 +240,7 @@ impl Checker<'_, '_> {
     }
 
     /// Finds a put with `ignore_value` or `ignore_lease` that failed although its key existed all the time.
-    fn key_was_there(&self, id: OpId, op: &Operation) -> Option<Violation> {
+    fn spurious_key_not_found(&self, id: OpId, op: &Operation) -> Option<Violation> {
         let Request::Put(put) = &op.request else { return None };
         let key = self.plan.keys.id(&put.key);
         if self.doubtful.contains(&key) {
@@ -270,7 +270,7 @@ impl Checker<'_, '_> {
     }
 
     /// Finds an operation that failed for a missing lease that was granted and never revoked.
-    fn lease_was_there(&self, id: OpId, op: &Operation) -> Option<Violation> {
+    fn spurious_lease_not_found(&self, id: OpId, op: &Operation) -> Option<Violation> {
         if self.options.lease_expiry || !self.options.internal.is_empty() {
             return None;
         }

@@ -269,14 +269,14 @@ impl<'p, 'h> Search<'p, 'h> {
             revision,
             "a write that is known to have changed something did not"
         );
-        if let Some(mismatch) = self.changed_otherwise(revision, mark) {
+        if let Some(mismatch) = self.changed_keys_mismatch(revision, mark) {
             return Err(self.impossible(ViolationKind::WriteMismatch, revision, op, mismatch));
         }
         self.observe()
     }
 
     /// Compares the keys written since `mark` with those that are known to have changed at `revision`.
-    fn changed_otherwise(&self, revision: i64, mark: Mark) -> Option<Mismatch> {
+    fn changed_keys_mismatch(&self, revision: i64, mark: Mark) -> Option<Mismatch> {
         let changed = self.plan.changed.get(&revision)?;
         let written = self.store.written_since(mark);
         // Most writes change one key.
@@ -501,7 +501,7 @@ impl<'p, 'h> Search<'p, 'h> {
             return false;
         }
         let gap = self.store.revision();
-        if self.changed_otherwise(gap, mark).is_some() {
+        if self.changed_keys_mismatch(gap, mark).is_some() {
             return false;
         }
         let told = self.choices.constraints.facts(gap).iter().all(|fact| {

@@ -6,7 +6,7 @@ use std::{
 };
 
 /// Bytes per fingerprint, with the free slots of the hash table.
-const BYTES_EACH: usize = 40;
+const BYTES_PER_ENTRY: usize = 40;
 
 pub(super) struct Visited {
     seen: HashSet<u128, BuildHasherDefault<IdentityHasher>>,
@@ -15,7 +15,7 @@ pub(super) struct Visited {
 
 impl Visited {
     pub fn new(bytes_max: usize) -> Self {
-        Self { seen: HashSet::default(), most: (bytes_max / BYTES_EACH).max(1) }
+        Self { seen: HashSet::default(), most: (bytes_max / BYTES_PER_ENTRY).max(1) }
     }
 
     /// Returns whether the situation is new. A full set is cleared: the search may then repeat work, but its verdict

@@ -210,7 +210,7 @@ struct Shared<'o> {
 const STATES_FIRST: u64 = 1 << 16;
 const STATES_GROWTH: u64 = 4;
 /// The minimum number of operations per thread in the first round. Fewer do not justify another thread.
-const CALLS_EACH: usize = 4_096;
+const CALLS_PER_THREAD_MIN: usize = 4_096;
 
 /// Checks all parts with a small budget, then the remaining ones with more: an illegal part is often found quickly, and
 /// must not wait for a hard one.
@@ -231,7 +231,8 @@ where
     while !open.is_empty() {
         let next = AtomicUsize::new(0);
         let round = Round { parts, open: &open, next: &next, states: (open.len() > 1).then_some(states) };
-        let useful = if states == STATES_FIRST { calls.len().div_ceil(CALLS_EACH) } else { open.len() };
+        let useful =
+            if states == STATES_FIRST { calls.len().div_ceil(CALLS_PER_THREAD_MIN) } else { open.len() };
         let threads = shared.options.threads.min(useful).clamp(1, open.len());
         let mut found: Vec<(usize, SearchResult)> = if threads == 1 {
             work(model, calls, &round, shared)

@@ -156,7 +156,7 @@ impl<'a, M: Model> Search<'a, M> {
 
     pub fn run(&mut self, budget: &mut Budget<'_>) -> SearchResult {
         let mut state = self.model.init();
-        let mut place = self.read_on(self.events.next(HEAD), &state);
+        let mut place = self.linearize_reads(self.events.next(HEAD), &state);
         while self.answers_left > 0 {
             if let Some(Event::Call(n)) = self.events.at(place) {
                 if let Err(end) = budget.spend() {
@@ -165,7 +165,7 @@ impl<'a, M: Model> Search<'a, M> {
                 match self.try_next(place, n, &state) {
                     Some(after) => {
                         state = after;
-                        place = self.read_on(self.events.next(HEAD), &state);
+                        place = self.linearize_reads(self.events.next(HEAD), &state);
                     }
                     None => place = self.events.next(place),
                 }
@@ -180,7 +180,7 @@ impl<'a, M: Model> Search<'a, M> {
                 }
                 Some((_, _, Some(after))) => {
                     state = after;
-                    place = self.read_on(self.events.next(HEAD), &state);
+                    place = self.linearize_reads(self.events.next(HEAD), &state);
                 }
                 None => {
                     let Some(Event::Answer(n)) = self.events.at(self.furthest) else {
@@ -210,7 +210,7 @@ impl<'a, M: Model> Search<'a, M> {
 
     /// Linearizes every read that matches `state`, from `place` up to the first outstanding response. Returns the
     /// position of the first remaining event.
-    fn read_on(&mut self, mut place: u32, state: &M::State) -> u32 {
+    fn linearize_reads(&mut self, mut place: u32, state: &M::State) -> u32 {
         while let Some(Event::Call(n)) = self.events.at(place) {
             if self.is_read[n as usize] {
                 let op = &self.calls[self.ids[n as usize] as usize].op;
@@ -235,7 +235,7 @@ impl<'a, M: Model> Search<'a, M> {
         let op = &self.calls[self.ids[n as usize] as usize].op;
         // Prune: this operation would overwrite an unacknowledged operation that no read observed, which is equivalent
         // to omitting that operation.
-        if self.last_is_unnoticed() && self.model.forgets(op) {
+        if self.last_has_no_response() && self.model.forgets(op) {
             return None;
         }
         let mut states = self.model.step(state, op, self.ret(n)).into_iter();
@@ -255,7 +255,7 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     /// Whether the last linearized operation has no response.
-    fn last_is_unnoticed(&self) -> bool {
+    fn last_has_no_response(&self) -> bool {
         self.steps.last().is_some_and(|step| match self.events.at(step.place) {
             Some(Event::Call(n)) => self.answers[n as usize] == HEAD,
             _ => false,

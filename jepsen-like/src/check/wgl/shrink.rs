@@ -13,10 +13,10 @@ use super::{
 use crate::model::Model;
 
 /// The budgets in states for one attempt, and for the partial orders.
-const STATES_EACH: u64 = 20_000;
-const STATES_SHOWN: u64 = 2_000_000;
+const STATES_PER_ATTEMPT: u64 = 20_000;
+const STATES_FOR_PARTIALS: u64 = 2_000_000;
 /// The budget in states for all attempts together.
-const STATES_ALL: u64 = 20_000_000;
+const STATES_TOTAL: u64 = 20_000_000;
 const PARTIALS_MAX: usize = 6;
 
 struct Shrinker<'a, M: Model> {
@@ -47,7 +47,7 @@ pub(super) fn illegal<M: Model>(
     let roles = shrinker.until(stuck);
     let mut search = Search::new(model, calls, ids, |n| roles[n as usize], shared.memory_max, PARTIALS_MAX);
     // Only the partial orders matter, not the result.
-    search.run(&mut Budget::new(shared, 0, Some(STATES_SHOWN)));
+    search.run(&mut Budget::new(shared, 0, Some(STATES_FOR_PARTIALS)));
     let partial = |(_, partial): &(u32, super::search::Partial)| {
         (partial.order.iter().map(|&n| id(n)).collect(), id(partial.stuck))
     };
@@ -65,7 +65,7 @@ impl<M: Model> Shrinker<'_, M> {
         later.sort_unstable();
         let first = later.partition_point(|&(_, n)| {
             let roles = self.begun(n, Role::Open);
-            !self.is_illegal_within(&roles, STATES_SHOWN)
+            !self.is_illegal_within(&roles, STATES_FOR_PARTIALS)
         });
         later.get(first).map_or(stuck, |&(_, n)| n)
     }
@@ -137,11 +137,11 @@ impl<M: Model> Shrinker<'_, M> {
     }
 
     fn is_illegal(&mut self, roles: &[Role]) -> bool {
-        self.is_illegal_within(roles, STATES_EACH)
+        self.is_illegal_within(roles, STATES_PER_ATTEMPT)
     }
 
     fn is_illegal_within(&mut self, roles: &[Role], states: u64) -> bool {
-        if self.spent >= STATES_ALL {
+        if self.spent >= STATES_TOTAL {
             return false;
         }
         let role = |n: u32| roles[n as usize];

@@ -14,7 +14,7 @@ use super::relative_revision::newest;
 use super::schema::Schema;
 use super::step::Step;
 use super::steps_of_round;
-use crate::etcd::{Server, Target, TlsArgs, path, temp_folder};
+use crate::etcd::{Server, Target, TlsArgs, path, temp_directory};
 use crate::exit_code;
 use crate::util::at_path;
 
@@ -42,7 +42,7 @@ pub struct HashesArgs {
     #[command(flatten)]
     tls: TlsArgs,
     /// The directory for the servers' data
-    #[arg(long, value_name = "DIR", default_value_os_t = temp_folder())]
+    #[arg(long, value_name = "DIR", default_value_os_t = temp_directory())]
     dir: PathBuf,
 }
 

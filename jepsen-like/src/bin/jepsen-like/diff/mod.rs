@@ -33,7 +33,7 @@ use self::report::{Findings, Summary};
 use self::round::Rounds;
 use self::shrink::MismatchAt;
 use self::step::Step;
-use crate::etcd::{Release, Target, TlsArgs, path, temp_folder};
+use crate::etcd::{Release, Target, TlsArgs, path, temp_directory};
 use crate::exit_code;
 use crate::rng::Rng;
 
@@ -76,7 +76,7 @@ pub struct DiffArgs {
     #[command(flatten)]
     tls: TlsArgs,
     /// The directory for the servers' data
-    #[arg(long, value_name = "DIR", default_value_os_t = temp_folder())]
+    #[arg(long, value_name = "DIR", default_value_os_t = temp_directory())]
     dir: PathBuf,
     /// Keep the servers' data and logs
     #[arg(long)]

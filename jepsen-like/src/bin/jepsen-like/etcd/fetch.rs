@@ -18,7 +18,7 @@ Binaries that were fetched before are reused.")]
 pub struct FetchArgs {
     version: Version,
     /// The download directory
-    #[arg(long, value_name = "DIR", default_value_os_t = default_folder())]
+    #[arg(long, value_name = "DIR", default_value_os_t = default_directory())]
     dir: PathBuf,
 }
 
@@ -104,7 +104,7 @@ fn run_program(command: &mut Command) -> Result<(), String> {
     Err(format!("{} ended with {}:\n{output_text}", command.get_program().display(), output.status))
 }
 
-pub fn default_folder() -> PathBuf {
+pub fn default_directory() -> PathBuf {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let in_home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
     cache.or_else(in_home).unwrap_or_else(std::env::temp_dir).join("detcd/real-etcd")

@@ -16,5 +16,5 @@ pub use self::certificates::Certificates;
 #[cfg(test)]
 pub use self::rpc::Raw;
 pub use self::rpc::{CallStream, Connection, Metadata, Received, TIMEOUT, encoded, timed_out};
-pub use self::server::{PEER_ADDRESS, Release, Server, Target, TlsArgs, http_get, temp_folder};
+pub use self::server::{PEER_ADDRESS, Release, Server, Target, TlsArgs, http_get, temp_directory};
 pub use detcd_test_cluster::log_tail;

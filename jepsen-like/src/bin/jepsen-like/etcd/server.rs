@@ -61,7 +61,7 @@ impl Target {
     /// A version to fetch, `http://HOST:PORT`, `https://HOST:PORT`, or the path of a program.
     pub fn parse(text: &str, tls: &TlsArgs) -> Result<Target, String> {
         if let Ok(version) = Version::from_str(text, false) {
-            let path = fetch::fetch(version, &fetch::default_folder())?.join("etcd");
+            let path = fetch::fetch(version, &fetch::default_directory())?.join("etcd");
             return Ok(Target::Program { path, tls: tls.tls });
         }
         let (address, client) = match text.split_once("://") {
@@ -190,7 +190,7 @@ async fn is_ready(address: &Address) -> bool {
 }
 
 /// The default directory for temporary server data: tmpfs where available, since etcd calls fsync for every write.
-pub fn temp_folder() -> PathBuf {
+pub fn temp_directory() -> PathBuf {
     let memory = PathBuf::from("/dev/shm");
     if memory.is_dir() { memory } else { std::env::temp_dir() }
 }

@@ -26,14 +26,14 @@ pub async fn run(
     observations: &Observations,
 ) -> Result<(), String> {
     // The faults are over, so none can excuse a member's exit.
-    injector.restart_ended(None).await?;
+    injector.restart_exited(None).await?;
     for member in 0..injector.cluster.len() {
         observations.note("members", read_all(context, member, &injector.cluster.name(member)).await);
     }
     observations.note("leases", all_leases_expire(injector).await);
     observations.note("watches", all_watchers_catch_up(context, observations).await);
     observations.note("members", all_members_equal(injector).await);
-    injector.restart_ended(None).await
+    injector.restart_exited(None).await
 }
 
 async fn read_all(context: &Arc<ClientContext>, member: usize, name: &str) -> Result<(), String> {

@@ -282,7 +282,7 @@ async fn inject_faults(
     }
     // Without faults, no member has a reason to exit.
     tokio::time::sleep(duration.saturating_sub(start.elapsed())).await;
-    injector.restart_ended(None).await
+    injector.restart_exited(None).await
 }
 
 pub fn any_seed() -> u64 {

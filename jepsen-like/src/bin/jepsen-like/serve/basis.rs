@@ -95,7 +95,7 @@ fn longest_stall(record: &Record) -> Time {
 }
 
 /// The reason why the absence of findings would prove nothing. The Python package matches "no request arrived".
-pub fn why_too_little(record: &Record, not_judged: usize) -> Option<&'static str> {
+pub fn why_inconclusive(record: &Record, not_judged: usize) -> Option<&'static str> {
     // Health checks must not stand in for the application's work.
     let Basis { ok, failed, unknown, .. } = Basis::count(record, |call| call.request != Request::Other);
     if not_judged > 0 && not_judged >= ok {
@@ -127,7 +127,7 @@ mod tests {
         let mut after = |request, told: Option<Delivered>| {
             let call = record.called(client, None, 0, request, None);
             record.calls[call].told = told.map(|told| (1, told));
-            why_too_little(&record, 0)
+            why_inconclusive(&record, 0)
         };
         assert!(after(&status, Some(Delivered::Answer)).unwrap().starts_with("no request arrived"));
         for error in [Some("etcdserver: permission denied"), Some("etcdserver: request timed out"), None] {
@@ -138,7 +138,7 @@ mod tests {
             assert_eq!(after(&put, Some(Delivered::Answer)), None);
         }
         assert_eq!(
-            [1, 2, 2_000].map(|unread| why_too_little(&record, unread).is_some()),
+            [1, 2, 2_000].map(|unread| why_inconclusive(&record, unread).is_some()),
             [false, true, true]
         );
         assert_eq!(

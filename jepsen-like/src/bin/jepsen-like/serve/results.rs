@@ -9,7 +9,7 @@ use detcd_client_lints::record::{Record, Time};
 use detcd_client_lints::{Answers, Evidence, Finding, Level, RULES, check};
 use serde_json::{Value, json};
 
-use super::basis::{Basis, why_too_little};
+use super::basis::{Basis, why_inconclusive};
 use super::clock::Clock;
 use super::faults::Drawn;
 use super::page::{escaped, page};
@@ -80,7 +80,8 @@ impl Report {
     /// The reason why there is no verdict. A mistake is a verdict, however little else was seen.
     pub fn why_not_judged(&self) -> Option<&'static str> {
         let why = self.has_crashed.then_some("a member crashed.");
-        why.or_else(|| why_too_little(&self.record, self.unread)).filter(|_| self.mistakes().next().is_none())
+        why.or_else(|| why_inconclusive(&self.record, self.unread))
+            .filter(|_| self.mistakes().next().is_none())
     }
 
     /// The verdict if there are questions and no mistakes.

@@ -59,10 +59,10 @@ pub fn nests(step: &Step) -> bool {
 }
 
 /// Whether the step is a transaction with an operation that satisfies `predicate`, in either branch.
-pub fn has_operation(step: &Step, is_such: impl Fn(&Op) -> bool) -> bool {
+pub fn has_operation(step: &Step, predicate: impl Fn(&Op) -> bool) -> bool {
     let Action::Unary { path: path::TXN, request } = &step.action else { return false };
     let ops = pb::TxnRequest::decode(request.clone()).unwrap_or_default();
-    ops.success.iter().chain(&ops.failure).any(|op| op.request.as_ref().is_some_and(&is_such))
+    ops.success.iter().chain(&ops.failure).any(|op| op.request.as_ref().is_some_and(&predicate))
 }
 
 /// An unknown action crashes etcd, so none is generated.

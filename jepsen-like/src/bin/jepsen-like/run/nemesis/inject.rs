@@ -21,7 +21,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest wait for a member with a corrupt WAL to serve or to exit.
 const DAMAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that a member may need to exit after it detects a full disk or a corrupt WAL.
-const END_DELAY: Duration = Duration::from_secs(2);
+const EXIT_DELAY: Duration = Duration::from_secs(2);
 
 pub struct FaultInjector {
     pub cluster: Cluster,
@@ -48,7 +48,7 @@ impl FaultInjector {
         self.faults.push(report::Fault { from, upto, text });
         let excused =
             matches!(fault, Fault::DiskFull { .. }).then(|| self.mount.as_ref().map(|(owner, _)| *owner));
-        self.restart_ended(excused.flatten()).await?;
+        self.restart_exited(excused.flatten()).await?;
         self.recover().await;
         Ok(())
     }
@@ -133,7 +133,7 @@ impl FaultInjector {
                 disk::fill(&mount.folder)?;
                 tokio::time::sleep(*duration).await;
                 disk::free(&mount.folder)?;
-                tokio::time::sleep(END_DELAY).await;
+                tokio::time::sleep(EXIT_DELAY).await;
                 Ok(self.cluster.name(*owner))
             }
             Fault::Damage { targets, damage } => self.damage(self.select(*targets, leader)[0], *damage).await,
@@ -181,7 +181,7 @@ impl FaultInjector {
                 || admin::status(cluster, member).await.is_ok_and(|status| status.leader != 0)
         });
         let is_decided = serves.await;
-        tokio::time::sleep(END_DELAY).await;
+        tokio::time::sleep(EXIT_DELAY).await;
         if is_decided && self.cluster.ended(member).is_none() {
             return Ok(format!("{done}; {name} serves"));
         }
@@ -225,7 +225,7 @@ impl FaultInjector {
     }
 
     /// Restarts members that have exited on their own. Such an exit is a violation unless a fault explains it.
-    pub async fn restart_ended(&mut self, excused: Option<usize>) -> Result<(), String> {
+    pub async fn restart_exited(&mut self, excused: Option<usize>) -> Result<(), String> {
         for member in 0..self.cluster.len() {
             if let Some(status) = self.cluster.ended(member) {
                 let name = self.cluster.name(member);

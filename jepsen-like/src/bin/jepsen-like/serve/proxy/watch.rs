@@ -20,8 +20,8 @@ use crate::serve::faults::Fault;
 use crate::util::Locked as _;
 
 /// The interval and the maximum number of polls for a later revision.
-const LATER_PAUSE: Duration = Duration::from_millis(100);
-const LATER_TRIES: u32 = 20;
+const REVISION_POLL: Duration = Duration::from_millis(100);
+const REVISION_POLLS_MAX: u32 = 20;
 
 pub struct Watches {
     client: Arc<Client>,
@@ -211,8 +211,8 @@ impl Watches {
         let id = first.watch_id;
         let Some(members) = self.client.session.members() else { return };
         let mut latest = 0;
-        for _ in 0..LATER_TRIES {
-            tokio::time::sleep(LATER_PAUSE).await;
+        for _ in 0..REVISION_POLLS_MAX {
+            tokio::time::sleep(REVISION_POLL).await;
             latest = members.revision(self.client.member).await.unwrap_or(0);
             if latest > revision {
                 break;
