@@ -25,9 +25,9 @@ pub enum Concern {
 #[derive(Debug)]
 pub struct Rng {
     rng: detcd_core::Rng,
-    /// Its index in the recorded choices of this thread, if any.
+    /// This generator's index in the thread's recorded choices, if it is registered there.
     recorded: Option<usize>,
-    /// The number of branches that it has followed.
+    /// The number of calls of [`choices::branch`] that this generator has caught up with.
     branches: u64,
 }
 
@@ -42,12 +42,12 @@ impl Rng {
         Rng { rng, recorded: choices::register(concern as u8, number, seed), branches: 0 }
     }
 
-    /// One of several generators for the same concern, by a name that no other has.
+    /// One of several generators for the same concern, identified by a unique name.
     pub fn named(seed: u64, concern: Concern, name: &str) -> Rng {
         Rng::split(seed, concern, StableHasher::of(name.as_bytes()))
     }
 
-    /// Draws from the seed of the last branch from now on, if there is a new one.
+    /// Reseeds this generator if the run has branched since its last draw.
     fn follow_branch(&mut self, generator: usize) {
         if let Some(seed) = choices::reseed(generator, &mut self.branches) {
             self.rng = detcd_core::Rng::from_seed(seed);
@@ -77,7 +77,7 @@ impl Rng {
         }
     }
 
-    /// Not part of `below`, which is inlined for the many runs that record nothing.
+    /// Kept out of `below`, so that `below` can be inlined: most runs record no choices.
     #[cold]
     #[track_caller]
     fn choose_below(&mut self, generator: usize, n: u64) -> u64 {

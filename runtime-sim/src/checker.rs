@@ -1,5 +1,5 @@
-//! Shows the world a member's Raft steps, and the inputs and effects that the checkers of reads and membership changes
-//! need.
+//! Reports a member's Raft steps to the world's observers, along with the inputs and effects that the read and
+//! membership checkers need.
 use crate::{Sim, WorldEvent};
 use detcd_core::{
     AdminRequest, ClientError, Effect, Effects, Input, MemberChange, MemberId, Moment, Replica, Reply, Ticket,

@@ -25,7 +25,7 @@ pub struct RecordedChoices {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Generator {
     name: Name,
-    /// Three numbers for each choice: the place, the number of alternatives (0: any 64 bits), and the one chosen.
+    /// Three numbers per choice: the index into `places`, the number of alternatives (0: any 64 bits), and the value.
     choices: Vec<u64>,
 }
 
@@ -46,10 +46,10 @@ enum Mode {
     Replay,
 }
 
-/// The point at which a replay left its recording.
+/// The point at which a replay diverged from its recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Divergence {
-    /// The share of the recorded choices that were repeated until then.
+    /// The share of the recorded choices that were replayed before the divergence.
     pub percent: usize,
     pub text: String,
 }
@@ -67,7 +67,7 @@ struct Session {
     /// The number of choices replayed, by generator.
     at: Vec<usize>,
     place_ids: BTreeMap<(&'static str, u32), u64>,
-    /// The first choice that was not the recorded one.
+    /// The first choice that did not match the recording.
     diverged: Option<Divergence>,
     /// The number of branches taken, and the seed of the last.
     branch: (u64, u64),
@@ -101,8 +101,8 @@ pub fn record() {
     begin(Mode::Record, RecordedChoices::default());
 }
 
-/// Makes this thread's generators repeat recorded choices. They draw where a choice differs from the recorded one, and
-/// after the last.
+/// Makes this thread's generators replay recorded choices. They fall back to random draws where a choice does not match
+/// the recording, and after the recording ends.
 pub fn replay(recorded: RecordedChoices) {
     begin(Mode::Replay, recorded);
 }
@@ -117,7 +117,7 @@ pub fn branch(seed: u64) {
     });
 }
 
-/// The new seed of a generator that has not followed the last branch yet; `followed` is the number of those it has.
+/// Returns a new seed for `generator` if the run has branched more than `followed` times, and updates `followed`.
 pub(crate) fn reseed(generator: usize, followed: &mut u64) -> Option<u64> {
     SESSION.with_borrow(|session| {
         let session = session.as_ref()?;

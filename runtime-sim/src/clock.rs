@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub struct Clock {
     /// The clock's value at the beginning of a run.
     pub origin_ns: u64,
-    /// Parts per million by which it is too fast, or too slow if negative. Above -1,000,000.
+    /// Parts per million by which the clock runs fast, or slow if negative. Above -1,000,000.
     pub drift_ppm: i64,
     /// The wall clock minus the world's time, in nanoseconds.
     pub wall_offset_ns: u64,
@@ -24,7 +24,6 @@ pub struct RunningClock {
     set_at_ns: u64,
     shown_ns: u64,
     drift_ppm: i64,
-    /// Set while the clock stands still.
     frozen_at_ns: Option<u64>,
     jumped_ns: u64,
     wall_offset_ns: i64,
@@ -42,7 +41,7 @@ impl RunningClock {
         }
     }
 
-    /// The clock's speed, in millionths of the true one.
+    /// The clock's speed, in millionths of the speed of world time.
     fn speed(&self) -> u64 {
         if self.frozen_at_ns.is_some() { 0 } else { (1_000_000 + self.drift_ppm) as u64 }
     }
@@ -69,7 +68,7 @@ impl RunningClock {
         self.jumped_ns += by_ns;
     }
 
-    /// Lets time pass that is not simulated. Unlike a step, this is no error of the clock, and the wall clock follows.
+    /// Skips `ns` without simulating them. Unlike a step, a skip is not a clock fault, and advances the wall clock too.
     pub fn skip(&mut self, now: u64, ns: u64) {
         self.set(now);
         self.shown_ns += ns;
@@ -81,7 +80,7 @@ impl RunningClock {
         self.frozen_at_ns.get_or_insert(now);
     }
 
-    /// Runs again: from where it stands or, with `catches_up`, from where it would be.
+    /// Resumes a frozen clock. With `catches_up`, it also jumps forward by the time that it missed.
     pub fn thaw(&mut self, now: u64, catches_up: bool) {
         let Some(since) = self.frozen_at_ns.take() else { return };
         self.set_at_ns = now;
@@ -110,7 +109,7 @@ impl RunningClock {
         Moment(self.shown_ns + self.counted(world_ns.saturating_sub(self.set_at_ns)))
     }
 
-    /// The earliest world time at which this clock shows `at`, unless it is set before.
+    /// The earliest world time at which this clock shows `at`, unless the clock is adjusted first.
     pub fn world_ns(&self, at: Moment) -> u64 {
         let (member, speed) = (at.0.saturating_sub(self.shown_ns), self.speed());
         if member == 0 {

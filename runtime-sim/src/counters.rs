@@ -1,30 +1,30 @@
-//! Counts of what happened in a run, by name. Some are raised at every event, so most calls find their count without
-//! comparing texts.
+//! Named counters of a run. Some are incremented at every event, so the fast path finds a counter by the address of its
+//! name, without comparing strings.
 use std::{cell::OnceCell, collections::BTreeMap};
 
-/// The number of places that `recent` has. A power of two, and more than there are names.
+/// The number of slots in the `recent` cache: a power of two, larger than the number of names.
 const RECENT: usize = 1024;
 
 pub(crate) struct Counters {
     counts: Vec<(&'static str, u64)>,
-    places: BTreeMap<&'static str, usize>,
-    /// The place of the name whose address leads here. Only a shortcut: nothing depends on addresses but speed.
+    indexes: BTreeMap<&'static str, usize>,
+    /// Caches indexes into `counts`, by a hash of the name's address. Addresses affect only speed, never results.
     recent: Vec<u16>,
-    /// All counts, from when they are asked for until one changes.
-    shown: OnceCell<BTreeMap<&'static str, u64>>,
+    /// Caches the result of `all` until a counter changes.
+    sorted: OnceCell<BTreeMap<&'static str, u64>>,
 }
 
 impl Default for Counters {
     fn default() -> Counters {
-        let (counts, places, shown) = (Vec::new(), BTreeMap::new(), OnceCell::new());
-        Counters { counts, places, recent: vec![0; RECENT], shown }
+        let (counts, indexes, sorted) = (Vec::new(), BTreeMap::new(), OnceCell::new());
+        Counters { counts, indexes, recent: vec![0; RECENT], sorted }
     }
 }
 
 impl Counters {
     pub fn add(&mut self, name: &'static str, n: u64) {
-        if self.shown.get().is_none()
-            && let Some((known, count)) = self.counts.get_mut(usize::from(self.recent[recent_place(name)]))
+        if self.sorted.get().is_none()
+            && let Some((known, count)) = self.counts.get_mut(usize::from(self.recent[recent_slot(name)]))
             && std::ptr::eq(*known, name)
         {
             *count += n;
@@ -35,24 +35,24 @@ impl Counters {
 
     #[cold]
     fn find_and_add(&mut self, name: &'static str, n: u64) {
-        self.shown.take();
-        let place = *self.places.entry(name).or_insert(self.counts.len());
-        if place == self.counts.len() {
+        self.sorted.take();
+        let index = *self.indexes.entry(name).or_insert(self.counts.len());
+        if index == self.counts.len() {
             self.counts.push((name, 0));
         }
-        let (known, count) = &mut self.counts[place];
-        // One name can have several addresses.
+        let (known, count) = &mut self.counts[index];
+        // Equal strings can have different addresses. The fast path compares with the most recent address.
         *known = name;
         *count += n;
-        self.recent[recent_place(name)] = u16::try_from(place).unwrap_or(0);
+        self.recent[recent_slot(name)] = u16::try_from(index).unwrap_or(0);
     }
 
     pub fn all(&self) -> &BTreeMap<&'static str, u64> {
-        self.shown.get_or_init(|| self.counts.iter().copied().collect())
+        self.sorted.get_or_init(|| self.counts.iter().copied().collect())
     }
 }
 
-fn recent_place(name: &'static str) -> usize {
+fn recent_slot(name: &'static str) -> usize {
     let address = name.as_ptr() as usize;
     (address ^ address >> 10) % RECENT
 }

@@ -1,4 +1,4 @@
-//! Members on the queue engine: one task for each, which passes on what has arrived and lets the member take its turns.
+//! Drives members on the queue engine: one task per member delivers its arrivals and runs its turns.
 use crate::{
     runtime::Sim,
     timers::{Key, Timer},
@@ -24,7 +24,7 @@ struct Alarm {
     key: Key,
     /// When the next turn is due, by the member's clock.
     due: Moment,
-    /// How often that clock had been changed when the alarm was set.
+    /// The value of `Life::clock_changes` when the alarm was set. A later change invalidates the alarm.
     clock_changes: u64,
 }
 
@@ -41,12 +41,12 @@ impl Turns {
         self.sim.handle()
     }
 
-    /// Keeps a timer that is too early: it costs a poll, while moving it at every turn costs more. A timer is always
-    /// set, so that a member whose clock stands still is woken when the clock runs again.
+    /// Ensures a wakeup by `due`. An earlier timer is kept: a spurious poll is cheaper than moving the timer at every
+    /// turn. A timer is always set, so that a member with a frozen clock is woken when the clock resumes.
     fn set_timer(&mut self, due: Moment, cx: &Context<'_>) {
         let (member, life) = (self.sim.member(), self.sim.life());
         let clock_changes = life.clock_changes();
-        // Most turns end here, and need not enter the world.
+        // Fast path: most turns keep their timer, and need not lock the world.
         if let Some(timer) = &self.timer
             && timer.clock_changes == clock_changes
             && timer.due <= due
@@ -77,7 +77,7 @@ impl Future for Turns {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
         let (life, arrivals) = (this.sim.life(), &mut this.arrivals);
-        // The life was alive and nothing has happened since the poll began.
+        // `has_mail` is still accurate: it was set when this poll began, and no other task has run since.
         if life.has_mail() {
             this.sim.handle().enter(|world| {
                 while let Poll::Ready(arrival) = world.poll_arrival(life, cx) {

@@ -141,7 +141,7 @@ impl<S: AsRef<str>> Event<S> {
     }
 }
 
-/// Checksums as text: many JSON readers lose digits of 64-bit numbers.
+/// Serializes checksums as hex strings: many JSON readers lose digits of 64-bit numbers.
 mod hex {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
 
@@ -260,12 +260,12 @@ pub enum WorldEvent<'a> {
     Truncated {
         member: usize,
     },
-    /// A file was renamed to `name`, which is not durable.
+    /// A file was renamed to `name`. The rename is not durable yet.
     Renamed {
         member: usize,
         name: &'a str,
     },
-    /// A file was removed, which is not durable.
+    /// A file was removed. The removal is not durable yet.
     Removed {
         member: usize,
         name: &'a str,
@@ -273,7 +273,7 @@ pub enum WorldEvent<'a> {
     SyncIssued {
         member: usize,
     },
-    /// The file is durable, and the member does not know it yet.
+    /// The file is durable, but fsync has not returned yet.
     Synced {
         member: usize,
         name: &'a str,
@@ -281,7 +281,7 @@ pub enum WorldEvent<'a> {
     SyncFailed {
         member: usize,
     },
-    /// The names in a folder are durable, and the member does not know it yet.
+    /// A directory's entries are durable, but fsync has not returned yet.
     FolderSynced {
         member: usize,
         folder: &'a str,
@@ -305,13 +305,13 @@ pub enum WorldEvent<'a> {
         member: usize,
         lease: i64,
     },
-    /// The member took a turn, with these steps of Raft. Nothing of it has left the member yet. Only with
+    /// The member took a turn, with these Raft steps. Its effects have not been executed yet. Only with
     /// [`World::traces_raft`](crate::World::traces_raft).
     Stepped {
         member: usize,
         steps: &'a [Step],
     },
-    /// A turn of the member concerns a read or the membership. Observers only look.
+    /// A turn reached a milestone of a read or a membership change. Observers must not intervene.
     Reached {
         member: usize,
         milestone: Milestone<'a>,

@@ -24,7 +24,7 @@ impl Effect {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fuse {
     pub effect: Effect,
-    /// Effects of this kind to let pass.
+    /// The number of effects of this kind that pass before the fuse fires.
     pub left: u64,
     /// The machine loses power too.
     pub power: bool,

@@ -1,9 +1,9 @@
 //! The simulated world: the driver's ports over madsim's tasks and time, and over disks, links and clocks of our own.
 //!
 //! madsim supplies a deterministic executor, nodes whose tasks can be killed and paused, and simulated time. Everything
-//! that can fail lives in here and outlives the member's process: disks lose what was not synced; links lose, repeat,
-//! delay and cut; clocks disagree. Random choices come from one generator per concern, all split from the seed, and
-//! every event goes into the transcript, so two runs of one seed can be compared byte by byte.
+//! that can fail lives in here and outlives the member's process: disks lose what was not synced; links lose,
+//! duplicate, delay and cut; clocks disagree. Random choices come from one generator per concern, all split from the
+//! seed, and every event goes into the transcript, so two runs of one seed can be compared byte by byte.
 //!
 //! Not in here: which faults happen when, and the checkers. They belong to a run (`simtests`).
 //!

@@ -1,4 +1,4 @@
-//! Links between members: latency, loss, repetition, and cuts in one direction. A cut also loses messages in flight.
+//! Links between members: latency, loss, duplication, and one-way cuts. A cut also loses messages in flight.
 use crate::{
     chance::{Latency, Rng},
     net::Packet,
@@ -10,9 +10,9 @@ use std::{collections::BTreeMap, fmt};
 /// One direction of a link.
 #[derive(Clone, Debug)]
 pub struct Link {
-    /// The number of faults that cut it.
+    /// The number of active faults that cut this link.
     pub cuts: u32,
-    /// The cut rejects new connections. Otherwise it is silent.
+    /// The cut rejects new connections. Otherwise it drops packets silently.
     pub(crate) rejects: bool,
     pub latency: Latency,
     pub loss_permille: u64,
@@ -24,7 +24,7 @@ pub struct Link {
     /// A copy of each message is delivered to this member by mistake.
     pub stray: Option<usize>,
     last_arrival: u64,
-    /// The number of faults that clog it. A clogged link holds messages back.
+    /// The number of active faults that clog this link. A clogged link holds messages back.
     clogs: u32,
     held: Vec<Frame>,
     pub(crate) held_packets: Vec<Packet>,
@@ -40,7 +40,7 @@ pub struct Link {
     echo: Option<Vec<Frame>>,
 }
 
-/// Maximum numbers of messages that a link holds back, and that it repeats at once.
+/// Limits on the messages that a link holds back, and on the duplicates that it delivers in one burst.
 const HELD_MAX: usize = 4096;
 const ECHO_MAX: usize = 64;
 
@@ -96,7 +96,7 @@ impl Link {
         self.latency.floor_ns + self.slowness_ns
     }
 
-    /// Draws when something that is sent now arrives.
+    /// Draws the arrival time of data that is sent now.
     pub(crate) fn arrival(&mut self, now: u64, rng: &mut Rng) -> u64 {
         let at = now + self.latency.draw(rng) + self.slowness_ns;
         if !self.in_order {
@@ -220,7 +220,7 @@ impl Links {
         self.fine
     }
 
-    /// Draws when a packet that is not retransmitted arrives, if it does.
+    /// Draws the arrival time of a packet, without retransmission; `None` if it is lost.
     pub fn send(&mut self, now: u64, from: usize, to: usize, rng: &mut Rng) -> Option<u64> {
         let is_lost = self.is_cut(from, to) || rng.permille(self.of(from, to).loss_permille);
         (!is_lost).then(|| self.of_mut(from, to).arrival(now, rng))

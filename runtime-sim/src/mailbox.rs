@@ -7,7 +7,7 @@ use std::{
 pub(crate) struct Mailbox<T> {
     queue: VecDeque<T>,
     reader: Option<Waker>,
-    /// The reader has not been woken since it found nothing.
+    /// The reader found the mailbox empty, and has not been woken since.
     is_awaited: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Members of a world that run the driver that ships, and the way to their API.
+//! Runs the production driver on a world's machines, and gives access to each member's API.
 use crate::{
     runtime::Sim,
     slot::Slot,
@@ -18,7 +18,7 @@ pub fn client_url(slot: Slot) -> String {
     format!("http://m{}:2379", slot + 1)
 }
 
-/// The member on this machine if it is one of the first members of the cluster.
+/// The member that runs on this machine in the initial cluster.
 pub fn founder(slot: Slot) -> Member {
     let peer_urls = vec![peer_url(slot)];
     Member {
@@ -40,8 +40,8 @@ struct Booted {
     node: Node<Sim>,
 }
 
-/// The connections of a simulated member. Its clients call it directly, so calls reach it until it stops, like those that a
-/// server has accepted before it drains.
+/// The client connections of a simulated member. Clients call the member directly, so their calls reach it until it
+/// stops, like calls that a real server accepted before draining.
 #[derive(Clone)]
 struct Clients(Sim);
 
@@ -49,13 +49,13 @@ impl Connections for Clients {
     fn drain(&mut self) {}
 
     async fn wait_until_drained(&mut self) {
-        // In every other life, a connection outlasts the watches.
+        // In every second life, simulate a connection that stays open after the watches have closed.
         if self.0.life_number().is_multiple_of(2) {
             self.0.sleep_until(self.0.now() + Span::millis(5)).await;
         }
     }
 
-    /// The world cuts the links when the process ends.
+    /// Nothing to do: the world closes the connections when the process exits.
     fn close_all(&mut self) {}
 }
 
@@ -103,7 +103,7 @@ impl Nodes {
                 let leading = node.clone();
                 sim.on_transfer_leadership(Arc::new(move |to| {
                     let node = leading.clone();
-                    // Only the leader accepts.
+                    // Only the leader accepts the request, so errors are expected.
                     Box::pin(async move { node.transfer_leadership(Some(to)).await.unwrap_or_default() })
                 }));
                 let (leaving, watched) = (node.clone(), sim.clone());

@@ -1,4 +1,4 @@
-//! A channel for one value, whose receiver waits until a time of the world.
+//! A oneshot channel whose receiver has a deadline in world time.
 use crate::world::WorldHandle;
 use std::{
     future::Future,

@@ -6,18 +6,18 @@ use std::{pin::Pin, sync::Arc};
 
 pub type PeerResult = Result<PeerResponse, CallFailed>;
 pub type PendingPeerResult = Pin<Box<dyn Future<Output = PeerResult> + Send>>;
-/// Gets the called member, the call, and the future that would serve it.
+/// Wraps a peer call. Its arguments are the called member, the call, and the future that would serve it.
 pub type Intercept = Arc<dyn Fn(Slot, PeerCall, PendingPeerResult) -> PendingPeerResult + Send + Sync>;
 
 #[derive(Default)]
 pub struct Overrides {
-    /// For members that start from now on.
+    /// Applies to members that start from now on.
     pub auth: AuthSettings,
     /// Serves peer calls, so that a member can pose as a slow peer or another release. For members that start from now on.
     pub intercept_call: Option<Intercept>,
     /// A member's clock steps by this much when a script's call or a worker reads it, so that the work seems slow.
     pub clock_read: Option<Span>,
-    /// The sum of the visits that requests report for traces.
+    /// The total of visited records that requests have reported for tracing.
     pub records_visited: usize,
     /// The memory usage that the kernel reports for each process, in bytes.
     pub memory_used: Option<u64>,

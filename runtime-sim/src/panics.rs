@@ -1,4 +1,4 @@
-//! Panics as values: a member's panic is a finding, with its place in the source.
+//! Panics as values: a member's panic is a finding, with its source location.
 use std::cell::Cell;
 
 thread_local! {
@@ -6,7 +6,7 @@ thread_local! {
     static PLACE: Cell<Option<String>> = const { Cell::new(None) };
 }
 
-/// Silences panics and keeps their places, for reports. Only for whole processes: it replaces the panic hook.
+/// Silences panics and records their source locations for reports. Replaces the panic hook of the whole process.
 pub fn note_panics() {
     std::panic::set_hook(Box::new(|panic| {
         PLACE.set(panic.location().map(|at| format!("{}:{}", portable(at.file()), at.line())));
@@ -17,7 +17,7 @@ pub(crate) fn take_place() -> Option<String> {
     PLACE.take()
 }
 
-/// Turns a panic of `work` into its text and place.
+/// Runs `work`. If it panics, returns the panic's message and source location.
 pub fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, String> {
     std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).map_err(|panic| {
         let place = take_place().map_or(String::new(), |place| format!(" at {place}"));

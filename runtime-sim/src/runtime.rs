@@ -79,13 +79,13 @@ impl Sim {
         &self.handle
     }
 
-    /// Whether members take turns by [`Sim::drive`], as in [`crate::perform_queued`]. Those whose work costs time
-    /// do not: their core and their watch hubs need different threads.
+    /// Whether members take turns by [`Sim::drive`], as in [`crate::perform_queued`]. Members with metered work do not:
+    /// their core and their watch hubs need different threads.
     pub fn is_queued(&self) -> bool {
         self.handle.is_queued() && !self.handle.enter(|world| world.is_metered(self.life.member))
     }
 
-    /// Sets how calls of peers are answered.
+    /// Sets the handler for peer calls.
     pub fn serve_peers(&self, serve: Serve) {
         let member = self.life.member;
         let serve: Serve = match self.handle.enter(|world| world.overrides.intercept_call.clone()) {
@@ -105,7 +105,7 @@ impl Sim {
         self.handle.enter(|world| world.set_transfer_leadership(&self.life, transfer));
     }
 
-    /// Ends the process from within.
+    /// Exits the member's process, and increments the counter `counted`.
     pub fn exit(&self, counted: &'static str) {
         self.handle.enter(|world| world.exited(&self.life, counted));
     }
@@ -126,7 +126,7 @@ impl Runtime for Sim {
             }),
         };
         let spins = self.life.spins_on_clock();
-        // No time passes while a task runs, so this one would hang the whole run.
+        // No time passes while a task runs, so a task that busy-waits on the clock would hang the run.
         assert!(!spins, "a task spins: it looks at the clock again and again and never waits");
         now
     }
@@ -145,7 +145,7 @@ impl Runtime for Sim {
 
     async fn hash_password(&self, password: String, cost: u32) -> String {
         self.handle.sleep(HASHING_NS).await;
-        // Not a hash: real ones are slow on purpose.
+        // Skip real password hashing, which is deliberately slow.
         format!("sim${cost}${password}")
     }
 

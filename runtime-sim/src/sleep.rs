@@ -13,10 +13,9 @@ use std::{
 
 #[derive(Clone, Copy)]
 pub(crate) enum Deadline {
-    /// A time of the world, in nanoseconds.
+    /// A world time, in nanoseconds.
     World(u64),
-    /// A moment on this member's clock. Whenever the clock is set the task is woken, and sleeps on until the time that
-    /// is right then.
+    /// A moment on this member's clock. Each adjustment of the clock wakes the task, which recomputes its deadline.
     Member(Slot, Moment),
 }
 

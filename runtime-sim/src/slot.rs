@@ -1,4 +1,4 @@
 //! Names a member's machine.
 
-/// The index of a machine, from 0. Texts count from 1: slot 0 is m1.
+/// The index of a machine, from 0. Printed names count from 1: slot 0 is m1.
 pub type Slot = usize;

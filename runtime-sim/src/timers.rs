@@ -5,30 +5,31 @@
 use crate::slot::Slot;
 use std::{cmp::Reverse, collections::BinaryHeap, task::Waker};
 
-/// Names a timer: its time, its number among all timers, and its place in the list, in one number that orders them.
+/// Identifies and orders timers. From high to low bits: the deadline, a sequence number, and an index into
+/// `Timers::timers`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key(u128);
 
-/// The bits of a key for the place. The rest of the lower half is for the number.
-const PLACE_BITS: u32 = 24;
+/// The bits of a key that hold the index. The rest of the low 64 bits holds the sequence number.
+const INDEX_BITS: u32 = 24;
 
 impl Key {
-    fn new(at: u64, number: u64, place: usize) -> Key {
-        assert!(place >> PLACE_BITS == 0 && number >> (u64::BITS - PLACE_BITS) == 0);
-        Key(u128::from(at) << 64 | u128::from(number << PLACE_BITS | place as u64))
+    fn new(at: u64, number: u64, index: usize) -> Key {
+        assert!(index >> INDEX_BITS == 0 && number >> (u64::BITS - INDEX_BITS) == 0);
+        Key(u128::from(at) << 64 | u128::from(number << INDEX_BITS | index as u64))
     }
 
     pub fn at(self) -> u64 {
         (self.0 >> 64) as u64
     }
 
-    /// The key without its time. That part alone is unique.
+    /// The sequence number and the index, which are unique even without the deadline.
     fn identity(self) -> u64 {
         self.0 as u64
     }
 
-    fn place(self) -> usize {
-        self.0 as usize & ((1 << PLACE_BITS) - 1)
+    fn index(self) -> usize {
+        self.0 as usize & ((1 << INDEX_BITS) - 1)
     }
 }
 
@@ -49,11 +50,11 @@ impl<W> Timer<W> {
     }
 }
 
-/// Most timers are cancelled, so that is cheap: the key stays in the queue.
+/// A min-heap of timers. Most timers are cancelled, so cancellation is lazy: the key stays in the heap.
 pub struct Timers<W> {
     /// The first key is never that of a cancelled timer.
     queue: BinaryHeap<Reverse<Key>>,
-    /// Timers by place, with the identities of their keys.
+    /// A slab of timers. Each is stored with its key's identity, so that a stale key does not match a reused entry.
     timers: Vec<Option<(u64, Timer<W>)>>,
     free: Vec<usize>,
     next_number: u64,
@@ -69,12 +70,12 @@ impl<W> Timers<W> {
     pub fn add(&mut self, at: u64, timer: Timer<W>) -> Key {
         let number = self.next_number;
         self.next_number += 1;
-        let place = self.free.pop().unwrap_or(self.timers.len());
-        if place == self.timers.len() {
+        let index = self.free.pop().unwrap_or(self.timers.len());
+        if index == self.timers.len() {
             self.timers.push(None);
         }
-        let key = Key::new(at, number, place);
-        self.timers[place] = Some((key.identity(), timer));
+        let key = Key::new(at, number, index);
+        self.timers[index] = Some((key.identity(), timer));
         self.queue.push(Reverse(key));
         key
     }
@@ -90,12 +91,12 @@ impl<W> Timers<W> {
     }
 
     fn take(&mut self, key: Key) -> Option<Timer<W>> {
-        let (_, timer) = self.timers.get_mut(key.place())?.take_if(|(known, _)| *known == key.identity())?;
-        self.free.push(key.place());
+        let (_, timer) = self.timers.get_mut(key.index())?.take_if(|(known, _)| *known == key.identity())?;
+        self.free.push(key.index());
         Some(timer)
     }
 
-    /// Cancelled timers at the front leave the queue.
+    /// Pops cancelled keys until the first key is live.
     fn drop_cancelled(&mut self) {
         while let Some(Reverse(key)) = self.queue.peek()
             && !is_set(&self.timers, *key)
@@ -104,9 +105,9 @@ impl<W> Timers<W> {
         }
     }
 
-    /// Wakes this task instead, since a future can be polled by another one each time.
+    /// Replaces a timer's waker, since a future can move between tasks.
     pub fn set_waker(&mut self, key: Key, waker: &Waker) {
-        if let Some(Some((known, Timer::Wake(old) | Timer::Alarm(_, old)))) = self.timers.get_mut(key.place())
+        if let Some(Some((known, Timer::Wake(old) | Timer::Alarm(_, old)))) = self.timers.get_mut(key.index())
             && *known == key.identity()
             && !old.will_wake(waker)
         {
@@ -117,7 +118,7 @@ impl<W> Timers<W> {
     /// Wakes every task that sleeps by the clock of this member, because the clock was set.
     pub fn wake_all_of(&self, member: Slot) {
         for key in self.keys() {
-            if let Some((_, Timer::Alarm(owner, waker))) = &self.timers[key.place()]
+            if let Some((_, Timer::Alarm(owner, waker))) = &self.timers[key.index()]
                 && *owner == member
             {
                 waker.wake_by_ref();
@@ -154,7 +155,7 @@ impl<W> Timers<W> {
         self.timers.len() - self.free.len()
     }
 
-    /// Takes all that is left, to be dropped outside the world's lock.
+    /// Takes all remaining timers, to be dropped outside the world's lock.
     pub fn take_all(&mut self) -> Vec<Timer<W>> {
         let left = self.keys().into_iter().filter_map(|key| self.take(key)).collect();
         self.queue.clear();
@@ -163,7 +164,7 @@ impl<W> Timers<W> {
 }
 
 fn is_set<W>(timers: &[Option<(u64, Timer<W>)>], key: Key) -> bool {
-    timers[key.place()].as_ref().is_some_and(|(known, _)| *known == key.identity())
+    timers[key.index()].as_ref().is_some_and(|(known, _)| *known == key.identity())
 }
 
 #[cfg(test)]
@@ -180,7 +181,7 @@ mod tests {
             let key = timers.add(at, Timer::Run(Box::new(move |fired: &mut Vec<u64>| fired.push(step))));
             expected.insert(key, step);
             if step % 3 > 0 {
-                // Cancels any of them. A second time finds it gone.
+                // Cancel an arbitrary timer. Cancelling it again must find nothing.
                 let key =
                     *expected.keys().nth((step * 7) as usize % expected.len()).expect("one was just added");
                 expected.remove(&key);

@@ -9,7 +9,7 @@ use std::{
     hash::{Hash, Hasher},
 };
 
-/// 128 bits, equal on every machine.
+/// A 128-bit hash of a transcript, independent of the platform.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Digest(pub u128);
 
@@ -42,7 +42,7 @@ pub enum Keep {
     Nothing,
     /// Text, one line per event.
     Text,
-    /// The events; [`line()`] makes the same text of them.
+    /// Structured events, which [`line()`] formats as the same text.
     Events,
 }
 
@@ -66,7 +66,7 @@ pub fn line(at: u64, event: &Event<impl AsRef<str>>) -> String {
     printable(&format!("{:>5}.{:09} {event}", at / 1_000_000_000, at % 1_000_000_000))
 }
 
-/// Escapes control characters. A range can end with a zero byte, for which grep would take a trace for a binary file.
+/// Escapes control characters. A range can end with a zero byte, which would make grep treat a trace as a binary file.
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {
@@ -89,7 +89,7 @@ impl Transcript {
         self.record_as(at, event, event);
     }
 
-    /// Adds `hashed` to the digest, and keeps `event` in its place. So a line can gain details while digests stay.
+    /// Adds `hashed` to the digest, but stores `event`. This lets a line gain details without changing digests.
     pub fn record_as(&mut self, at: u64, hashed: &Event<&str>, event: &Event<&str>) {
         self.count += 1;
         self.hash.write_u64(at);
@@ -119,7 +119,7 @@ impl Transcript {
     }
 }
 
-/// A fast hash that is equal on every machine: two lanes of multiply and fold. Not for adversarial input.
+/// A fast, platform-independent hash: two lanes of multiply and fold. Not for adversarial input.
 #[derive(Clone, Debug)]
 pub struct StableHasher {
     a: u64,
@@ -163,7 +163,7 @@ impl Hasher for StableHasher {
         for word in words {
             self.write_u64(u64::from_le_bytes(*word));
         }
-        // A copy of fewer than eight bytes would be a call.
+        // Read the tail without a variable-length copy, which would call `memcpy`.
         self.write_u64(match bytes.last_chunk::<8>() {
             _ if rest.is_empty() => 0,
             Some(last) => u64::from_le_bytes(*last) >> (64 - 8 * rest.len()),

@@ -55,7 +55,7 @@ async fn group(seed: u64, weather: Weather) -> (WorldHandle, Vec<Participant<Sim
     (handle, members)
 }
 
-/// With and without link faults, on both engines.
+/// Runs `suite` with and without link faults, on both engines.
 fn everywhere(suite: impl AsyncFn(WorldHandle, Vec<Participant<Sim>>) + Copy + Send + 'static) {
     for seed in 0..8 {
         let weather = if seed < 2 { Weather::FINE } else { STORM };

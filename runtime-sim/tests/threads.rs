@@ -18,7 +18,7 @@ impl Steps {
         self.0.lock().expect("no step panics").push((name, sim.handle().now() / MS));
     }
 
-    /// A task that wakes after `ms`, and visits so many records.
+    /// A task that wakes after `ms`, and visits the given number of records.
     fn task(
         &self,
         sim: &Sim,
@@ -41,7 +41,7 @@ observer! {
     }
 }
 
-/// Runs one member, whose records cost a millisecond until `waived_ms`, and checks its steps.
+/// Runs one member and checks its steps. Until `waived_ms`, each visited record costs one millisecond.
 fn assert_steps(boot: fn(&Sim, &Steps), waived_ms: u64, expected: &[(&str, u64)]) {
     let scenario = move || async move {
         let (members, clocks) = (vec![MemberId(1)], vec![Clock::TRUE]);

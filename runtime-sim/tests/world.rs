@@ -264,7 +264,7 @@ fn peers_answer_calls_unless_they_are_unreachable() {
     .expect("no panic");
 }
 
-/// Milliseconds until a member wakes that sleeps for 100 ms by its own clock, while `course` changes that clock.
+/// The world time, in milliseconds, that a member's 100 ms sleep takes while `course` changes the member's clock.
 fn slept(course: impl AsyncFnOnce(&WorldHandle) + Send + 'static) -> u64 {
     perform(3, || async {
         let handle = handle(3, Weather::FINE, Keep::Nothing);
@@ -426,7 +426,7 @@ fn a_fuse_kills_in_place_of_the_effect() {
             handle.enter(|world| world.disk(0).durable("data").map(|(_, b)| b.len()).sum::<usize>())
         };
         let before = syncs(handle);
-        // Each sync covers two records. The third of the next syncs does not happen; one more may be in flight.
+        // Each fsync covers two records. The fuse lets two more fsyncs pass, and another may already be in flight.
         handle.enter(|world| world.light_fuse(0, Effect::Sync, 2, false));
         handle.sleep(50_000_000).await;
         assert!(!handle.enter(|world| world.is_up(0)));

@@ -1,4 +1,4 @@
-//! Disk faults: what a power loss takes, what a failed sync drops, and the knobs of the nemesis.
+//! Disk faults: data loss after a power failure or a failed fsync, and the knobs that the nemesis sets.
 use super::{Content, DiskContents, Inode, NameChange, SECTOR, Write};
 use crate::chance::{Latency, Rng};
 use serde::{Deserialize, Serialize};
@@ -7,32 +7,32 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Knobs {
     pub append: Latency,
-    /// The time from the call of a sync until the data is durable.
+    /// The time from calling fsync until the data is durable.
     pub sync: Latency,
-    /// The time from the data being durable until the caller knows.
+    /// The time from the data being durable until fsync returns.
     pub answer: Latency,
     /// A factor for all latencies.
     pub slowness: u64,
-    /// No operation ends before this time of the world, in nanoseconds.
+    /// No operation completes before this world time, in nanoseconds.
     pub stuck_until_ns: u64,
-    /// Thousandths of the syncs that fail and drop their dirty pages.
+    /// Probability that an fsync fails and drops its dirty pages, in thousandths.
     pub sync_fails_permille: u64,
-    /// The next sync fails, whatever its chance; for scripts.
+    /// For scripts: the next fsync fails, regardless of `sync_fails_permille`.
     #[serde(skip)]
     pub next_sync_fails: bool,
-    /// A power loss or a failed sync takes exactly the unsynced data, where chance would keep some of it; for scripts.
+    /// For scripts: a power loss or a failed fsync drops all unsynced data, instead of a random part.
     #[serde(skip)]
     pub loses_all_unsynced: bool,
-    /// Dropped pages stay readable until the process dies.
+    /// Pages that a failed fsync dropped stay readable until the process dies.
     pub dropped_stay_readable: bool,
-    /// Syncs report success and make nothing durable.
+    /// fsync reports success but makes nothing durable.
     pub sync_lies: bool,
     pub read_fails: bool,
-    /// Thousandths of the appends that fail half-way.
+    /// Probability that an append fails after a partial write, in thousandths.
     pub append_fails_permille: u64,
-    /// No space left: every append fails half-way.
+    /// No space left: every append fails after a partial write.
     pub full: bool,
-    /// No space left in this folder, as if it were on a disk of its own.
+    /// No space left in this directory, as if it were a separate volume.
     #[serde(default)]
     pub full_folder: Option<String>,
 }
@@ -58,7 +58,7 @@ impl Default for Knobs {
     }
 }
 
-/// Maximum duration of an operation, unless the disk is stuck: what is in flight when everything heals must end soon.
+/// Maximum duration of an operation, unless the disk is stuck: I/O in flight must complete soon after the faults heal.
 const SLOWEST_NS: u64 = 1_000_000_000;
 
 impl Knobs {
@@ -70,7 +70,7 @@ impl Knobs {
         ns.saturating_mul(self.slowness).min(SLOWEST_NS)
     }
 
-    /// Returns when the data is durable, and when the caller knows.
+    /// Draws two times for an fsync: when the data becomes durable, and when the call returns.
     pub(super) fn sync_ends(&self, now: u64, rng: &mut Rng) -> (u64, u64) {
         let safe = (now + self.slowed(self.sync.draw(rng))).max(self.stuck_until_ns);
         (safe, safe + self.slowed(self.answer.draw(rng)))
@@ -95,7 +95,7 @@ pub struct Loss {
 }
 
 impl DiskContents {
-    /// Keeps what was synced. For the rest, chance decides.
+    /// Keeps all synced data, and a random part of the unsynced data.
     pub fn lose_power(&mut self, rng: &mut Rng) -> Loss {
         let mut loss = Loss::default();
         self.pages.unmap();
@@ -125,7 +125,7 @@ impl DiskContents {
         loss
     }
 
-    /// The process dies, but not the machine: the page cache stays, with some part of an append in flight.
+    /// The process dies, but not the machine: the page cache survives. An append in flight may be cut short.
     pub fn lose_process(&mut self, rng: &mut Rng) {
         self.pages.unmap();
         self.space.held.clear();
@@ -139,7 +139,7 @@ impl DiskContents {
         }
     }
 
-    /// Keeps some prefix of the data.
+    /// Simulates a short write: only a random prefix of `bytes` is appended.
     pub fn fail_append(&mut self, file: Inode, bytes: bytes::Bytes, rng: &mut Rng) {
         let part = rng.index(bytes.len() + 1);
         if part > 0 {
@@ -148,7 +148,7 @@ impl DiskContents {
         }
     }
 
-    /// Drops the dirty pages, of which some part was written.
+    /// Simulates a failed fsync: a random part of the dirty pages reaches the disk, and the rest is dropped.
     pub fn fail_sync(&mut self, file: Inode, rng: &mut Rng) -> Loss {
         let mut loss = Loss::default();
         let rng = (!self.knobs.loses_all_unsynced).then_some(rng);
@@ -164,7 +164,7 @@ impl DiskContents {
         loss
     }
 
-    /// Reports a sync as done without doing it.
+    /// Reports an fsync as done without doing it.
     pub fn lie(&mut self, file: Inode) {
         let content = &mut self.files[file];
         if !content.dirty.is_empty() {
@@ -180,12 +180,12 @@ impl DiskContents {
         }
     }
 
-    /// Whether a power loss took data that a sync had reported as durable.
+    /// Whether a power loss destroyed data that an fsync had reported as durable.
     pub fn broke_a_promise(&self) -> bool {
         self.broke_a_promise
     }
 
-    /// Overwrites synced data. False if there is none at this place, or nothing would change.
+    /// Overwrites synced data. Returns false if there is no synced data at `offset`, or nothing would change.
     pub fn damage(&mut self, name: &str, offset: usize, bytes: &[u8]) -> bool {
         let Some(&inode) = self.durable_names.get(name).filter(|&inode| self.names.get(name) == Some(inode))
         else {
@@ -205,7 +205,6 @@ impl DiskContents {
         true
     }
 
-    /// Files with damaged data.
     pub fn damaged(&self) -> impl Iterator<Item = &str> {
         self.damaged.iter().filter_map(|&inode| self.name_of(inode))
     }
@@ -231,7 +230,7 @@ fn survivors(n: usize, rng: Option<&mut Rng>) -> Vec<bool> {
 }
 
 impl Content {
-    /// Drops pages that a failed sync had left readable.
+    /// Drops pages that a failed fsync had left readable.
     fn evict_dropped_pages(&mut self) {
         if std::mem::take(&mut self.has_dropped_pages) {
             self.cached.clone_from(&self.durable);
@@ -268,7 +267,7 @@ impl Content {
         self.cached.clone_from(&self.durable);
     }
 
-    /// Keeps, loses or tears each write in place, whatever became of the earlier ones.
+    /// Keeps, loses or tears each in-place write, independently of earlier writes.
     fn keep_any(&mut self, dirty: &[Write], rng: &mut Rng, loss: &mut Loss) {
         for write in dirty {
             match (write, rng.below(3)) {
@@ -286,7 +285,7 @@ impl Content {
         }
     }
 
-    /// Keeps the first writes, and the next one up to some byte or sector.
+    /// Keeps a random prefix of the writes, and tears the next write at a byte or sector boundary.
     fn keep_prefix(&mut self, dirty: &[Write], rng: &mut Rng, loss: &mut Loss) {
         let kept = rng.index(dirty.len() + 1);
         for write in &dirty[..kept] {
@@ -306,7 +305,7 @@ impl Content {
         }
     }
 
-    /// Keeps the length after some write, and any of the sectors that changed.
+    /// Simulates reordering: keeps the file's length as of a random write, and a random subset of the changed sectors.
     fn keep_sectors(&mut self, dirty: &[Write], rng: &mut Rng, loss: &mut Loss) {
         let old = self.durable.clone();
         let kept = 1 + rng.index(dirty.len());

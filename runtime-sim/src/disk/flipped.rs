@@ -1,4 +1,5 @@
-//! A bit of synced data that is flipped until it is corrected. Unlike damage that stays, it costs no member.
+//! A temporary bit flip in synced data. It can be undone, so unlike permanent corruption it costs the cluster no
+//! member.
 use super::{DiskContents, Inode};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -9,14 +10,14 @@ pub struct Flip {
     pub mask: u8,
     /// The field that the bit belongs to, for reports.
     pub field: &'static str,
-    /// The file says something else with this bit, so a reader must not accept it.
+    /// The flip changes the meaning of the file, so a reader must reject it.
     pub changes_meaning: bool,
-    /// A member that accepts the bit bases its next writes on it, so it must not be corrected then.
+    /// A member that accepts the flipped bit bases its next writes on it. The flip must then be kept.
     pub is_continued: bool,
 }
 
 impl DiskContents {
-    /// False if another bit is flipped, or the file has no synced data at this place.
+    /// Returns false if another bit is already flipped, or the file has no synced data at this offset.
     pub fn flip(&mut self, name: &str, flip: Flip) -> bool {
         let Some(&file) = self.durable_names.get(name).filter(|&file| self.names.get(name) == Some(file))
         else {
@@ -43,7 +44,7 @@ impl DiskContents {
         }
     }
 
-    /// Makes the flipped bit a regular part of its file.
+    /// Makes the flip permanent, and stops tracking it.
     pub fn keep_flip(&mut self) {
         self.flipped = None;
     }

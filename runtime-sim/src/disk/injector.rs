@@ -34,9 +34,9 @@ pub struct Injector {
     pub has_mmap: bool,
     pub calls: Vec<CallSite>,
     pub failed: Vec<CallSite>,
-    /// The mappings without readahead.
+    /// The mmaps that were opened for random access, without readahead.
     pub random_mappings: Vec<Bytes>,
-    /// Set by the first failure.
+    /// The world time at which the injection ends. Set by the first injected failure.
     pub ends_at: Option<u64>,
 }
 
@@ -57,7 +57,7 @@ impl Injector {
     }
 }
 
-/// A path with `*` for its numbers, which begin with a decimal digit and end at the next dot.
+/// Replaces each number in `path` with `*`. A number begins with a decimal digit and ends at the next dot.
 pub fn path_pattern(path: &str) -> String {
     let Some(at) = path.bytes().position(|byte| byte.is_ascii_digit()) else { return path.to_owned() };
     let (prefix, rest) = path.split_at(at);

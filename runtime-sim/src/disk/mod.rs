@@ -1,15 +1,15 @@
 //! A simulated disk, which keeps the durable data apart from the page cache.
 //!
-//! - Writes and truncations are visible to readers at once, and survive power loss only after `sync`. Without it they
-//!   may be lost, kept, cut anywhere, or kept in some sectors only (`faults`).
-//! - A new name, a rename or a removal survives power loss only after `sync_dir` of the folder. Syncing the file is not
-//!   enough.
-//! - A failed sync drops the dirty pages, and a later successful sync does not bring them back. Readers see the data on
-//!   the disk or, until the process dies, the dropped pages.
-//! - A sync can lie: it reports success and makes nothing durable.
+//! - Writes and truncations are visible to readers immediately, and survive power loss only after `sync`. Without it
+//!   they may be lost, kept, cut anywhere, or kept in some sectors only (`faults`).
+//! - A new name, a rename or a removal survives power loss only after `sync_dir` of the directory. Syncing the file is
+//!   not enough.
+//! - A failed fsync drops the dirty pages, and a later successful fsync does not bring them back. Readers see the data
+//!   on the disk or, until the process dies, the dropped pages.
+//! - An fsync can lie: it reports success and makes nothing durable.
 //! - The death of a process loses at most the end of an append in flight.
 //!
-//! Folders are durable as soon as they are created.
+//! Directories are durable as soon as they are created.
 mod faults;
 mod flipped;
 mod injector;
@@ -33,7 +33,7 @@ use std::{
 /// The unit that a disk writes atomically, in bytes.
 pub const SECTOR: usize = 512;
 
-/// Identifies a file whatever its name is.
+/// Identifies a file across renames.
 pub type Inode = usize;
 
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ enum Write {
 
 #[derive(Debug, Default)]
 struct Content {
-    /// The data that readers see.
+    /// The page cache: the data that readers see.
     cached: Vec<u8>,
     /// The data that survives power loss.
     durable: Vec<u8>,
@@ -53,9 +53,9 @@ struct Content {
     dirty: Vec<Write>,
     /// The length before an append in flight.
     appending_from: Option<u64>,
-    /// Readers see pages that a failed sync dropped, and that are neither durable nor dirty.
+    /// Readers see pages that a failed fsync dropped, and that are neither durable nor dirty.
     has_dropped_pages: bool,
-    /// The data that a lying sync reported as durable, until an honest one.
+    /// The data that a lying fsync reported as durable. The next honest fsync clears it.
     promised: Option<Vec<u8>>,
 }
 
@@ -67,7 +67,7 @@ enum NameChange {
 }
 
 impl NameChange {
-    /// The folder that must be synced.
+    /// The directory whose fsync makes this change durable.
     fn folder(&self) -> &str {
         match self {
             NameChange::Create { name, .. } | NameChange::Remove { name } => folder_of(name),
@@ -96,22 +96,22 @@ impl NameChange {
 pub struct DiskContents {
     files: Vec<Content>,
     names: BTreeMap<String, Inode>,
-    /// The file that was written last and its name, until a name changes.
+    /// Caches the name of the last written file. Any name change clears it.
     written: Option<(Inode, Arc<str>)>,
     durable_names: BTreeMap<String, Inode>,
     name_changes: Vec<NameChange>,
-    /// Every folder that was ever created, except the root.
+    /// Every directory that was ever created, except the root.
     folders: BTreeSet<String>,
     pub knobs: Knobs,
     pub space: Space,
     pub injector: Option<Injector>,
     /// Files whose synced data was damaged.
     damaged: BTreeSet<Inode>,
-    /// A power loss took data that a sync had reported as durable.
+    /// A power loss destroyed data that an fsync had reported as durable.
     broke_a_promise: bool,
     /// The names that a lying `sync_dir` reported as durable.
     promised_names: Option<BTreeMap<String, Inode>>,
-    /// A bit that is flipped for now, and its file.
+    /// The currently flipped bit, and its file.
     flipped: Option<(Inode, Flip)>,
     pages: pages::Pages,
 }
@@ -155,7 +155,7 @@ impl DiskContents {
         self.name_of(file).is_some_and(|name| folder_of(name) == full)
     }
 
-    /// File names in a folder, ascending, without the folder's own name.
+    /// File names in a directory, ascending, without the directory's own name.
     pub fn list(&self, folder: &str) -> Vec<String> {
         self.names
             .keys()
@@ -168,7 +168,7 @@ impl DiskContents {
         folder.is_empty() || self.folders.contains(folder)
     }
 
-    /// False if the file or the new folder does not exist.
+    /// False if the file or the new directory does not exist.
     pub fn rename(&mut self, from: &str, to: &str) -> bool {
         let Some(&inode) = self.names.get(from) else { return false };
         if !self.has_folder(folder_of(to)) {
@@ -214,7 +214,7 @@ impl DiskContents {
         Bytes::copy_from_slice(&bytes[from..to])
     }
 
-    /// Begins an append, which `appended` ends. A process that dies in between may leave a part of it.
+    /// Begins an append, which `appended` completes. A process that dies in between may leave a part of it.
     pub fn append(&mut self, file: Inode, bytes: Bytes) {
         let content = &mut self.files[file];
         content.appending_from = Some(content.cached.len() as u64);
@@ -264,8 +264,8 @@ impl DiskContents {
         self.files.iter().any(|content| !content.dirty.is_empty())
     }
 
-    /// The data that a power loss now would leave, unless the disk has lied: names and contents of a folder's files, by
-    /// name.
+    /// The data that a power loss now would leave, unless the disk has lied: names and contents of a directory's files,
+    /// by name.
     pub fn durable<'a>(&'a self, folder: &'a str) -> impl Iterator<Item = (&'a str, &'a [u8])> + 'a {
         let promised = |content: &'a Content| content.promised.as_ref().unwrap_or(&content.durable);
         self.promised_names
@@ -276,7 +276,7 @@ impl DiskContents {
             .map(move |(name, &inode)| (name.as_str(), promised(&self.files[inode]).as_slice()))
     }
 
-    /// The data that a process started now would read: names and contents of a folder's files, by name.
+    /// The data that a process started now would read: names and contents of a directory's files, by name.
     pub fn cached<'a>(&'a self, folder: &'a str) -> impl Iterator<Item = (&'a str, &'a [u8])> + 'a {
         self.names
             .iter()
@@ -284,7 +284,7 @@ impl DiskContents {
             .map(|(name, &inode)| (name.as_str(), self.files[inode].cached.as_slice()))
     }
 
-    /// The files that a process started now would read, by their whole names.
+    /// The files that a process started now would read, by path.
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
         self.names.iter().map(|(name, &inode)| (name.clone(), self.files[inode].cached.clone())).collect()
     }

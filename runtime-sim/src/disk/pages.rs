@@ -1,8 +1,8 @@
-//! Pages of mapped files that change. The system drops pages and reads them again, and the disk returns other bytes
-//! than those that the member wrote or verified. The file itself stays sound, so reading it again shows nothing.
+//! Corruption of mmapped pages: the kernel evicts a page and faults it in again, and the disk returns different bytes
+//! than the member wrote or verified. The file itself stays intact, so rereading it reveals nothing.
 //!
-//! Safe Rust cannot change memory that others refer to. So the pages are changed when the file is mapped, in those
-//! mappings that a member keeps for later: all of a backend but the first, from which it loads the state.
+//! Safe Rust cannot mutate borrowed memory, so pages are corrupted when the file is mapped. Only long-lived mappings
+//! are affected: every mapping of a backend except the first, from which the member loads its state.
 use super::{DiskContents, Inode};
 use crate::{event::Event, slot::Slot, world::World};
 use bytes::Bytes;
@@ -12,23 +12,23 @@ const PAGE: usize = 4096;
 
 #[derive(Debug, Default)]
 pub(super) struct Pages {
-    /// The bit that flips in each page, while pages change.
+    /// The bit to flip in each page; `None` while the fault is inactive.
     bit: Option<u64>,
-    /// The images that the running process has written or mapped since pages began to change.
+    /// The images that the running process has written or mapped since the fault began.
     known: BTreeSet<Inode>,
-    /// The running process has mapped changed pages.
+    /// The running process has mapped corrupt pages.
     has_changed: bool,
 }
 
 impl Pages {
-    /// A file has got a new name.
+    /// Handles a rename. A file that becomes an image was written by this process, so even its first mmap is corrupted.
     pub(super) fn named(&mut self, file: Inode, name: &str) {
         if self.bit.is_some() && is_image(name) {
             self.known.insert(file);
         }
     }
 
-    /// The process has died.
+    /// Forgets the mappings of a process that has died.
     pub(super) fn unmap(&mut self) {
         self.known.clear();
         self.has_changed = false;
@@ -40,19 +40,19 @@ fn is_image(name: &str) -> bool {
 }
 
 impl DiskContents {
-    /// Flips this bit in each page of the files that are mapped from now on; the number wraps around. `None` ends that.
+    /// Flips this bit, modulo the page size, in each page of images that are mapped from now on. `None` ends the fault.
     pub fn change_pages(&mut self, bit: Option<u64>) {
         self.pages.bit = bit;
     }
 
-    /// Whether the running process has mapped changed pages.
+    /// Whether the running process has mapped corrupt pages.
     pub fn has_changed_pages(&self) -> bool {
         self.pages.has_changed
     }
 }
 
 impl World {
-    /// The memory that a member gets for a file with this content.
+    /// The bytes that an mmap of `file` shows: `content`, corrupted if the fault applies.
     pub(super) fn map(&mut self, member: Slot, file: Inode, content: Bytes) -> Bytes {
         let disk = self.disk_mut(member);
         let Some(bit) = disk.pages.bit else { return content };

@@ -1,4 +1,4 @@
-//! The driver's `Disk` port. Every operation takes simulated time; those of a dead member never end.
+//! The driver's `Disk` port. Every operation takes simulated time; a dead member's operations never complete.
 use super::Inode;
 use crate::{
     event::{Event, WorldEvent},
@@ -42,7 +42,7 @@ impl SimDisk {
         )
     }
 
-    /// Changes the disk at once, and returns when the operation has taken its time.
+    /// Applies an operation to the disk immediately, and returns after its simulated latency.
     async fn operate<T>(&self, begin: impl FnOnce(&mut World, usize) -> Option<(T, u64)>) -> T {
         let begun = self.handle.enter(|world| {
             if !world.is_alive(&self.life) {
@@ -204,7 +204,8 @@ impl SimFile {
     }
 
     async fn map(&self, method: &'static str) -> io::Result<Bytes> {
-        // Some file systems have no mapped files. A disk of a fixed size keeps its kind, on which a memory limit relies.
+        // Some file systems lack mmap, so every fourth life runs without it. Machines with a fixed disk size or a
+        // memory limit always have it: the limit relies on mmap.
         let SimDisk { handle, life } = &self.disk;
         let is_supported = handle.enter(|world| {
             let disk = world.disk(life.member);

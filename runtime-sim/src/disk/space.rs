@@ -8,13 +8,13 @@ use std::{
 
 #[derive(Debug, Default)]
 pub struct Space {
-    /// In bytes; `None`: without end.
+    /// Capacity in bytes; `None`: unlimited.
     pub size: Option<u64>,
-    /// The files of other programs.
+    /// Bytes used by other programs.
     pub foreign: u64,
     /// Whether a fault has ever taken space away.
     pub was_crowded: bool,
-    /// Whether the machine has a memory limit, which relies on a file system that maps files in every life.
+    /// Whether mmap works in every life, as a member with a memory limit requires.
     pub always_maps: bool,
     /// Whether the disk poses as a tmpfs.
     pub is_in_memory: bool,
@@ -25,7 +25,7 @@ pub struct Space {
 }
 
 impl DiskContents {
-    /// The file counts as long as the result lives.
+    /// Returns a guard that keeps the file's space in use, even after the file is unlinked.
     pub(super) fn hold(&mut self, file: Inode, name: &str) -> Arc<()> {
         let held = &mut self.space.held;
         held.retain(|_, (holder, _)| holder.strong_count() > 0);
@@ -52,7 +52,6 @@ impl DiskContents {
         Some(size.saturating_sub(files.sum::<u64>() + self.space.foreign))
     }
 
-    /// Whether an append does not fit.
     pub(super) fn overflows(&mut self, file: Inode, bytes: usize) -> bool {
         let overflows = self.free_bytes().is_some_and(|free| free < bytes as u64);
         if overflows && self.space.overflowed.is_none() {

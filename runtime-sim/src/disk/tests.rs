@@ -163,7 +163,7 @@ fn pages_dropped_by_a_failed_sync_stay_lost() {
         disk.fail_sync(file, &mut rng);
         let seen = disk.read_at(file, 0, usize::MAX).to_vec();
         assert_eq!(seen[..700], whole[..700]);
-        // The next sync succeeds, and brings nothing back.
+        // The next fsync succeeds, and brings nothing back.
         disk.sync(file);
         disk.lose_power(&mut rng);
         assert_eq!(disk.read_at(file, 0, usize::MAX), seen);
@@ -236,7 +236,7 @@ fn dropped_pages_may_stay_readable_until_the_process_dies() {
         let mut rng = Rng::new(seed, Concern::Disk);
         disk.fail_sync(file, &mut rng);
         assert_eq!(disk.read_at(file, 0, usize::MAX), whole);
-        // Data appended behind the dropped pages is synced, the pages are not.
+        // Data appended after the dropped pages becomes durable; the dropped pages do not.
         disk.append(file, pattern(7, 100));
         disk.appended(file);
         disk.sync(file);

@@ -20,7 +20,7 @@ impl World {
         self.members[member].disk.knobs.sync_ends(now, self.generators.machine(Choice::SyncTime, member))
     }
 
-    /// Appends without an `offset`.
+    /// Writes at `offset`, or appends if it is `None`.
     pub(crate) fn write_file(
         &mut self,
         member: Slot,

@@ -18,7 +18,7 @@ use std::{
     task::{Context, Waker},
 };
 
-/// Runs a scenario with members as tasks, on a thread of its own. Err is the text of a panic of the scenario itself.
+/// Runs a scenario on a dedicated thread, with members as tasks. If the scenario itself panics, returns the message.
 pub fn perform<T, F, S>(seed: u64, scenario: S) -> Result<T, String>
 where
     T: Send + 'static,
@@ -36,7 +36,7 @@ where
 
 pub(crate) struct Clock {
     time: TimeHandle,
-    /// The time as read last. It stands still while a task runs.
+    /// Caches the current time, which does not advance while a task runs.
     now: Cell<Option<u64>>,
 }
 
@@ -47,12 +47,12 @@ impl Clock {
         now
     }
 
-    /// Another task may run now.
+    /// Invalidates the cached time, which may have advanced since another task read it.
     pub fn forget(&self) {
         self.now.set(None);
     }
 
-    /// Sets a timer, which cannot be cancelled. False if it is due at once.
+    /// Sets a timer, which cannot be cancelled. Returns false if it is already due.
     pub fn wake_after(&self, ns: u64, waker: &Waker) -> bool {
         // madsim's arithmetic overflows in the far future.
         let deadline = self.time.now_instant() + Duration::from_nanos(ns.min(1 << 55));
@@ -75,7 +75,7 @@ struct Nodes {
 }
 
 impl Madsim {
-    /// The engine of a world in the calling scenario.
+    /// Creates the engine for a world in the calling scenario.
     pub fn engine(members: usize) -> Engine {
         let handle = Handle::current();
         let harness = handle.create_node().name("harness").build();

@@ -1,8 +1,8 @@
-//! Executors: they run tasks in an order that depends on the seed alone, kill and pause those of a member, and advance
-//! time when no task can run. Timers, and what they do, belong to the world.
+//! Executors: they run tasks in an order that depends on the seed alone, kill and pause a member's tasks, and advance
+//! time when no task can run. Timers belong to the world.
 //!
-//! There are two. madsim runs members as tasks on its nodes, with the code that ships. The queue is a plain list of
-//! woken tasks; it calls members directly, which is faster, or runs them as tasks too.
+//! There are two executors. madsim runs members as tasks on its nodes, with the production code. The queue is a plain
+//! list of woken tasks; it either calls members directly, which is faster, or runs them as tasks too.
 #[cfg(madsim)]
 mod madsim;
 #[cfg(not(madsim))]
@@ -21,8 +21,8 @@ pub use self::{
 
 use crate::{slot::Slot, world::Pending};
 
-/// Whether [`perform`] uses madsim, as in a checkout, whose .cargo/config.toml sets `--cfg madsim`. Without it, it is
-/// [`perform_tasks`]. The same seed is another run there.
+/// Whether [`perform`] uses madsim. It does in a checkout, whose .cargo/config.toml sets `--cfg madsim`. Other builds
+/// fall back to [`perform_tasks`], where the same seed produces a different run.
 pub const HAS_MADSIM: bool = cfg!(madsim);
 
 /// The world's clock.
@@ -41,7 +41,7 @@ impl Time {
         }
     }
 
-    /// A task enters the world: time may have passed.
+    /// Invalidates the cached time. Called when a task enters the world, since time may have passed.
     pub fn forget(&self) {
         if let Time::Madsim(clock) = self {
             clock.forget();

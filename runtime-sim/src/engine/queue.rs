@@ -22,14 +22,14 @@ use std::{
 
 type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The scenario's own number among the tasks.
+/// The task number reserved for the scenario.
 const SCENARIO: usize = usize::MAX;
 
 /// The world, as this executor sees it.
 pub(crate) trait Clockwork: Send + Sync {
-    /// Advances time to the next timer, and fires all that are due then. False if there is none.
+    /// Advances time to the next timer, and fires all timers that are due then. Returns false if no timer is set.
     fn advance(&self) -> bool;
-    /// Does what was deferred because it must not happen inside the world's lock.
+    /// Runs the deferred work, which must not run under the world's lock.
     fn run_deferred(&self);
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct Queue(Arc<Shared>);
 
 struct Shared {
     world: Mutex<Option<Arc<dyn Clockwork>>>,
-    /// `world` was set, and the loop has not looked since.
+    /// `world` has changed since the run loop last read it.
     has_new_world: AtomicBool,
     /// Members take their turns when called, instead of running as tasks.
     calls_members: bool,
@@ -63,7 +63,6 @@ struct Entry {
 }
 
 impl Entry {
-    /// The task has ended.
     fn end(&mut self) {
         self.wakeup.is_ready.store(true, Ordering::Relaxed);
         self.member = None;
@@ -99,7 +98,7 @@ impl Wake for Wakeup {
     }
 }
 
-/// Tasks that were woken and not polled since. Each waits for a random delay, in a time that only orders polls.
+/// Runnable tasks. Each gets a random delay on a logical clock, which orders polls and is unrelated to world time.
 struct Ready {
     /// When each task is due, its key and its number.
     tasks: Vec<(u64, u64, usize)>,
@@ -165,7 +164,7 @@ where
     F: Future<Output = T>,
     S: FnOnce() -> F + Send + 'static,
 {
-    // Not on a new thread, as for madsim: the allocator keeps the memory of this one for the next run.
+    // Unlike madsim, the queue reuses the calling thread, so the next run can reuse the allocator's memory.
     let result = catch_unwind(AssertUnwindSafe(|| {
         let queue = Queue(Arc::new(Shared {
             world: Mutex::default(),
@@ -180,7 +179,7 @@ where
         lock(&queue.0.world).take();
         result
     }));
-    // A run that panicked leaves the thread's state behind. Its tasks are not dropped, which could panic again.
+    // A run that panicked leaves the thread's state behind. Leak its tasks: dropping them could panic again.
     CURRENT.set(None);
     mem::forget(TASKS.take());
     READY.set(Ready::IDLE);
@@ -214,7 +213,7 @@ impl Queue {
                 Some(SCENARIO) => {
                     wakeup.is_ready.store(false, Ordering::Relaxed);
                     if let Poll::Ready(result) = scenario.as_mut().poll(&mut Context::from_waker(&waker)) {
-                        // Its wakers must not wake the scenario of the next run.
+                        // Stale wakers of this scenario must not wake the scenario of the next run.
                         wakeup.is_ready.store(true, Ordering::Relaxed);
                         return result;
                     }
@@ -308,7 +307,7 @@ impl Queue {
                 }
             }
         });
-        // Tasks are dropped last, because that may start others.
+        // Drop the tasks last: a destructor may spawn new tasks.
         drop(dropped);
     }
 

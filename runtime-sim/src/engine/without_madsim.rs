@@ -1,15 +1,15 @@
-//! The place of madsim in a build without `--cfg madsim`, such as that of `cargo install`: the queue runs every scenario.
+//! Stubs for madsim in a build without `--cfg madsim`, such as that of `cargo install`: the queue runs every scenario.
 use super::{Engine, Time};
 use crate::slot::Slot;
 use std::{future::Future, task::Waker};
 
 pub use super::queue::perform_tasks as perform;
 
-/// Stands in for the engine, and has no values.
+/// An uninhabited stub for the engine.
 #[derive(Clone)]
 pub(crate) enum Madsim {}
 
-/// Stands in for madsim's clock, and has no values.
+/// An uninhabited stub for madsim's clock.
 pub(crate) enum Clock {}
 
 impl Clock {

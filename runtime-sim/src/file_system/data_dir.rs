@@ -7,7 +7,8 @@ use detcd_driver::{
 };
 use std::{io, path::PathBuf};
 
-/// Start-up reads the head of the WAL through it. Members run on the disks of a [`World`](crate::World), so it is read-only.
+/// Read-only: it only lets start-up read the beginning of the WAL. Running members use the disks of a
+/// [`World`](crate::World).
 pub struct MemoryDataDir {
     pub system: MemoryFileSystem,
     pub root: PathBuf,

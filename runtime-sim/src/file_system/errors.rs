@@ -4,7 +4,7 @@ use std::{
     path::PathBuf,
 };
 
-/// The classes of errors that do not follow from the files themselves, as `ENOENT` does.
+/// Errors that can be injected. Unlike `ENOENT`, they do not follow from the state of the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Errno {
     /// `EIO`, for one call, as when a network file system times out.
@@ -34,7 +34,7 @@ pub struct CallError {
     pub errno: Errno,
 }
 
-/// A call that changes something, or tries to.
+/// A mutating call, whether or not it succeeds.
 #[derive(Clone, Debug)]
 pub struct Step {
     /// The position among all calls.

@@ -1,8 +1,8 @@
-//! A POSIX file system in memory, for the driver's start-up: directories, symbolic links and several devices.
+//! An in-memory POSIX file system for the driver's start-up, with directories, symbolic links and several devices.
 //!
-//! It promises what POSIX does and no more. A power loss keeps any subset of the names that no fsync of their directory has
-//! covered, and any beginning of unsynced content. Operations that change something are counted, and one of them can fail.
-//! Any call can also return an [`Errno`].
+//! It gives only POSIX's guarantees. A power loss keeps any subset of the unsynced directory entries, and any prefix of
+//! unsynced file content. Mutating operations are counted as steps, and a test can fail a chosen step. Any call can
+//! also return an [`Errno`].
 mod data_dir;
 mod errors;
 mod file;
@@ -36,15 +36,15 @@ pub struct Features {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     PowerLoss,
-    /// The last change of a name stays in the cache while later changes reach the disk. The power fails at its fsync.
+    /// The last name change stays in the cache while later changes reach the disk. Power fails at that change's fsync.
     LostChange,
-    /// The process dies, and the cache stays.
+    /// The process dies, and the page cache survives.
     Kill,
     /// Nothing more can be created or written.
     DiskFull,
 }
 
-/// Clones are the same file system.
+/// Clones share their state.
 #[derive(Clone)]
 pub struct MemoryFileSystem(Arc<Mutex<State>>);
 
@@ -55,7 +55,7 @@ struct State {
     steps: u64,
     /// The first step that fails.
     fuse: Option<(u64, Failure)>,
-    /// The operation of that step, once it has come.
+    /// The operation at which `fuse` fired, if it has.
     failed: Option<String>,
     calls: Calls,
     free_bytes: u64,
@@ -63,7 +63,7 @@ struct State {
 }
 
 impl State {
-    /// Counts an operation that changes something. `grows`: it needs space.
+    /// Counts a mutating operation, and fails it if a failure is due. `grows`: the operation needs disk space.
     fn step(&mut self, what: &str, path: &Path, grows: bool) -> io::Result<&mut Tree> {
         self.steps += 1;
         self.calls.trace_step(path.into());
@@ -102,7 +102,7 @@ impl MemoryFileSystem {
         })))
     }
 
-    /// An independent file system with the same content, which does not fail.
+    /// A deep copy of the content, without injected failures.
     pub fn fork(&self) -> MemoryFileSystem {
         let state = self.state();
         let fork = MemoryFileSystem::new(state.features);
@@ -110,7 +110,8 @@ impl MemoryFileSystem {
         fork
     }
 
-    /// Copies as `cp -a` does: only modification times are preserved. A file system's snapshot has the birth times too.
+    /// Copies as `cp -a` does, preserving only modification times. With `is_snapshot`, birth times are preserved too,
+    /// as in a file system snapshot.
     pub fn copy(&self, from: &Path, to: &Path, is_snapshot: bool) -> io::Result<()> {
         let tree = &mut self.state().tree;
         tree.copy(tree.find(from, false)?.existing()?, to, is_snapshot)
@@ -144,7 +145,7 @@ impl MemoryFileSystem {
         self.state().tree.listing()
     }
 
-    /// Lets so many further steps succeed.
+    /// Injects `failure` after `steps` more successful steps.
     pub fn fail_after(&self, steps: u64, failure: Failure) {
         let mut state = self.state();
         state.fuse = Some((state.steps + steps, failure));
@@ -190,7 +191,7 @@ impl MemoryFileSystem {
         result
     }
 
-    /// Ends the failure, for the next process.
+    /// Clears the injected failure, so that the next process finds a working file system.
     pub fn repair(&self) {
         let mut state = self.state();
         (state.fuse, state.failed, state.calls) = Default::default();
@@ -204,7 +205,6 @@ impl MemoryFileSystem {
         self.state().tree.sync_all();
     }
 
-    /// The content of a file.
     pub fn content(&self, path: &Path) -> io::Result<Bytes> {
         let tree = &mut self.state().tree;
         tree.look_up(path, true).map(|inode| tree.nodes[inode].data.clone())
@@ -214,7 +214,7 @@ impl MemoryFileSystem {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a call of a port's method.
+    /// Traces a call of a port's method, and returns the error injected for it, if any.
     fn call(&self, method: &'static str, path: &Path) -> io::Result<MutexGuard<'_, State>> {
         let mut state = self.state();
         if let Err(errno) = state.calls.enter(method) {
@@ -262,7 +262,7 @@ impl MemoryFileSystem {
     }
 }
 
-/// Whether a call for directories, or one for other files, may take the name of this inode.
+/// Checks that `inode` may be removed or replaced: its type must match `is_directory`, and a directory must be empty.
 fn may_replace(tree: &Tree, inode: Inode, is_directory: bool) -> io::Result<()> {
     match (tree.is_directory(inode), is_directory) {
         (true, false) => Err(ErrorKind::IsADirectory.into()),

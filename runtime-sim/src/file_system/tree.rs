@@ -1,4 +1,4 @@
-//! Inodes and their names, as the cache has them and as the disk has them.
+//! Inodes and directory entries, each in a cached and a durable version.
 use crate::Rng;
 use bytes::Bytes;
 use detcd_driver::startup::{FileType, Metadata};
@@ -12,7 +12,7 @@ use std::{
 pub type Inode = usize;
 
 pub const ROOT: Inode = 0;
-/// Linux follows as many symbolic links in one path.
+/// Linux's limit on the symbolic links followed while resolving one path.
 const LINKS_MAX: usize = 40;
 /// The time between two changes, in nanoseconds. It is more than the resolution of real timestamps.
 const TICK: u64 = 10_000_000;
@@ -45,8 +45,8 @@ impl Change {
         self.names.iter().any(|(place, _)| place.0 == directory)
     }
 
-    /// Whether this change cannot be durable without an earlier one: it uses the same name, or removes a directory that the
-    /// other has emptied. POSIX promises no other order.
+    /// Whether this change can be durable only if `earlier` is: both use the same name, or this change removes a
+    /// directory that `earlier` emptied. POSIX guarantees no other ordering.
     fn needs(&self, earlier: &Change) -> bool {
         earlier.names.iter().any(|(place, _)| {
             self.replaced == Some(place.0) || self.names.iter().any(|(own, _)| own == place)
@@ -54,9 +54,9 @@ impl Change {
     }
 }
 
-/// The end of a path.
+/// A resolved path, whose last component may not exist.
 pub struct Found {
-    /// The directories from the root to the name, and the name.
+    /// Every component of the path, from the root.
     names: Vec<Place>,
     pub inode: Option<Inode>,
 }
@@ -79,7 +79,8 @@ impl Found {
 pub struct Tree {
     pub nodes: Vec<Node>,
     unsynced: Vec<Change>,
-    /// Lookups since the last change of a name, without and with following. A start repeats most of its lookups.
+    /// Caches lookups until a name changes, because start-up repeats most of them. Indexed by whether a final symbolic
+    /// link is followed.
     lookups: [BTreeMap<OsString, Result<Inode, ErrorKind>>; 2],
     now: u64,
 }
@@ -92,7 +93,8 @@ impl Tree {
         tree
     }
 
-    /// Resolves a path from the root. Its last name need not exist. `follows`: a symbolic link there is followed too.
+    /// Resolves a path from the root. Its last component need not exist; a symbolic link there is followed only with
+    /// `follows`.
     pub fn find(&self, path: &Path, follows: bool) -> io::Result<Found> {
         let mut found = Found { names: Vec::new(), inode: Some(ROOT) };
         self.walk(&mut found, path, follows, 0)?;
@@ -247,7 +249,7 @@ impl Tree {
         self.nodes.iter_mut().for_each(|node| node.synced_data = node.data.clone());
     }
 
-    /// Makes some changes durable, and those that they need.
+    /// Makes the chosen changes durable, along with the changes that they depend on.
     fn persist(&mut self, mut is_chosen: impl FnMut(&Change) -> bool) {
         let mut durable: Vec<Change> = Vec::new();
         for change in std::mem::take(&mut self.unsynced).into_iter().rev() {
@@ -262,7 +264,7 @@ impl Tree {
         }
     }
 
-    /// Keeps a random part of what is not durable, which is often nothing.
+    /// Keeps a random, often empty, part of the unsynced changes.
     pub fn lose_power(&mut self, rng: &mut Rng) {
         let keeps = rng.coin();
         let holds = self.unsynced.iter().any(|change| change.is_held);

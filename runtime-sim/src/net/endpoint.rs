@@ -22,7 +22,7 @@ use std::{
     task::{Context, Poll},
 };
 
-/// Chunks on a link with a narrow window, so that frames arrive in pieces. On other links a message of any size has the
+/// The chunk size on a link with a narrow window, which fragments frames. On other links, a message of any size has the
 /// latency of one chunk.
 const NARROW_CHUNK_BYTES: usize = 256;
 /// Chunks that the socket buffers take while the reader is paused or the link is clogged; fewer with a
@@ -31,17 +31,17 @@ const BUFFERED_CHUNKS: usize = 16;
 /// Probability that the response to an accepted post is lost, in thousandths. Never in a calm world.
 const LOST_RESPONSE_PERMILLE: u64 = 30;
 
-/// Belongs to one life of a member.
+/// The network state of one life of a member.
 pub(crate) struct Endpoint {
     pub transport: Transport<SimWire>,
     pub sockets: BTreeMap<ConnectionId, Socket>,
     /// Handled only when the member reads, so not while it boots or is paused.
     pub packets: Mailbox<Packet>,
     pub arrivals: VecDeque<PeerEvent>,
-    /// The peers whose last news to the member was `Linked`.
+    /// The peers for which the member's latest link event was `Linked`.
     pub linked: BTreeSet<MemberId>,
     gone: BTreeSet<MemberId>,
-    /// The number of requests for a tick. Only the last request counts.
+    /// The number of ticks requested so far. Each request supersedes the earlier requests.
     wakes: u64,
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct Writing {
     pub reader: SocketId,
     /// Chunks that were written and not read yet.
     pub unread: u32,
-    /// The transport may have more chunks.
+    /// The connection is full, and the transport may have more chunks to write.
     pub is_blocked: bool,
     pub last_arrival: u64,
 }
@@ -94,7 +94,7 @@ impl World {
         &mut self.members[member].endpoint
     }
 
-    /// The member's transport. `run_commands` must follow.
+    /// The member's transport. Call `run_commands` after using it.
     pub(super) fn transport(&mut self, member: Slot) -> &mut Transport<SimWire> {
         let now = self.now();
         let transport = &mut self.endpoint(member).transport;
@@ -102,7 +102,7 @@ impl World {
         transport
     }
 
-    /// `source`: the machine whose bytes the transport has just been given.
+    /// Executes the transport's queued commands. `source` is the machine whose bytes the transport has just received.
     pub(super) fn run_commands(&mut self, member: Slot, source: Option<Slot>) {
         // An observer may kill the member, which discards its remaining commands.
         while let Some(command) = self.endpoint(member).transport.wire().commands.pop_front() {
@@ -168,7 +168,8 @@ impl World {
         }
     }
 
-    /// Judges by the machine's sockets, and not by the transport's bookkeeping.
+    /// Checks a report that `peer` is gone: no stream with it may be open. Uses the machine's sockets, so that the
+    /// check does not depend on the transport's bookkeeping.
     fn check_evidence(&mut self, member: Slot, peer: MemberId) {
         let is_alive = self.slot_of(peer).is_some_and(|peer| self.is_up(peer));
         self.count(if is_alive { "net: false evidence of a death" } else { "net: evidence of a death" });
@@ -186,7 +187,7 @@ impl World {
         }
     }
 
-    /// Whether all of a member's streams with `peer` have closed at some time in its present life.
+    /// Whether all of a member's streams with `peer` have closed at some time in its current life.
     pub fn has_had_evidence(&self, member: Slot, peer: MemberId) -> bool {
         self.members[member].endpoint.gone.contains(&peer)
     }
@@ -233,7 +234,7 @@ impl World {
         None
     }
 
-    /// Requests time out here, where production has timers below the wire.
+    /// Times out pending requests, then ticks the transport. In production, those timeouts are below the `Wire` port.
     fn tick(&mut self, member: Slot) {
         let oldest = self.now().saturating_sub(self.link_settings.read_timeout.as_nanos());
         let is_late =

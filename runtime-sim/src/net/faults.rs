@@ -36,7 +36,7 @@ impl World {
         }
     }
 
-    /// Cuts one direction silently, or undoes that. Neither `mend` nor `heal_links` does.
+    /// Sets or clears a silent one-way cut that neither `mend` nor `heal_links` restores.
     pub fn set_severed(&mut self, from: Slot, to: Slot, is_severed: bool) {
         self.links.of_mut(from, to).severed = is_severed;
         self.resume_link(from, to);
@@ -62,7 +62,7 @@ impl World {
         Some(self.generators.link(Choice::HalfOpen, from, to).below(NOTICE_NS_MAX))
     }
 
-    /// Resets those sockets of `member` to `remote` that are chosen.
+    /// Resets the sockets from `member` to `remote` that match `is_chosen`.
     fn reset_where(&mut self, member: Slot, remote: Slot, is_chosen: impl Fn(&World, &State) -> bool) {
         let chosen = self.sockets_to(member, remote).filter(|(_, state)| is_chosen(self, state));
         for socket in chosen.map(|(socket, _)| socket).collect::<Vec<_>>() {
@@ -70,7 +70,8 @@ impl World {
         }
     }
 
-    /// If the link works again, waiting requests go on, and the connections that have lost bytes end.
+    /// Once a link is no longer cut, releases its held packets. Connections that lost bytes are reset, or left
+    /// half-open.
     fn resume_link(&mut self, from: Slot, to: Slot) {
         if self.links.is_cut(from, to) {
             return;
@@ -88,7 +89,7 @@ impl World {
         });
     }
 
-    /// Passes the packets on without a timer, so that no later packet of a stream overtakes them.
+    /// Delivers the held packets without a timer, so that no later packet of a stream overtakes them.
     fn release_packets(&mut self, from: Slot, to: Slot) {
         if self.links.of(from, to).is_clogged() {
             return;
@@ -106,7 +107,7 @@ impl World {
         }
     }
 
-    /// Peers notice a death soon, late, or not at all. Requests that the member had not read fail immediately.
+    /// Closes a dead member's sockets. Peers notice soon, late or never. Unread requests fail immediately.
     pub(crate) fn close_endpoint(&mut self, member: Slot) {
         let mut endpoint = self.replace_endpoint(member);
         while let Some(packet) = endpoint.packets.pop() {
@@ -123,24 +124,24 @@ impl World {
         }
     }
 
-    /// Holds back what arrives over this link.
+    /// Holds back all traffic on this link until `unclog`.
     pub fn clog(&mut self, from: Slot, to: Slot) {
         self.links.of_mut(from, to).clog();
     }
 
-    /// Undoes one `clog`. After the last one, all that was held back arrives at once and in order.
+    /// Undoes one `clog`. When no clog remains, the held traffic arrives immediately and in order.
     pub fn unclog(&mut self, from: Slot, to: Slot) {
         let held = self.links.of_mut(from, to).unclog();
         self.release(from, to, held);
         self.release_packets(from, to);
     }
 
-    /// Copies what arrives over this link, for [`World::repeat_overheard`].
+    /// Starts copying the messages on this link, for [`World::repeat_overheard`].
     pub fn overhear(&mut self, from: Slot, to: Slot) {
         self.links.of_mut(from, to).listen();
     }
 
-    /// Delivers the copies, all at once.
+    /// Delivers the messages that `overhear` copied, in one burst.
     pub fn repeat_overheard(&mut self, from: Slot, to: Slot) {
         let echo = self.links.of_mut(from, to).take_echo();
         self.count_many("net: message repeated late", echo.len() as u64);
@@ -178,19 +179,19 @@ impl World {
         self.reset_where(noticing, other, |_, _| true);
     }
 
-    /// Resets both ends of the connections that `member` has dialled to `remote`, as the end of a proxy does.
+    /// Resets both ends of the connections that `member` has dialled to `remote`, as when a proxy exits.
     pub fn reset_dialled(&mut self, member: Slot, remote: Slot) {
         self.reset_where(member, remote, |_, state| !matches!(state, State::Writing(_)));
         self.reset_where(remote, member, |_, state| matches!(state, State::Writing(_)));
     }
 
-    /// Kills a member, and closes its connections at once, as its kernel does.
+    /// Kills a member, and closes its connections immediately, as its kernel does.
     pub fn kill_process(&mut self, member: Slot) {
         self.crash(member);
         (0..self.len()).for_each(|peer| self.reset_where(peer, member, World::is_dead));
     }
 
-    /// Makes both directions reject all connections at once, until `heal_links`.
+    /// Makes both directions reject all connections immediately, until `heal_links`.
     pub fn reject_between(&mut self, one: Slot, other: Slot) {
         for (from, to) in [(one, other), (other, one)] {
             self.links.cut(from, to);

@@ -1,6 +1,6 @@
 //! Raft messages above the transport: the transcript, a check of what the transport delivers, and the faults that `Net`
-//! permits although TCP has none of them. Messages are lost before the transport, and repeated, reordered and misdelivered
-//! after it.
+//! permits although TCP has none of them. Messages are lost before the transport, and duplicated, reordered and
+//! misdelivered after it.
 use crate::{
     chance::Choice, event::Event, event::WorldEvent, links::Frame, slot::Slot, transcript::StableHasher,
     world::World,
@@ -13,7 +13,7 @@ use detcd_proto::{
 };
 use std::{collections::btree_map, hash::Hasher as _};
 
-/// Unread arrivals of a member. More messages are lost.
+/// Limit on a member's unread arrivals. Further messages are dropped.
 const ARRIVALS_MAX: usize = 4096;
 
 impl World {
@@ -50,7 +50,7 @@ impl World {
             undelivered.remove();
         }
         let (latency, in_order) = (link.latency, link.in_order);
-        // A forwarded proposal that arrives twice is proposed twice. Raft must tolerate the repetition of other messages.
+        // Never duplicate a forwarded proposal: it would be proposed twice. Raft must tolerate all other duplicates.
         if link.repeat_permille > 0
             && self.generators.link(Choice::Repetition, from, to).permille(link.repeat_permille)
             && !is_proposal(&frame)

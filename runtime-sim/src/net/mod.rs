@@ -1,5 +1,5 @@
 //! The driver's `Net` port. Messages go through the driver's own transport (`endpoint`), on simulated connections
-//! (`packets`). Calls, and the long streams of snapshots (`streams`), take the same links without it.
+//! (`packets`). Calls, and the long streams of snapshots (`streams`), take the same links but bypass the transport.
 mod endpoint;
 mod faults;
 mod messages;
@@ -119,13 +119,13 @@ impl Net for SimNet {
 }
 
 impl SimNet {
-    /// The port of a booted member, for a script that speaks in its name.
+    /// The port of a booted member, for a script that impersonates it.
     pub fn of(handle: &WorldHandle, member: Slot) -> Option<SimNet> {
         let (_, life) = handle.enter(|world| world.server_of(member))?;
         Some(SimNet { handle: handle.clone(), life })
     }
 
-    /// Carries a request or its answer over a link. A loss is noticed only at the deadline.
+    /// Carries a request or its response over a link. A loss is noticed only at the deadline.
     async fn hop(&self, from: Slot, to: Slot, deadline: u64) -> Result<(), CallFailed> {
         let arrival = self.handle.enter(|world| world.draw_arrival(from, to));
         if let Some(at) = arrival {
@@ -155,8 +155,8 @@ impl World {
             .filter(|&slot| slot != member && self.members[member].endpoint.transport.is_peer(peer))
     }
 
-    /// Describes a link that should work and does not. Two running members that know each other need both streams, unless
-    /// the link is cut, and the receiver's core must know that.
+    /// Describes a link that should work and does not. Two running members that know each other need both streams,
+    /// unless the link is cut, and the receiver's core must know that they are open.
     pub fn broken_link(&self) -> Option<String> {
         let runs = |member: &Slot| {
             self.has_booted(*member) && !self.is_paused(*member) && !self.is_stopping(*member)

@@ -38,7 +38,7 @@ pub(crate) enum Packet {
     },
     Posted(SocketId),
     Failed(SocketId, Failure),
-    /// From the member's own kernel.
+    /// The socket's buffer has room again. Comes from the member's own kernel, not over a link.
     Writable(ConnectionId),
     Tick,
 }
@@ -55,7 +55,8 @@ impl World {
         self.endpoint(socket.member).sockets.get_mut(&socket.id).filter(|_| is_same_life)
     }
 
-    /// Draws when a packet arrives. A link that reorders delays each message after its stream has carried it.
+    /// Draws a packet's arrival time. A reordering link adds only its minimum delay here: a stream must stay in order,
+    /// so each message gets its random delay after it is decoded.
     pub(super) fn arrival(&mut self, from: Slot, to: Slot) -> u64 {
         let now = self.now();
         let link = self.links.of_mut(from, to);
@@ -111,7 +112,7 @@ impl World {
         );
     }
 
-    /// The other end of a stream learns of it after the bytes in flight.
+    /// Closes a socket. The other end of a stream notices only after the bytes in flight have arrived.
     pub(super) fn close(&mut self, member: Slot, id: ConnectionId) {
         let (other, not_before) = match self.endpoint(member).sockets.remove(&id).map(|socket| socket.state) {
             Some(State::Writing(writing)) => (writing.reader, writing.last_arrival + 1),
@@ -148,7 +149,7 @@ impl World {
     pub(super) fn pass(&mut self, from: Slot, to: Slot, packet: Packet) {
         let (link, is_cut) = (self.links.of(from, to), self.links.is_cut(from, to));
         let is_request = matches!(packet, Packet::Dial { .. } | Packet::Post { .. });
-        // TCP repeats the first packet of a connection until a silent cut ends.
+        // TCP retransmits its SYN until a silent cut heals.
         if link.is_clogged() || (is_cut && is_request && !link.rejects) {
             self.count("net: message held back");
             return self.links.of_mut(from, to).held_packets.push(packet);

@@ -21,12 +21,11 @@ use std::future::pending;
 const PIECES_MAX: usize = 4;
 const PIECE_BYTES_MAX: usize = 64 * 1024;
 const RETRANSMIT_NS: u64 = 200_000_000;
-/// After this, a connection that carries nothing is lost, in nanoseconds.
-const GIVE_UP_NS: u64 = 5_000_000_000;
+/// A connection that makes no progress for this long is lost.
+const STALL_TIMEOUT_NS: u64 = 5_000_000_000;
 /// Probability that a piece resets its connection, in thousandths. Never in a calm world.
 const RESET_PERMILLE: u64 = 15;
 
-/// The connection is lost.
 struct Lost;
 
 impl World {
@@ -92,7 +91,7 @@ impl SimNet {
                         let is_same_life =
                             self.handle.enter(|world| world.is_up(to) && world.life_of(to) == life);
                         if carried.is_err() || !is_same_life {
-                            self.leave_hanging(from, to, writer);
+                            self.leave_half_open(from, to, writer);
                             return Err(StreamFailed::Broken);
                         }
                         if writer.push(part).await.is_err() {
@@ -109,7 +108,7 @@ impl SimNet {
             }
         }
         if self.carry(from, to, index, at, &[]).await.is_err() {
-            self.leave_hanging(from, to, writer);
+            self.leave_half_open(from, to, writer);
             return Err(StreamFailed::Broken);
         }
         writer.finish();
@@ -129,7 +128,7 @@ impl SimNet {
                 && world.generators.link(Choice::StreamReset, from, to).permille(RESET_PERMILLE);
             (world.now(), resets)
         });
-        let deadline = begun + GIVE_UP_NS;
+        let deadline = begun + STALL_TIMEOUT_NS;
         loop {
             let arrival = self.handle.enter(|world| world.draw_arrival(from, to));
             if let Some(at) = arrival {
@@ -156,7 +155,7 @@ impl SimNet {
     }
 
     /// Keeps the connection half-open if the link is cut: its reader must not notice.
-    fn leave_hanging(&self, from: Slot, to: Slot, writer: PipeWriter) {
+    fn leave_half_open(&self, from: Slot, to: Slot, writer: PipeWriter) {
         self.handle.enter(|world| {
             if world.links.is_cut(from, to) {
                 world.count("net: stream left hanging");

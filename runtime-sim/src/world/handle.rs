@@ -78,8 +78,10 @@ impl WorldHandle {
         handle
     }
 
+    /// Runs `f` under the world's lock.
+    ///
     /// # Panics
-    /// If it is called from within.
+    /// If it is called reentrantly.
     pub fn enter<T>(&self, f: impl FnOnce(&mut World) -> T) -> T {
         let mut world = match self.world.try_lock() {
             Ok(world) => world,
@@ -87,7 +89,7 @@ impl WorldHandle {
             Err(TryLockError::WouldBlock) => panic!("the world was entered from within"),
         };
         world.time.forget();
-        // Observers run inside the tasks of members, and read their state.
+        // Observers run inside members' tasks and read their state. That work must not be charged to the member.
         meter::unmetered(|| f(&mut world))
     }
 
@@ -99,7 +101,7 @@ impl WorldHandle {
         matches!(&self.engine, Engine::Queue(queue) if queue.calls_members())
     }
 
-    /// Waits until a time of the world, in nanoseconds.
+    /// Waits until a world time, in nanoseconds.
     pub fn sleep_until(&self, at: u64) -> Sleep {
         Sleep::new(self.clone(), Deadline::World(at))
     }
@@ -141,7 +143,7 @@ impl WorldHandle {
         self.spawn_boxed(life, thread, name, Box::pin(task));
     }
 
-    /// Tasks are large: each is boxed before it is passed on.
+    /// Takes a boxed future, because futures are large and costly to move.
     fn spawn_boxed(&self, life: &Arc<Life>, thread: Thread, name: &'static str, future: Pending<()>) {
         let task = Task { number: life.tasks.fetch_add(1, Ordering::Relaxed), name, thread };
         if life.is_metered && thread == Thread::Worker {
@@ -151,7 +153,7 @@ impl WorldHandle {
         self.engine.spawn(Some(member), name, Box::pin(Guarded { handle, life, task, future }));
     }
 
-    /// Fires timers and does what was deferred, for as long as the run lasts.
+    /// Fires timers and runs deferred work, for as long as the run lasts.
     async fn clockwork(self) {
         std::future::poll_fn(|cx| {
             loop {
@@ -185,7 +187,7 @@ impl WorldHandle {
     fn perform(&self, deferred: Deferred) {
         let engine = &self.engine;
         match deferred {
-            // The engine kills the tasks of any life, and the next one may have begun.
+            // The engine kills by member, not by life: a stale kill would hit the next life's tasks.
             Deferred::Kill(life) if self.enter(|world| world.is_latest(&life)) => engine.kill(life.member),
             Deferred::Pause(life) if self.enter(|world| world.is_alive(&life)) => engine.pause(life.member),
             Deferred::Resume(life) if self.enter(|world| world.is_alive(&life)) => engine.resume(life.member),
@@ -282,7 +284,7 @@ impl Clockwork for QueuedWorld {
     }
 
     fn run_deferred(&self) {
-        // Called after each poll, and mostly for nothing.
+        // This runs after every poll and rarely has work, so check a flag before taking the lock.
         if self.has_deferred.load(Ordering::Relaxed) {
             self.perform_deferred();
         }

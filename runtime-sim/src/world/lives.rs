@@ -17,7 +17,7 @@ use std::{
     task::Waker,
 };
 
-/// A task that reads the clock more often than this without waiting spins.
+/// A task that reads the clock more often than this in one poll is considered to be busy-waiting.
 const CLOCK_READS_MAX: u64 = 1_000_000;
 
 const NOT_RUNNING: u64 = u64::MAX;
@@ -38,7 +38,7 @@ impl Life {
         }
     }
 
-    /// The member's clock, if one of its tasks runs.
+    /// The cached time on the member's clock; `None` unless one of its tasks is being polled.
     pub(crate) fn shown(&self) -> Option<Moment> {
         let shown = self.shown_ns.load(Ordering::Relaxed);
         (shown != NOT_RUNNING).then_some(Moment(shown))
@@ -48,7 +48,7 @@ impl Life {
         self.shown_ns.store(now.0, Ordering::Relaxed);
     }
 
-    /// No task of this life runs for now.
+    /// Clears the cached time, which is valid only during a poll.
     pub(super) fn rest(&self) {
         self.show(Moment(NOT_RUNNING));
     }
@@ -76,7 +76,7 @@ impl World {
         self.defer(Deferred::Boot(member));
     }
 
-    /// Kills the process. Its effects stop at once, before its tasks are dropped: code in `Drop` must not reach the
+    /// Kills the process. Its effects stop immediately, before its tasks are dropped: code in `Drop` must not reach the
     /// disk.
     pub fn crash(&mut self, member: Slot) {
         if self.end_life(member, false) {
@@ -168,7 +168,7 @@ impl World {
         self.crash(life.member);
     }
 
-    /// A page of a mapped file cannot be read any more. Ends the member if it uses one.
+    /// Simulates an I/O error on an mmapped page: halts the member if it holds any mapping.
     pub fn lose_mapped_page(&mut self, member: Slot) {
         if let Some(life) = self.members[member].life.clone()
             && Arc::strong_count(&life.mapped) > 1
@@ -192,7 +192,7 @@ impl World {
         self.record(&Event::Panicked { member, what });
         let before = self.violations.len();
         self.report_violation("panic", format!("m{} {what}", member + 1));
-        // Not in the transcript: the place moves with every edit of the file.
+        // Keep the source location out of the transcript: any edit of that file would change the digest.
         if let Some(violation) = self.violations.get_mut(before) {
             violation.text.push_str(place);
         }
@@ -208,7 +208,7 @@ impl World {
         self.members[life.member].lives == life.number
     }
 
-    /// Allows more polls, for a wait that the plan makes long. A budget that is used up stays so.
+    /// Raises the poll budget, for plans that require a long wait. An exhausted budget stays exhausted.
     pub fn extend_budget(&mut self, polls: u64) {
         if self.budget > 0 {
             self.budget = self.budget.saturating_add(polls);
@@ -376,13 +376,14 @@ impl World {
         self.members[member].address = address;
     }
 
-    /// A machine is reached by its member's ID. Only a URL that extends the machine's address is a wrong port.
+    /// Whether a dial to `url` reaches this machine. Routing is by member ID, so any URL does, except the machine's
+    /// address with a suffix, which stands for a wrong port.
     pub(crate) fn listens_at(&self, member: Slot, url: &str) -> bool {
         let address = &self.members[member].address;
         address.is_empty() || url.strip_prefix(address).is_none_or(str::is_empty)
     }
 
-    /// Learns from a member's configuration which member is to run at an address.
+    /// Routes an unknown member ID to the machine that has one of its `addresses`.
     pub(crate) fn learn_address(&mut self, id: MemberId, addresses: &[String]) {
         if self.slot_of(id).is_none()
             && let Some(machine) =
@@ -397,7 +398,7 @@ impl World {
         self.members[member].is_kept_down = down;
     }
 
-    /// The process has ended by itself.
+    /// Handles a voluntary exit of the process, and increments the counter `counted`.
     pub(crate) fn exited(&mut self, life: &Life, counted: &'static str) {
         if self.is_alive(life) {
             self.count(counted);
@@ -405,7 +406,7 @@ impl World {
         }
     }
 
-    /// Checkers expect nothing more of this member, though it runs.
+    /// Exempts a member from further checks without stopping it.
     pub fn exclude(&mut self, member: Slot) {
         self.members[member].is_excluded = true;
     }
@@ -414,7 +415,8 @@ impl World {
         self.members[member].is_excluded
     }
 
-    /// Kills the member in place of its next effect of this kind, after `skip` of them; with `power`, its machine too.
+    /// Lets `skip` effects of this kind pass, then kills the member just before the next. With `power`, the machine
+    /// loses power too.
     pub fn light_fuse(&mut self, member: Slot, effect: Effect, skip: u64, power: bool) {
         self.members[member].fuse = Some(Fuse { effect, left: skip, power });
     }

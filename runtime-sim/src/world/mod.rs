@@ -47,7 +47,7 @@ use threads::Threads;
 
 pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// Starts a member's process; the life is the one that begins.
+/// Starts a member's process for a new life.
 pub(crate) type Boot = Arc<dyn Fn(WorldHandle, Arc<Life>) -> Pending<Result<(), Fault>> + Send + Sync>;
 
 /// Answers the calls of peers.
@@ -77,15 +77,15 @@ pub(crate) struct Life {
     pub member: Slot,
     pub number: u64,
     alive: AtomicBool,
-    /// Every mapped file that is in use has a clone.
+    /// Every live mmap holds a clone, so the reference count tells whether the member has any.
     pub mapped: Arc<()>,
-    /// The member's clock while one of its tasks runs, since no time passes then; `NOT_RUNNING` otherwise.
+    /// Caches the member's clock during a poll, in which no time passes; `NOT_RUNNING` between polls.
     shown_ns: AtomicU64,
     /// The number of times that the running task has read the clock.
     clock_reads: AtomicU64,
     /// The number of times that the clock was set.
     clock_changes: AtomicU64,
-    /// Whether the endpoint had news when the running task was polled.
+    /// Whether the endpoint needed polling when the current poll began.
     has_mail: AtomicBool,
     /// Whether work is counted and costs time.
     is_metered: bool,
@@ -102,7 +102,7 @@ pub(crate) struct Machine {
     is_stopping: bool,
     is_excluded: bool,
     id: MemberId,
-    /// Other ids under which it is reached at its address: earlier ones, and the one it will have.
+    /// Past and future member IDs that also route to this machine.
     other_ids: Vec<MemberId>,
     address: String,
     life: Option<Arc<Life>>,
@@ -182,9 +182,9 @@ pub struct World {
     has_deferred: Arc<AtomicBool>,
     pub links: Links,
     pub(crate) generators: Generators,
-    /// For members that start from now on.
+    /// Applies to members that start from now on.
     pub link_settings: transport::Settings,
-    /// When a cut ends, some streams that have lost bytes stay open until the transport's timeouts end them.
+    /// After a cut heals, some streams that lost bytes stay half-open until the transport times them out.
     pub keeps_half_open: bool,
     /// Set by an observer of a delivery, to delay the message.
     pub(crate) delay_ns: Option<u64>,
@@ -203,9 +203,9 @@ pub struct World {
     pub record_life: Option<MakeRecording>,
     /// Members that start from now on write to this archive.
     pub archive: Option<Arc<dyn Fn(Slot) -> ArchiveTarget + Send + Sync>>,
-    /// Members that start from now on show every step of Raft.
+    /// Members that start from now on report every Raft step to observers.
     pub traces_raft: bool,
-    /// Violations by other checkers are ignored.
+    /// If set, only this checker's violations are reported.
     pub only_checker: Option<&'static str>,
     /// The checks of the run are over, and a script stops and starts the members.
     pub is_in_epilogue: bool,
@@ -230,7 +230,7 @@ impl World {
         self.members[member].id
     }
 
-    /// The machine of a member, also by its earlier ids and by the one it will have.
+    /// The machine of a member. Also resolves a machine's past and future member IDs.
     pub fn slot_of(&self, id: MemberId) -> Option<Slot> {
         let now = self.members.iter().position(|machine| machine.id == id);
         now.or_else(|| self.members.iter().position(|machine| machine.other_ids.contains(&id)))
@@ -317,7 +317,7 @@ impl World {
         if self.is_excused(checker) {
             return self.count("loss by a lying disk");
         }
-        // Checkers that look repeatedly report the same violation each time.
+        // Deduplicate: a periodic checker reports the same violation on every pass.
         let is_new = self.violations.last().is_none_or(|last| last.text != text);
         if is_new && self.violations.len() < 16 {
             let line = format!("{checker}: {text}");
@@ -330,8 +330,8 @@ impl World {
         &self.violations
     }
 
-    /// A member whose disk lies can forget its vote and what it acknowledged, so committed entries may be lost from
-    /// every member. Once a disk has lost what a sync had promised, only rules that hold without durable disks count.
+    /// Whether this checker's violations are ignored because a disk has lost fsynced data. A member can then forget its
+    /// vote and acknowledged entries, so only rules that do not rely on durability still hold.
     pub fn is_excused(&self, checker: &str) -> bool {
         !matches!(checker, "panic" | "event-budget" | "lost-tail" | "canary")
             && self.members.iter().any(|machine| machine.disk.broke_a_promise())
@@ -404,7 +404,7 @@ impl World {
         }
     }
 
-    /// Sets a timer of madsim's. It cannot be cancelled; a needless one does no harm.
+    /// Sets a madsim timer. It cannot be cancelled, but a spurious wakeup is harmless.
     fn arm(&mut self, at: u64) {
         let (Some(waker), Time::Madsim(clock)) = (&self.clockwork, &self.time) else { return };
         let now = self.time.now();

@@ -1,12 +1,12 @@
-//! Observers see what happens, each the kinds of events that it names.
+//! Dispatches world events to observers, each of which subscribes to some kinds of events.
 use super::World;
 use crate::event::{Kind, WorldEvent};
 use std::iter::zip;
 
-/// Sees what happens, in order, and may act at once: invariants, probes and triggered faults. Observers that need only
-/// some kinds of events are written with [`observer!`](crate::observer).
+/// Sees what happens, in order, and may act immediately: invariants, probes and triggered faults. Observers that need
+/// only some kinds of events are written with [`observer!`](crate::observer).
 pub trait Observer: Send {
-    /// The kinds of events that it sees. The world asks once, when the observer is added.
+    /// The kinds of events to subscribe to. Called once, when the observer is added.
     fn kinds(&self) -> &'static [Kind] {
         Kind::ALL
     }
@@ -14,8 +14,8 @@ pub trait Observer: Send {
     fn happened(&mut self, what: &WorldEvent<'_>, world: &mut World);
 }
 
-/// Implements [`Observer`] with the arms of a match on [`WorldEvent`]. The observer names the kinds that have an arm, so it
-/// misses no event that it handles.
+/// Implements [`Observer`] with the arms of a match on [`WorldEvent`]. The observer subscribes to the kinds that have
+/// an arm, so it misses no event that it handles.
 #[macro_export]
 macro_rules! observer {
     (impl Observer for $observer:ident (&mut $this:tt, $world:tt) {
@@ -40,7 +40,7 @@ macro_rules! observer {
 #[derive(Default)]
 pub(super) struct Observers {
     all: Vec<Box<dyn Observer>>,
-    /// For each of [`Kind::ALL`], the places in `all` of the observers that see it. Most events concern few of them.
+    /// For each of [`Kind::ALL`], its subscribers' indexes in `all`. Most events have few subscribers.
     by_kind: Vec<Vec<usize>>,
 }
 
@@ -56,7 +56,6 @@ impl Observers {
         self.all.push(observer);
     }
 
-    /// Adds all observers of another list behind these.
     pub fn append(&mut self, added: Observers) {
         added.all.into_iter().for_each(|observer| self.add(observer));
     }

@@ -14,7 +14,6 @@ use std::{
 /// This many bytes cost as much as one record.
 const BYTES_PER_RECORD: u64 = 1024;
 
-/// The number of worker threads.
 const WORKERS: u64 = 2;
 
 /// The kind of thread that a task runs on.
@@ -27,7 +26,6 @@ pub enum Thread {
     Dedicated,
 }
 
-/// A task of a member.
 #[derive(Clone, Copy, Debug)]
 pub struct Task {
     /// Unique within one life of the member.
@@ -50,7 +48,7 @@ impl Task {
 #[derive(Default)]
 pub(super) struct Threads {
     queues: BTreeMap<(Thread, u64), RunQueue>,
-    /// The task that is being polled. A checker calls a member from outside of its tasks.
+    /// The task that is being polled; `None` if a checker calls the member from outside its tasks.
     running: Option<u64>,
     /// For each task on a worker thread, the task that spawned it.
     parents: BTreeMap<u64, u64>,
@@ -61,7 +59,7 @@ pub(super) struct Threads {
 #[derive(Default)]
 struct RunQueue {
     busy_until: u64,
-    /// The first task has been woken, or has a timer for `busy_until`.
+    /// Tasks that wait for the thread. The first has always been woken, or has a timer for `busy_until`.
     waiting: VecDeque<(u64, Waker)>,
 }
 
@@ -88,7 +86,7 @@ impl World {
 
     pub(super) fn reset_threads(&mut self, member: Slot) {
         if self.is_metered(member) {
-            // A waker may hold the last reference to a task.
+            // Drop outside the lock: a waker may hold the last reference to a task.
             let threads = std::mem::take(&mut self.members[member].threads);
             self.defer(Deferred::Drop(Box::new(threads)));
         }

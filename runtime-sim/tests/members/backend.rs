@@ -91,7 +91,7 @@ fn the_backend_shrinks_after_a_compaction_without_a_defragmentation() {
             cluster.put(&node, &format!("k{key:02}"), &value).await.unwrap();
         }
         cluster.until(async || size() > 1_000_000).await;
-        // The key that stays is at the end of the file, so it has to move.
+        // The surviving key is at the end of the file, so the file can shrink only if that key is relocated.
         let most = pb::DeleteRangeRequest { key: "k00".into(), range_end: "k99".into(), prev_kv: false };
         let revision = node.delete_range(most).await.unwrap().header.unwrap().revision;
         node.compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
@@ -102,7 +102,7 @@ fn the_backend_shrinks_after_a_compaction_without_a_defragmentation() {
     });
 }
 
-/// Neither the new revisions fit, nor a second copy of the data.
+/// The disk has room neither for the new revisions nor for a second copy of the data.
 #[test]
 fn a_compaction_lets_a_commit_fit_on_a_full_disk() {
     simulate(async |cluster| {

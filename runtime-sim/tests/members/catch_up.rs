@@ -9,8 +9,8 @@ use detcd_core::{Config, DiskBudget, Limits, Span, checkpoint::snap::SNAP_DIR};
 use detcd_driver::PeerCall;
 use detcd_runtime_sim::Latency;
 
-/// Bytes of a snapshot that pass before the link breaks; the snapshot has several times that.
-const PASSES: u64 = 10_000;
+/// The link breaks after this many bytes of a snapshot. The snapshot is several times larger.
+const BREAK_BYTES: u64 = 10_000;
 
 /// The third member is down, and needs a snapshot from the first.
 async fn with_lagging_member(cluster: &Cluster, limits: Limits) -> Vec<Config> {
@@ -63,7 +63,7 @@ fn an_aborted_snapshot_stream_releases_its_sender() {
 fn a_snapshot_continues_where_the_broken_stream_ended() {
     simulate(async |cluster| {
         let configs = with_lagging_member(cluster, Limits::default()).await;
-        cluster.change_links(|link| link.stream_bytes_max = PASSES);
+        cluster.change_links(|link| link.stream_bytes_max = BREAK_BYTES);
         let node = cluster.start(&configs[2]).await.unwrap();
         let skipped = || -> Vec<u64> {
             let said =
@@ -72,10 +72,15 @@ fn a_snapshot_continues_where_the_broken_stream_ended() {
         };
         cluster.until(async || skipped().len() >= 4).await;
         let told = skipped();
-        assert_eq!(told[..4], [0, PASSES, 2 * PASSES, 3 * PASSES], "{}", cluster.lines().join("\n"));
+        assert_eq!(
+            told[..4],
+            [0, BREAK_BYTES, 2 * BREAK_BYTES, 3 * BREAK_BYTES],
+            "{}",
+            cluster.lines().join("\n")
+        );
         cluster.change_links(|link| link.stream_bytes_max = u64::MAX);
         node.ready().await;
-        assert!(*skipped().last().unwrap() >= 3 * PASSES);
+        assert!(*skipped().last().unwrap() >= 3 * BREAK_BYTES);
         assert_eq!(cluster.get(&node, "later199").await, Ok(Some("x".repeat(200))));
         assert_eq!(cluster.halted(), []);
     });
@@ -97,9 +102,9 @@ fn a_leader_without_room_for_a_copy_streams_its_state_and_resumes() {
             0,
             cluster.files(config.me.id).values().map(|file| file.len() as u64).sum::<u64>() + 40_000,
         );
-        cluster.change_links(|link| link.stream_bytes_max = PASSES);
+        cluster.change_links(|link| link.stream_bytes_max = BREAK_BYTES);
         let learner = join(cluster, &leader).await;
-        until_logged(cluster, &format!("skipped-bytes={}", 3 * PASSES)).await;
+        until_logged(cluster, &format!("skipped-bytes={}", 3 * BREAK_BYTES)).await;
         cluster.change_links(|link| link.stream_bytes_max = u64::MAX);
         assert_converges(cluster, &leader, &learner).await;
         assert_eq!(Files(cluster.files(config.me.id)).images(), [""; 0]);

@@ -19,11 +19,11 @@ use std::{
     task::Poll,
 };
 
-/// The order of tasks that are ready at the same time follows from it.
+/// Determines the order of tasks that are ready at the same time.
 const SEED: u64 = 1;
-/// Machines of founders and of members that join.
+/// Enough machines for the initial members and for members that join.
 const MACHINES: usize = 5;
-/// A request without an answer ends after this time, longer than any timeout of a member.
+/// The tests' request timeout, longer than any timeout of a member.
 const PATIENCE: Span = Span::secs(60);
 
 pub type TestNode = Node<Sim>;
@@ -38,7 +38,7 @@ pub struct Cluster {
 
 type Starting = (Config, Sender<Result<TestNode, String>>);
 
-/// The messages of all members.
+/// The output of all members.
 #[derive(Default)]
 struct Said {
     lines: Vec<String>,
@@ -61,7 +61,7 @@ impl Observer for Listener {
     }
 }
 
-/// Runs a test in a world of its own.
+/// Runs a test in a fresh world.
 pub fn simulate<T: Send + 'static>(test: impl AsyncFnOnce(&Cluster) -> T + Send + 'static) -> T {
     let performed = perform(SEED, || async {
         let cluster = Cluster::new();
@@ -74,7 +74,7 @@ pub fn simulate<T: Send + 'static>(test: impl AsyncFnOnce(&Cluster) -> T + Send 
     performed.unwrap_or_else(|panic| panic!("{panic}"))
 }
 
-/// Runs two futures at the same time; the first begins.
+/// Runs two futures concurrently, polling `a` first.
 pub async fn both<A, B>(a: impl Future<Output = A>, b: impl Future<Output = B>) -> (A, B) {
     let (mut a, mut b) = (pin!(a), pin!(b));
     let (mut first, mut second) = (None, None);
@@ -163,7 +163,6 @@ impl Cluster {
         self.handle.sleep(span.as_nanos()).await;
     }
 
-    /// Waits until this holds.
     pub async fn until(&self, is_reached: impl AsyncFn() -> bool) {
         let deadline = self.now() + PATIENCE;
         while !is_reached().await {
@@ -172,7 +171,7 @@ impl Cluster {
         }
     }
 
-    /// None if there is no answer, as of a dead member.
+    /// Awaits a response; `None` on timeout, for example if the member is dead.
     async fn answer<T>(&self, ask: impl Future<Output = T>) -> Option<T> {
         let (mut ask, mut timeout) = (pin!(ask), pin!(self.handle.sleep(PATIENCE.as_nanos())));
         poll_fn(|cx| match ask.as_mut().poll(cx) {
@@ -182,7 +181,7 @@ impl Cluster {
         .await
     }
 
-    /// Starts a member. Err is the reason why it ends at once.
+    /// Starts a member. Returns the reason if it fails to boot.
     pub async fn start(&self, config: &Config) -> Result<TestNode, String> {
         let (sender, mut started) = oneshot();
         self.on(config.me.id, |world, slot| {
@@ -292,13 +291,13 @@ impl Cluster {
         self.said.lock().unwrap().lines.clone()
     }
 
-    /// The members that could not go on, and why.
+    /// The members that have halted, each with its reason.
     pub fn halted(&self) -> Vec<(MemberId, String)> {
         self.said.lock().unwrap().halted.clone()
     }
 }
 
-/// The member that a machine has at first.
+/// The initial member of a machine.
 fn member(slot: Slot) -> Member {
     let peer_urls = vec![peer_url(slot)];
     Member {

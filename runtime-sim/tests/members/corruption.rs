@@ -108,7 +108,7 @@ async fn hash(node: &TestNode) -> Option<(i64, u32)> {
     Some((reply.hash_revision, reply.hash))
 }
 
-/// Whether the third member becomes equal to the first; false if it stops before.
+/// Whether the third member converges to the first member's state; false if it stops first.
 async fn becomes_equal(cluster: &Cluster, nodes: &[TestNode]) -> bool {
     for _ in 0..300 {
         cluster.sleep(Span::millis(100)).await;
@@ -137,7 +137,7 @@ async fn start_damaged(cluster: &Cluster, hurt: fn(&mut Files)) -> (Does, String
         Err(why) => (Does::Refuses, why),
         Ok(node) => {
             nodes[2] = node;
-            // The other members must be able to rely on it.
+            // A member that starts must converge, because its peers rely on it.
             let is_equal = becomes_equal(cluster, &nodes).await;
             cluster.sleep(Span::secs(1)).await;
             match cluster.halted().pop() {
@@ -174,7 +174,7 @@ fn one_damaged_member_of_three() {
     files::page("One of three members", "| damage | the member says | and |\n|---|---|---|", &rows);
 }
 
-/// A member that is forced to go on alone has no peer with the state.
+/// After `--force-new-cluster`, no peer is left from which the member could get its state.
 #[test]
 fn a_member_that_is_forced_to_go_on_alone_keeps_its_data() {
     simulate(async |cluster| {
@@ -191,7 +191,8 @@ fn a_member_that_is_forced_to_go_on_alone_keeps_its_data() {
     });
 }
 
-/// The leader finds a member that made no check at start, and raises an alarm for it, even if it is the leader itself.
+/// The leader detects a diverged member that skipped the start-up check, and raises an alarm for it, even if that
+/// member is the leader itself.
 #[test]
 fn a_member_that_silently_differs_gets_an_alarm() {
     for leads in [false, true] {
@@ -220,7 +221,7 @@ fn a_member_that_silently_differs_gets_an_alarm() {
     }
 }
 
-/// Equal members raise no alarm, whatever is compacted meanwhile.
+/// Concurrent compactions must not cause a false alarm.
 #[test]
 fn equal_members_raise_no_alarm() {
     simulate(async |cluster| {

@@ -18,7 +18,7 @@ const KEYS: usize = 40;
 const WRITES: usize = 150;
 /// The revision of the last write.
 const LAST: i64 = WRITES as i64 + 1;
-/// Copies of the backend that a member ignores: from two checkpoints ago, and with the last write.
+/// Names of two spare copies of the backend, which members ignore: from two checkpoints ago, and after the last write.
 const OLDER: &str = "older";
 const NEWER: &str = "newer";
 
@@ -39,9 +39,9 @@ fn state_at(revision: i64) -> State {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Does {
-    /// Every acknowledged write.
+    /// Serves every acknowledged write.
     ServesAll,
-    /// A log that has lost its very end looks as if the last writes had never been made.
+    /// A WAL that has lost its tail looks as if the last writes had never been made.
     ServesAllButLast,
     Refuses,
 }
@@ -50,7 +50,7 @@ enum Does {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Saves {
     All,
-    /// The writes before and behind those that are lost.
+    /// The writes before and after the lost range.
     Rest,
     Part,
     Nothing,
@@ -106,7 +106,7 @@ fn use_backend(disk: &mut Files, copy: &str) {
     *disk.file(BACKEND) = disk.file(copy).clone();
 }
 
-/// One segment from the first entry on.
+/// Cases for a WAL with one segment, which begins at the first entry.
 fn whole_log() -> Vec<Case> {
     use Does::*;
     use Saves::*;
@@ -349,7 +349,7 @@ fn whole_log() -> Vec<Case> {
     ]
 }
 
-/// Several segments; the first ones have been removed.
+/// Cases for a WAL with several segments, whose oldest segments have been purged.
 fn shortened_log() -> Vec<Case> {
     use Does::*;
     use Saves::*;
@@ -449,7 +449,7 @@ async fn start_on(cluster: &Cluster, config: &Config, disk: Files) -> (Does, Str
     }
 }
 
-/// `writes`: the index of each write's entry in the log. The first entries may have been removed.
+/// Salvages `disk` and classifies the result. `writes` maps each write that is still in the WAL to its entry's index.
 fn saved(disk: &Files, writes: &BTreeMap<usize, u64>) -> Saves {
     let (backend, wal) = (|| disk.sound_backend(), disk.wal());
     let options = |stop_at_first_loss| SalvageOptions { stop_at_first_loss, ..SalvageOptions::default() };
@@ -462,7 +462,7 @@ fn saved(disk: &Files, writes: &BTreeMap<usize, u64>) -> Saves {
         return Saves::Nothing;
     };
     let is_lost = |write: &usize| {
-        // The removed entries precede the first one that is left.
+        // Purged entries directly precede the first remaining entry.
         let (first, first_index) = writes.first_key_value().unwrap();
         let index = writes.get(write).copied().unwrap_or_else(|| first_index - (first - write) as u64);
         lost.iter().any(|lost| lost.contains(&index))
@@ -494,7 +494,7 @@ fn lone_member(title: &str, cases: Vec<Case>, segment_bytes: u64) {
         cluster.sleep(Span::secs(2)).await;
         cluster.kill(written.me.id);
         let mut files = cluster.files(written.me.id);
-        // A backend with the last writes would hide their loss from the log.
+        // Use the lagging backend: a current backend would mask the loss of the last writes from the WAL.
         files.extend([(OLDER.into(), older), (BACKEND.into(), lagging), (NEWER.into(), backend())]);
         Files(files)
     });

@@ -1,5 +1,5 @@
-//! A bit of a log flips on the disk of a member, while another one lags and the third is away. The two must not elect a
-//! leader that lacks acknowledged writes.
+//! A bit flips in one member's WAL while a second member lags and the third is down. The two running members must not
+//! elect a leader that lacks acknowledged writes.
 use crate::{
     cluster::{configs, simulate},
     files::{Files, entries},
@@ -24,7 +24,7 @@ fn a_damaged_and_a_lagging_member_serve_everything_or_nothing() {
         for write in 1..KEYS {
             while cluster.put(&nodes[write % 2], &key(write), "v").await.is_err() {}
         }
-        // The log of each of the two has every write.
+        // Wait until both connected members have every write in their WAL.
         cluster.sleep(Span::secs(1)).await;
         ids.iter().for_each(|id| cluster.kill(*id));
         (Files(cluster.files(ids[1])), Files(cluster.files(ids[2])))
@@ -72,6 +72,6 @@ fn a_damaged_and_a_lagging_member_serve_everything_or_nothing() {
             }
         }
     }
-    // Only the stamps in the length have no meaning for a whole log: four bits of each record.
+    // Only flips in the stamp, four bits of each record's length field, are harmless in a complete WAL.
     assert_eq!((refused, served), (2 * 14 * 8 - 8, 8));
 }

@@ -90,7 +90,7 @@ fn a_full_disk_rejects_writes_until_there_is_space() {
         let node = cluster.ready(&config).await;
         cluster.put(&node, "a", "1").await.unwrap();
         cluster.fill_disk(config.me.id, true);
-        // The first write waits for space. The next ones fail at once.
+        // The first write waits for space. The next ones fail immediately.
         assert_eq!(cluster.put(&node, "b", "1").await, Err(ClientError::Timeout));
         assert_eq!(cluster.put(&node, "c", "1").await, Err(ClientError::NoSpace));
         assert_eq!(cluster.get(&node, "a").await, Ok(Some("1".into())), "reads are served");
@@ -283,7 +283,7 @@ mod seeded {
     }
 }
 
-/// Authentication is enabled while the revocation waits for the disk, and the revocation lacks a user.
+/// Authentication is enabled while a revocation without a user waits for the disk, so applying the revocation fails.
 #[test]
 fn a_revocation_that_authentication_refuses_comes_again_soon() {
     simulate(async |cluster| {

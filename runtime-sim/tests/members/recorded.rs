@@ -1,5 +1,5 @@
-//! Every member of every test here is recorded, and replayed when the test ends: the recording has all that the core
-//! depends on.
+//! Every member in these tests is recorded, and replayed when its test ends. This checks that a recording captures all
+//! inputs of the core.
 use crate::cluster::{configs, simulate};
 use bytes::Bytes;
 use detcd_core::Span;
@@ -9,7 +9,7 @@ use detcd_driver::recorder::{
 use detcd_runtime_sim::{Slot, World};
 use std::sync::{Arc, Mutex};
 
-/// A few turns of a busy member, or a second of an idle one.
+/// Enough for a few turns of a busy member, or one second of an idle member.
 const GROUP_BYTES: usize = 4096;
 
 /// The recorded lives of a test.
@@ -17,7 +17,7 @@ const GROUP_BYTES: usize = 4096;
 pub struct Lives(Arc<Mutex<Vec<MemorySink>>>);
 
 impl Lives {
-    /// Records all members that start from now on, every other one with stand-ins for values.
+    /// Records all members that start from now on. Every second recording has redacted values.
     pub fn record(&self, world: &mut World) {
         let lives = self.clone();
         world.record_life = Some(Arc::new(move |slot: Slot| {
@@ -34,13 +34,13 @@ impl Lives {
         self.0.lock().unwrap().iter().map(MemorySink::files).collect()
     }
 
-    /// Plays all lives again. Returns the number of turns.
+    /// Replays all lives. Returns the number of turns.
     pub fn replay(&self) -> u64 {
         self.files().iter().map(|files| replay(files)).sum()
     }
 }
 
-/// Plays a life, which must decide as before.
+/// Replays one life, which must make the recorded decisions.
 fn replay(files: &[NamedFile]) -> u64 {
     let read = |(name, file): &NamedFile| TurnGroup::read(&Bytes::copy_from_slice(file)).expect(name);
     let Some((first, rest)) = files.split_first() else { return 0 };
@@ -117,8 +117,7 @@ fn hidden_values_are_in_no_file() {
     assert_eq!([0, 1, 2].map(|slot| has(slot, SECRET)), [true, false, true]);
 }
 
-/// A recording of format 1, as every later version must read it. `UPDATE=1` writes it anew, which only a new format
-/// justifies.
+/// Every later version must read this fixture of format 1. `UPDATE=1` rewrites it, which only a new format justifies.
 #[test]
 fn the_recording_of_an_earlier_version_is_read() {
     const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/members/format-1.recording");
@@ -136,22 +135,23 @@ fn the_recording_of_an_earlier_version_is_read() {
     assert!(replayer.replica().last_update().view.keyspace.current(b"k").is_some());
 }
 
-/// A real server of layout 2 wrote it: twelve large values, which move to several checkpoints at the pace of that version.
+/// The fixture is from a real server of layout 2: twelve large values, which move to several checkpoints at the pace of
+/// that version.
 #[test]
 fn a_recording_with_large_values_of_an_earlier_version_is_read() {
     let replayer = replayed(include_bytes!("layout-2.recording"));
     assert_eq!(replayer.replica().last_update().view.keyspace.len(), 12);
 }
 
-/// A real server of layout 3 wrote it: twelve small values and several checkpoints.
+/// The fixture is from a real server of layout 3: twelve small values and several checkpoints.
 #[test]
 fn a_recording_from_before_checkpoints_awaited_bursts_is_read() {
     let replayer = replayed(include_bytes!("layout-3.recording"));
     assert_eq!(replayer.replica().last_update().view.keyspace.len(), 12);
 }
 
-/// Simulated members wrote them. That of layout 4 compacts, spills and writes checkpoints at the pace of its version; that of
-/// layout 5 has its pacing as inputs.
+/// The fixtures are from simulated members. In layout 4, compactions, spills and checkpoints follow that version's
+/// pacing. Layout 5 records the pacing as inputs.
 #[test]
 fn recordings_with_background_work_are_read() {
     for file in [&include_bytes!("layout-4.recording")[..], include_bytes!("layout-5.recording")] {
@@ -159,7 +159,7 @@ fn recordings_with_background_work_are_read() {
     }
 }
 
-/// Real servers wrote them, under a memory limit: twelve values and several checkpoints.
+/// The fixtures are from real servers under a memory limit: twelve values and several checkpoints.
 #[test]
 fn a_recording_with_budgets_is_read() {
     for file in [&include_bytes!("layout-6.recording")[..], include_bytes!("layout-7.recording")] {
@@ -167,7 +167,7 @@ fn a_recording_with_budgets_is_read() {
     }
 }
 
-/// Simulated leaders wrote them. Each compacts twice, and sends a follower entries from its WAL.
+/// The fixtures are from simulated leaders. Each compacts twice, and sends a follower entries from its WAL.
 #[test]
 fn a_recording_with_reads_of_the_wal_is_read() {
     for file in [&include_bytes!("layout-8.recording")[..], include_bytes!("layout-9.recording")] {

@@ -1,5 +1,5 @@
-//! Clusters that started from a restored snapshot. Their log does not lead to the state, which is in the backend alone.
-//! This matters for members that join, lose their disk, or start on a damaged one.
+//! Clusters that started from a restored snapshot. The restored state is only in the backend, and cannot be rebuilt
+//! from the log. This matters for members that join, lose their disk, or start on a damaged disk.
 use crate::{
     cluster::{Cluster, TestNode, configs, peer_url, simulate},
     corruption::comes_to_lead,
@@ -56,7 +56,7 @@ async fn start(
 }
 
 /// Writes enough for new checkpoints.
-async fn write_on(cluster: &Cluster, node: &TestNode) {
+async fn trigger_checkpoints(cluster: &Cluster, node: &TestNode) {
     for write in 0..100 {
         cluster.put(node, "new", &format!("{write}{}", "y".repeat(400))).await.unwrap();
     }
@@ -73,7 +73,7 @@ async fn has_all(cluster: &Cluster, node: &TestNode) -> bool {
 }
 
 async fn join(cluster: &Cluster, from: &TestNode, url: String, is_learner: bool) -> TestNode {
-    // The removal needs members that have been active for some time.
+    // A membership change requires peers that have been connected for five seconds.
     cluster.sleep(Span::secs(6)).await;
     let request = pb::MemberAddRequest { peer_urls: vec![url.clone()], is_learner };
     let added = from.member_add(request).await.unwrap().member.unwrap();
@@ -104,7 +104,7 @@ fn a_joining_member_gets_the_restored_state() {
             nodes[0].member_promote(pb::MemberPromoteRequest { id }).await.unwrap();
             cluster.sleep(Span::secs(1)).await;
             assert!(has_all(cluster, &learner).await, "{}", cluster.lines().join("\n"));
-            // Without the member that was restored.
+            // The cluster must also work without the restored member.
             cluster.kill(configs[0].me.id);
             cluster.sleep(Span::secs(5)).await;
             cluster.put(&joined, "new", "1").await.unwrap();
@@ -113,7 +113,7 @@ fn a_joining_member_gets_the_restored_state() {
     }
 }
 
-/// Earlier releases copied the restored state to send it, and a crash could leave the copy without its sums.
+/// Earlier releases copied the restored state to send it, and a crash could leave the copy without its checksums.
 #[test]
 fn an_unfinished_copy_of_the_restored_state_does_not_prevent_a_start() {
     let view = old_state();
@@ -133,7 +133,7 @@ fn an_unfinished_copy_of_the_restored_state_does_not_prevent_a_start() {
     });
 }
 
-/// Also after newer checkpoints have replaced the restored one.
+/// This must hold even after newer checkpoints have replaced the restored checkpoint.
 #[test]
 fn a_member_without_its_backend_gets_the_state_from_the_leader() {
     for is_outdated in [false, true] {
@@ -148,7 +148,7 @@ fn a_member_without_its_backend_gets_the_state_from_the_leader() {
             let configs: Vec<Config> = configs(3).into_iter().map(small).collect();
             let nodes = start(cluster, &configs, &view, 3, Some(SKIP)).await;
             if is_outdated {
-                write_on(cluster, &nodes[0]).await;
+                trigger_checkpoints(cluster, &nodes[0]).await;
             }
             let third = configs[2].me.id;
             cluster.kill(third);
@@ -232,7 +232,7 @@ fn the_restored_image_and_the_log_after_it_lead_to_the_state() {
     simulate(async move |cluster| {
         let config = Config { snapshot_count: 70, ..configs(1).remove(0) };
         let node = start(cluster, std::slice::from_ref(&config), &view, 1, Some(SKIP)).await.remove(0);
-        write_on(cluster, &node).await;
+        trigger_checkpoints(cluster, &node).await;
         cluster.kill(config.me.id);
         let mut disk = Files(cluster.files(config.me.id));
         disk.flip_value("old7");
@@ -286,7 +286,7 @@ fn members_without_the_restored_state_get_an_alarm() {
     }
 }
 
-/// Such a member does not serve once it can compare itself with others.
+/// A member without the restored state stops serving once it can compare its state with its peers'.
 #[test]
 fn a_member_without_the_restored_state_refuses_to_serve() {
     let view = old_state();

@@ -324,7 +324,8 @@ fn a_new_leader_restarts_the_time_of_leases() {
     });
 }
 
-/// A leader takes no proposal while it transfers its leadership. Here the other member has died, so that it goes on to lead.
+/// A leader drops proposals during a leadership transfer. Here the target is dead, so the transfer fails and the same
+/// leader must retry the revocation.
 #[test]
 fn a_lease_that_expires_during_a_transfer_is_revoked_after_it() {
     simulate(async |cluster| {
@@ -357,7 +358,7 @@ fn a_renewal_without_a_leader_fails_with_no_leader() {
 fn a_promotion_that_may_have_reached_a_dead_leader_is_not_refused() {
     simulate(async |cluster| {
         let (configs, nodes) = start(cluster).await;
-        // An addition needs connections that have stood for five seconds.
+        // Adding a member requires peers that have been connected for five seconds.
         cluster.sleep(Span::secs(6)).await;
         let led = leader(cluster, &nodes).await;
         let follower = &nodes[(led + 1) % 3];

@@ -49,7 +49,7 @@ fn a_deposed_leader_catches_up_from_a_wal_with_an_overwritten_tail() {
         write(cluster, &nodes[0], "b").await;
         cluster.reconnect(configs[1].me.id);
         assert_converges(cluster, &nodes[0], &nodes[1]).await;
-        // A new member gets the whole log, and so passes the place of the leader's lost entry.
+        // A new member needs the whole log, so the leader must read past its own overwritten entry in the WAL.
         let learner = join(cluster, &nodes[0]).await;
         assert_converges(cluster, &nodes[0], &learner).await;
         assert_eq!(times_logged(cluster, "snapshot"), 0);
@@ -124,7 +124,8 @@ fn an_entry_that_was_replaced_within_its_term_is_not_sent() {
                 three(cluster, |config| Config { segment_bytes: 1 << 20, ..without_checkpoints(config) })
                     .await;
             configs.iter().for_each(|config| cluster.kill(config.me.id));
-            // An uncommitted put, and the commit index of a lost snapshot: the forced removals take the put's place.
+            // Append an uncommitted put, and the commit index of a lost snapshot. The forced removals overwrite the
+            // put.
             cluster.edit(configs[0].me.id, SEGMENT, |bytes| {
                 let mut reader = wal::Reader::default();
                 reader.read_segment(Default::default(), bytes, true).unwrap();
