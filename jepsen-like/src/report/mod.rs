@@ -10,7 +10,7 @@ use std::{
 pub use timeline::{Fault, Timeline};
 
 use crate::{
-    check::Verdict,
+    check::{Verdict, wgl::explain},
     subject::{Bar, Chart, Mark},
 };
 
@@ -45,7 +45,7 @@ pub fn page(sections: &[Section<'_>]) -> String {
 fn write_section(page: &mut String, n: usize, section: &Section<'_>) -> fmt::Result {
     let (class, word, text) = match section.verdict {
         Verdict::Ok { .. } => ("legal", "legal", String::new()),
-        Verdict::Illegal(violation) => ("illegal", "illegal", violation.text.clone()),
+        Verdict::Illegal(violation) => ("illegal", "illegal", explain::for_page(&violation.text)),
         Verdict::Unknown(why) => ("unknown", "no verdict", why.clone()),
     };
     let Section { title, facts, picture, .. } = section;
@@ -70,19 +70,19 @@ fn draw(page: &mut String, section: usize, chart: &Chart) -> fmt::Result {
         lanes.extend(clients.iter().map(|client| (*client, lane)));
     }
     let (before, after) = chart.left_out;
-    let places = [(before, "before these"), (after, "after")];
+    let places = [(before, "earlier"), (after, "later")];
     let hidden: Vec<String> = places
         .iter()
         .filter(|(count, _)| *count > 0)
         .map(|(count, place)| format!("{count} {place}"))
         .collect();
     if !hidden.is_empty() {
-        writeln!(page, "<p>Operations that are not shown: {}.</p>", hidden.join(", "))?;
+        writeln!(page, "<p>Operations not shown: {}.</p>", hidden.join(", "))?;
     }
     for (n, (order, stuck)) in chart.orders.iter().enumerate() {
         let label = match stuck {
-            Some(stuck) => format!("{} operations, then not #{stuck}", order.len()),
-            None => format!("an order of {} operations", order.len()),
+            Some(stuck) => format!("valid order of length {}, which #{stuck} cannot follow", order.len()),
+            None => format!("valid order of length {}", order.len()),
         };
         let checked = if n == 0 { " checked" } else { "" };
         writeln!(
@@ -236,8 +236,10 @@ svg line{stroke:#8883} rect{stroke:#0004} .usual rect{fill:#cfe0f4} .open rect{f
 .order{display:none} polyline{fill:none;stroke:#287a3e;stroke-width:1.2;opacity:.7} circle{fill:#287a3e}";
 
 const INTRODUCTION: &str = "</style><main><h1>Is this history possible?</h1>
-<p>One bar is one operation, from its call to its answer; time runs to the right, a row is a client, or some one after the other. Dashed: never answered.
-Red: no order explains it. Yellow: with these it is impossible already. The green line is an order that explains what it goes through.</p>
+<p>Each bar is an operation, from its call to its response. Time runs from left to right.
+Each row is a client; clients that do not overlap can share a row.</p>
+<p>Red: the operation whose response is impossible. Yellow: the operations that prove the violation.
+Dashed: an operation whose outcome is unknown. Green line: a valid order of the operations that it connects.</p>
 ";
 
 /// Scrolls each drawing to the impossible operation, and keeps the names of the clients visible.

@@ -94,11 +94,11 @@ impl Timeline<'_> {
                 .collect();
             writeln!(page, "<path class={fate} d=\"{dots}\" />")?;
         }
-        page.push_str("</svg></div>\n<p>How long answers took, by the time of their call: ");
+        page.push_str("</svg></div>\n<p>Latency of each request, by the time it was sent: ");
         page.push_str(
-            "<b class=done>done</b>, <b class=refused>refused</b>, <b class=open>of unknown fate</b>. ",
+            "<b class=done>succeeded</b>, <b class=refused>failed</b>, <b class=open>outcome unknown</b>. ",
         );
-        page.push_str("Shaded: what was done to the cluster.</p>\n<ol>");
+        page.push_str("Shaded: the injected faults, listed below.</p>\n<ol>");
         for Fault { from, text, .. } in self.faults {
             writeln!(page, "<li>{:.1} s: {}", *from as f64 / 1e6, escaped(text))?;
         }

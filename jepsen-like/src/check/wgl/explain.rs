@@ -56,6 +56,22 @@ pub(crate) fn violation<M: Model>(
     Violation { kind: ViolationKind::NotLinearizable, text, ops }
 }
 
+/// Rewords a message of [`violation`] for the HTML page. The message itself is also the `reason` of `check --json`,
+/// which scripts may match.
+pub(crate) fn for_page(message: &str) -> String {
+    message
+        .replace("no order of the operations lets #", "Not linearizable: #")
+        .replace(" answer what it did: ", " cannot have returned this result: ")
+        .replace(
+            "\nwhere an order comes as far as this,",
+            "\nBefore this operation, in the longest valid order,",
+        )
+        .replace("\nthese cannot be explained together", "\nThese operations contradict each other")
+        .replace("\nwhatever the rest did", "\nThe result is impossible whatever the other operations did")
+        .replace(", whatever the rest did", ", whatever the other operations did")
+        .replace(" that had begun)", " had started)")
+}
+
 /// An operation on a new, indented line.
 pub(crate) fn line<M: Model>(model: &M, call: &Call<M::Op, M::Ret>, number: usize) -> String {
     let Call { call, op, answer } = call;

@@ -37,7 +37,7 @@ fn body(page: &mut String, report: &Report) -> fmt::Result {
         many => format!(", <span class=open>{many} questions</span>"),
     };
     writeln!(page, "<h1 class={class}>{verdict}{questions}</h1>")?;
-    writeln!(page, "<p>{}<br>Begun at {}</p>", escaped(&report.facts), report.clock.whole(0))?;
+    writeln!(page, "<p>{}<br>Started at {}</p>", escaped(&report.facts), report.clock.whole(0))?;
     for remark in
         report.why_not_judged().map(|why| format!("The reason: {why}")).into_iter().chain(report.remarks())
     {
@@ -47,7 +47,7 @@ fn body(page: &mut String, report: &Report) -> fmt::Result {
         section(page, report, finding)?;
     }
     timeline(page, report)?;
-    writeln!(page, "<h2>What was done to it</h2>")?;
+    writeln!(page, "<h2>Injected faults</h2>")?;
     let faults = record.faults.iter().map(|fault| {
         let request = fault.call.map(|call| format!(" — {}", record.calls[call].text)).unwrap_or_default();
         (fault.at, fault.fault.to_owned(), format!("{}{request}", fault.text))
@@ -98,7 +98,7 @@ fn table(page: &mut String, report: &Report, rows: &[Row]) -> fmt::Result {
     }
     page.push_str("</table>\n");
     match rows.len() {
-        0 => writeln!(page, "<p>Nothing.</p>"),
+        0 => writeln!(page, "<p>None.</p>"),
         rows if rows > ROWS_MAX => writeln!(page, "<p>{} more are in record.txt.</p>", rows - ROWS_MAX),
         _ => Ok(()),
     }
@@ -148,7 +148,7 @@ fn timeline(page: &mut String, Report { record, findings, clock, .. }: &Report) 
         )?;
     }
     let key = "Red: mistakes. Blue: questions.";
-    writeln!(page, "</svg></div><p class=key>{key} {:.1} s in all.</p>", end as f64 / 1e6)
+    writeln!(page, "</svg></div><p class=key>{key} Duration: {:.1} s.</p>", end as f64 / 1e6)
 }
 
 /// Escapes text for HTML and XML, and replaces the characters that XML cannot hold.
