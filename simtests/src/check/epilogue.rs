@@ -12,10 +12,10 @@ use detcd_testkit::{origin::try_load, shared::Shared};
 
 const CHECKER: &str = "lost-data";
 
-/// Sees what members with a lost disk and their peers do.
+/// Observes the members that lost their disks, and their peers.
 #[derive(Clone, Default)]
 struct Witness {
-    /// This member must promise nothing.
+    /// The member with a wiped disk, which must not vote, acknowledge entries or lead.
     empty: Option<Slot>,
     /// The members that have logged a conflict, once for each line.
     reports: Shared<Vec<(Slot, String)>>,
@@ -47,7 +47,7 @@ struct Play<'a> {
     slots: Vec<Slot>,
 }
 
-/// The play stops early: with a violation, or without one if the cluster cannot reach its starting point.
+/// `Err` stops the epilogue early: `Some` is a violation, and `None` means that its preconditions could not be set up.
 type Outcome<T = ()> = Result<T, Option<String>>;
 
 fn require(holds: bool, violation: impl FnOnce() -> String) -> Outcome {
@@ -68,7 +68,7 @@ pub async fn play(epilogue: Epilogue, cluster: &Cluster, seed: u64) {
     slots.rotate_left(first);
     cluster.handle().enter(|world| (world.only_checker, world.is_in_epilogue) = (Some(CHECKER), true));
     let mut play = Play { cluster, rng, slots };
-    // Members save what they know of their peers.
+    // Give the members time to persist what they know about their peers.
     play.pause(3).await;
     let outcome = match epilogue {
         Epilogue::OneLostVolume => play.one_lost_volume().await.map(|()| "judged: one lost disk"),
@@ -115,7 +115,7 @@ impl Play<'_> {
         }
     }
 
-    /// Fails without a violation if the cluster takes no write, for example for its quota.
+    /// Fails without a violation if the cluster rejects writes, for example because its quota is exceeded.
     async fn put(&self, slot: Slot, key: &'static str) -> Outcome {
         let put = async || {
             let request = PutRequest { key: Bytes::from_static(key.as_bytes()), ..PutRequest::default() };
@@ -130,7 +130,7 @@ impl Play<'_> {
 
     async fn one_lost_volume(&mut self) -> Outcome {
         let slots = self.slots.clone();
-        // With the empty member, the lagging ones are a quorum.
+        // The lagging members and the wiped member together form a quorum.
         let (lagging, writers) = slots.split_at(slots.len() / 2);
         let (empty, holders) = (writers[0], &writers[1..]);
         self.each(lagging, World::crash);
@@ -158,7 +158,7 @@ impl Play<'_> {
         let slots = self.slots.clone();
         let (survivor, empty, witness) = (slots[0], &slots[1..], Witness::default());
         self.put(survivor, "old").await?;
-        // This write makes the commit index of the first durable.
+        // A second write makes the first write's commit index durable.
         self.put(survivor, "old too").await?;
         self.each(&slots, World::lose_power);
         self.each(empty, World::wipe);
@@ -166,7 +166,8 @@ impl Play<'_> {
         for _ in 0..=self.rng.below(40) {
             self.put(empty[0], "new").await?;
         }
-        // A member that compares its hash with the survivor's at its start would exit, which overwrites nothing either.
+        // Let the wiped members finish starting first. Otherwise their start-up hash check against the survivor could
+        // make them exit, which is safe too.
         for slot in empty {
             self.put(*slot, "new").await?;
             self.cluster.node(*slot).ok_or(None)?.0.ready().await;
@@ -211,7 +212,8 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// The member may exit, as etcd does. If it runs, it catches up, and serves no linearizable read before.
+    /// Restarts a follower from an old copy of its disk. It may exit, as etcd does. Otherwise it must catch up before
+    /// it serves a linearizable read.
     async fn rolled_back_volume(&mut self) -> Outcome {
         let (ids, handle) = (self.cluster.member_ids(), self.cluster.handle());
         let slot = *self.slots.iter().find(|slot| Some(ids[**slot]) != self.cluster.leader()).ok_or(None)?;
@@ -220,7 +222,7 @@ impl Play<'_> {
             self.put(slot, "filler").await?;
         }
         self.put(slot, "paid").await?;
-        // Raft promises nothing for a write whose quorum needs the lost copy.
+        // Wait until every member has the write: Raft guarantees nothing if its quorum depends on the rolled-back disk.
         let has_all =
             async || self.slots.iter().try_for_each(|slot| self.keyspace(*slot)?.get(b"paid", 0).map(drop));
         self.until(has_all).await.ok_or(None)?;

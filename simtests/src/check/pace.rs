@@ -1,9 +1,9 @@
-//! Pace: after everything has healed, a cluster without faults keeps the pace that its settings allow. A window that
-//! does not open again, or a batch of one, breaks no rule of consistency and costs only time.
+//! Performance: after all faults have healed, a cluster is as fast as its settings allow. This catches bugs that cost
+//! only time, such as an in-flight window that never reopens, or batches of a single entry.
 //!
-//! For this stretch links and disks lose their rare long delays, so the slowest possible run of a working cluster can
-//! be computed: [`Bound`]. Three things are measured at the leader, in simulated time: a lone write, many writes at
-//! once, and many reads at once. Retransmissions show in the number of messages.
+//! Tail latencies of links and disks are disabled for this phase, so the worst case of a healthy cluster can be
+//! computed: [`Bound`]. Three things are measured at the leader, in simulated time: a single write, a burst of writes,
+//! and a burst of reads. The message count reveals retransmissions.
 use crate::{
     plan::{
         Plan,
@@ -39,21 +39,21 @@ observer! {
     }
 }
 
-/// The time that a working cluster needs. Many steps in a row take their mean time, a single one its longest.
+/// A latency model of a healthy cluster. It uses mean latencies for long sequences, and maximums for single steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bound {
     followers: u64,
     heartbeat_ns: u64,
-    /// The mean and the longest time of one way between members.
+    /// The mean and the maximum one-way latency between members.
     link_ns: u64,
     link_ns_max: u64,
-    /// The mean time of one durable write to the log.
+    /// The mean latency of one WAL write, including its fsync.
     write_ns: u64,
-    /// The longest time from a client to the leader and back.
+    /// The maximum round-trip time between a client and the leader.
     client_ns_max: u64,
     message_bytes: u64,
     window: u64,
-    /// Large requests share a write to the log up to this size.
+    /// Requests are batched into one WAL write up to this size.
     batch_bytes: u64,
     segment_bytes: u64,
 }
@@ -77,60 +77,57 @@ impl Bound {
         }
     }
 
-    /// The time in which writes of this size, sent at once, are answered: that of the slower of leader and followers,
-    /// which work at the same time.
+    /// The time to acknowledge a burst of writes. Leader and followers write in parallel, so the slower side decides.
     pub fn writes_ns(&self, burst: Burst) -> u64 {
         let leader_ns = (burst.parts(self.batch_bytes) + 1) * self.write_ns + self.segments_ns(burst);
         self.client_ns_max + leader_ns.max(self.followers_ns(burst))
     }
 
-    /// The time in which followers write all of it. The first requests fill a window of their own. A follower may
-    /// finish another write before the one that counts.
+    /// The time for followers to persist a burst. The first requests take one extra window, and each WAL write may have
+    /// to wait for the previous write.
     fn followers_ns(&self, burst: Burst) -> u64 {
         let windows = burst.parts(self.message_bytes).div_ceil(self.window) + 1;
         let all_ns = windows * 2 * (self.link_ns + self.write_ns) + self.segments_ns(burst);
         if self.followers > 0 { all_ns } else { 0 }
     }
 
-    /// A new segment costs two more operations that wait for the disk.
+    /// The time for WAL rotation: each new segment costs two more disk operations.
     fn segments_ns(&self, burst: Burst) -> u64 {
         2 * (burst.requests * burst.request_bytes() / self.segment_bytes + 1) * self.write_ns
     }
 
-    /// The time in which reads, sent at once, are answered: they share a round of heartbeats, or just miss one.
+    /// The time to serve a burst of reads: they share one ReadIndex round, or just miss it and wait for the next.
     pub fn reads_ns(&self) -> u64 {
         self.client_ns_max + if self.followers > 0 { 4 * self.link_ns_max } else { 0 }
     }
 
-    /// The most messages needed.
-    /// Each entry may travel alone, and so may the news that it is committed; each append is answered. The answer to a
-    /// heartbeat may cause one more append.
+    /// An upper bound on the message count. Each entry and each commit index update may need its own append, and each
+    /// append has a response. A heartbeat response may cause one more append.
     pub fn messages(&self, requests: u64, took_ns: u64) -> u64 {
         let heartbeats = 4 * (took_ns / self.heartbeat_ns + 2);
         self.followers * (4 * requests + heartbeats + SLACK_MESSAGES)
     }
 }
 
-/// The most bytes that wait for a quorum at the end of a storm, and the size of the smallest entries among them.
+/// The maximum of uncommitted bytes at the end of a storm, and the size of the smallest entries among them.
 const BACKLOG_BYTES: u64 = 100_000;
 const SMALL_ENTRY_BYTES: u64 = 40;
 
-/// The time that a cluster may need to commit what its clients left behind. Small entries take longest.
+/// The time that a cluster may need to commit the storm's backlog. Small entries take longest.
 pub fn backlog_ns(plan: &Plan) -> u64 {
     let bytes = plan.settings.max_uncommitted_bytes.min(BACKLOG_BYTES);
     let burst = Burst { requests: bytes / SMALL_ENTRY_BYTES, value_bytes: 0 };
     Bound::of(plan, CLIENT_LINK).followers_ns(burst)
 }
 
-/// Additional messages for entries that the cluster writes by itself, such as the end of a lease.
+/// Additional messages for entries that the cluster writes by itself, such as lease revocations.
 const SLACK_MESSAGES: u64 = 20;
 
-/// The pace is not judged if the cluster writes more entries of its own: hundreds of leases may end at once.
+/// The check is skipped if the cluster proposes more entries than this itself: hundreds of leases may expire together.
 const OWN_ENTRIES_MAX: u64 = SLACK_MESSAGES / 4;
 
-/// How many times the bound a measurement may take, in time and in messages. Clean runs need at most all of it, so a
-/// false alarm would take three times the slowest of them; a window that has shrunk to one message takes up to four
-/// times as long.
+/// The factor by which a measurement may exceed its bound, in time and in messages. Clean runs stay within the bound,
+/// while a window that has shrunk to one message takes up to four times as long.
 const MARGIN: u64 = 3;
 
 /// The cluster whose pace is measured.
@@ -142,7 +139,7 @@ pub struct Pace<'a> {
     pub client: &'a dyn Fn(u32, Slot, u64, u64) -> Client,
 }
 
-/// Checks the pace of a cluster that has converged. Returns how it is too slow.
+/// Checks the pace of a cluster that has converged. Returns a violation if it is too slow.
 pub async fn check(pace: &Pace<'_>) -> Option<String> {
     let (plan, cluster) = (pace.plan, pace.cluster);
     let burst = plan.burst;
@@ -154,7 +151,7 @@ pub async fn check(pace: &Pace<'_>) -> Option<String> {
     if burst.requests == 0 || has_late_faults || !is_complete {
         return None;
     }
-    let knobs = calm_down(plan, cluster);
+    let knobs = disable_tail_latency(plan, cluster);
     let found = measure(pace, burst).await;
     cluster.handle().enter(|world| {
         let fine = world.links.fine();
@@ -166,8 +163,8 @@ pub async fn check(pace: &Pace<'_>) -> Option<String> {
     found
 }
 
-/// Takes the rare long delays from links and disks. Returns the disks' settings.
-fn calm_down(plan: &Plan, cluster: &Cluster) -> Vec<Knobs> {
+/// Disables the tail latencies of links and disks. Returns the disks' settings.
+fn disable_tail_latency(plan: &Plan, cluster: &Cluster) -> Vec<Knobs> {
     let steady = |latency: Latency| Latency { tail_permille: 0, ..latency };
     let latency = steady(plan.weather.latency);
     cluster.handle().enter(|world| {
@@ -183,7 +180,7 @@ fn calm_down(plan: &Plan, cluster: &Cluster) -> Vec<Knobs> {
     })
 }
 
-/// Whether the links are still without delays, losses and repetitions beyond the usual.
+/// Whether the links are still free of extra delay, loss and duplication.
 fn is_steady(cluster: &Cluster) -> bool {
     cluster.handle().enter(|world| {
         let link = world.links.of(0, 0);
@@ -191,7 +188,7 @@ fn is_steady(cluster: &Cluster) -> bool {
     })
 }
 
-/// The time by which the messages of the storm have arrived. On a link that keeps the order, later ones wait for them.
+/// The time by which all messages of the storm have arrived. Until then, they can block an in-order link.
 fn links_clear_ns(plan: &Plan) -> u64 {
     let delays = plan.faults.iter().filter_map(|fault| match fault.kind {
         FaultKind::Weather { weather: Weather { latency, .. } }
@@ -249,8 +246,8 @@ async fn measure(pace: &Pace<'_>, burst: Burst) -> Option<String> {
         );
         handle.enter(|world| world.record(&Event::Harness { line: &line }));
         if refused > 0 || !is_steady(pace.cluster) || term != self::term(pace.cluster) {
-            // Another leader, a request that some rule forbids, or a fault that ended late and brought the plan's links
-            // back: that says nothing about the pace.
+            // The measurement is void after a leader change, a rejected request, or a late fault that restored the
+            // plan's link latencies.
             handle.enter(|world| world.count("judged: pace not measured"));
             return None;
         }
@@ -268,12 +265,13 @@ async fn measure(pace: &Pace<'_>, burst: Burst) -> Option<String> {
             handle.enter(|world| world.count(used(took_ns, bound_ns)));
             continue;
         };
-        // Entries under way count as well.
+        // Let entries in flight commit, so that they are counted too.
         handle.sleep(bound_ns).await;
         let written = committed(pace.cluster).saturating_sub(known_before);
-        // A leader that was lost meanwhile shows in the next term.
+        // Wait for a possible election: a lost leader is visible only as a new term.
         handle.sleep(4 * plan.settings.election.as_nanos()).await;
-        // Reads wait until the entries before them are applied, and the leader applies what its own disk has.
+        // Any concurrent write excuses slow reads: they wait for earlier entries to be applied, and so for the leader's
+        // fsync.
         let most = if reads { 0 } else { OWN_ENTRIES_MAX + requests };
         if written > most || term != self::term(pace.cluster) || begun_ns < links_clear_ns(plan) {
             handle.enter(|world| world.count("judged: pace not measured"));
@@ -284,10 +282,10 @@ async fn measure(pace: &Pace<'_>, burst: Burst) -> Option<String> {
     None
 }
 
-/// The links of the clients that measure.
+/// The link latency of the measuring clients.
 pub const CLIENT_LINK: Latency = Latency::new(50, 300, 0, 0);
 
-/// Counts how much of the bound a working cluster needs, so that a summary shows how far false alarms are.
+/// The counter for the share of the bound that was used. The summary thus shows the margin against false alarms.
 fn used(took_ns: u64, bound_ns: u64) -> &'static str {
     match 4 * took_ns / bound_ns {
         0 => "judged: pace within a quarter of its bound",
@@ -305,14 +303,14 @@ fn committed(cluster: &Cluster) -> u64 {
     cluster.updates().map(|(_, update)| update.raft_status.commit).max().unwrap_or(0)
 }
 
-/// A unique value, as all of a run are, so that a read shows which write it saw.
+/// A value that is unique within the run, so that a read identifies the write that it saw.
 fn value(step: usize, number: u64, bytes: u64) -> Vec<u8> {
     let mut value = format!("pace-{step}-{number}").into_bytes();
     value.resize(value.len().max(bytes as usize), b'.');
     value
 }
 
-/// Sends a request to the leader from a client of its own. The answer says whether it succeeded.
+/// Sends a request to the leader from a new client. The receiver yields whether it succeeded.
 fn ask(pace: &Pace<'_>, leader: Slot, request: Request, number: u64, timeout_ns: u64) -> Receiver<bool> {
     let mut client = (pace.client)(CLIENT, leader, FIRST_GENERATOR + number, timeout_ns);
     let (done, answer) = oneshot();

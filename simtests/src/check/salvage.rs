@@ -12,7 +12,7 @@ use detcd_testkit::{
 /// One run in this many damages copies of a WAL.
 const RUNS_PER_TRIAL: u64 = 3;
 
-/// The first wrong result. Draws nothing from the world's generators, so it changes no run.
+/// Returns the first wrong salvage result. Draws nothing from the world's generators, so it changes no run.
 pub fn check(cluster: &Cluster, logs: &WrittenLogs, seed: u64) -> Option<String> {
     let bugs = cluster.settings().bugs;
     let rng = &mut Rng::from_seed(seed ^ StableHasher::of(b"salvage"));

@@ -1,4 +1,5 @@
-//! A member continues the chain of its own history whenever it has the entries for that, and never that of another.
+//! Archive gaps: a member continues its own history's chain whenever it has the necessary entries, and never continues
+//! the chain of another history.
 use super::CHECKER;
 use crate::{
     plan::archive::Archive,
@@ -22,7 +23,7 @@ use std::{
 pub struct Gaps {
     store: SimStore,
     cluster: ClusterId,
-    /// Buffers never overflow, and listings show every object.
+    /// Gaps are checked only if buffers never overflow and listings show every object.
     is_judged: bool,
     /// A member may delete objects that a slow or deposed uploader relies on.
     may_lose_objects: bool,
@@ -31,19 +32,19 @@ pub struct Gaps {
 
 #[derive(Default)]
 struct Seen {
-    /// Each member has had every entry behind this index in its memory, in its present life.
-    has_from: BTreeMap<Slot, u64>,
+    /// For each member, the index after which it has held every entry in memory during its current life.
+    held_after: BTreeMap<Slot, u64>,
     chains: BTreeSet<String>,
-    beginnings: Vec<Beginning>,
+    new_chains: Vec<NewChain>,
     /// The log line of an audit that found damage.
     damage: Option<String>,
 }
 
-/// A member began a chain although the archive had one.
-struct Beginning {
+/// A member started a new chain although the archive already had a chain.
+struct NewChain {
     member: Slot,
-    has_from: u64,
-    /// The end of the latest chain when the member looked.
+    held_after: u64,
+    /// The last index of the latest chain when the member listed the archive.
     archived: u64,
 }
 
@@ -81,37 +82,37 @@ impl Gaps {
         let tails = at_once(survey(&objects, self.cluster, None)).unwrap_or_default().tails;
         let latest =
             tails.first().filter(|tail| tail.link.is_known() && Some(tail.chain) != self.store.predecessor);
-        if let (Some(tail), Some(&has_from)) = (latest, seen.has_from.get(&member)) {
-            seen.beginnings.push(Beginning { member, has_from, archived: tail.last.index });
+        if let (Some(tail), Some(&held_after)) = (latest, seen.held_after.get(&member)) {
+            seen.new_chains.push(NewChain { member, held_after, archived: tail.last.index });
         }
     }
 
     fn configured(&self, member: Slot, replica: &Replica) {
         let first = replica.entries().next().map_or(replica.raft().last_index(), |entry| entry.index - 1);
-        // A forced cluster begins a chain of its own.
+        // After `--force-new-cluster`, a member always starts a new chain.
         let first = if replica.config().force_new_cluster { u64::MAX } else { first };
         let mut seen = self.seen.lock();
-        let known = seen.has_from.entry(member).or_default();
+        let known = seen.held_after.entry(member).or_default();
         *known = first.max(*known);
     }
 
-    /// Returns the number of new chains that were necessary.
+    /// Fails on an avoidable gap or a false audit alarm. Otherwise returns the number of new chains.
     pub fn judge(&self, log: &BTreeMap<u64, Entry>) -> Result<u64, String> {
         let seen = self.seen.lock();
         if let Some(line) = seen.damage.as_ref().filter(|_| !self.may_lose_objects) {
             return Err(format!("an audit of an intact archive fails: {line}"));
         }
-        for &Beginning { member, has_from, archived } in &seen.beginnings {
+        for &NewChain { member, held_after, archived } in &seen.new_chains {
             let proof = log.range(..=archived).rev().find(|(_, entry)| Link::begins_at(entry));
-            if proof.is_some_and(|(index, _)| *index > has_from) {
+            if proof.is_some_and(|(index, _)| *index > held_after) {
                 return Err(format!(
                     "m{} leaves a gap behind entry {archived} of the archive, although it has all entries from {} on",
                     member + 1,
-                    has_from + 1
+                    held_after + 1
                 ));
             }
         }
-        Ok(seen.beginnings.len() as u64)
+        Ok(seen.new_chains.len() as u64)
     }
 }
 
@@ -120,7 +121,7 @@ observer! {
         Noted { line, .. } if line.starts_with("Warn the archive cannot be restored") => {
             self.seen.lock().damage = Some(line.to_string());
         }
-        Booting { member } => { self.seen.lock().has_from.remove(&member); }
+        Booting { member } => { self.seen.lock().held_after.remove(&member); }
         Reached { member, milestone, replica } if matches!(milestone, Milestone::MembershipApplied) => {
             self.configured(member, replica)
         }

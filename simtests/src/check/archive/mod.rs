@@ -1,5 +1,5 @@
-//! The archive: members report truly what it has, it gets every entry once the store works, it verifies, and each restore
-//! equals the reference model's state at that entry.
+//! Checks the archive: members report its contents correctly, it receives every entry once the object store works, it
+//! passes verification, and each restore equals the reference model's state at that entry.
 mod gaps;
 mod restores;
 
@@ -18,7 +18,7 @@ use detcd_testkit::shared::Shared;
 use std::collections::BTreeMap;
 
 pub const CHECKER: &str = "archive";
-/// Moments of the storm at which the archive is copied, to be restored from later.
+/// How often the archive is copied during the storm, for later restores.
 const SAMPLES: usize = 3;
 
 #[derive(Clone)]
@@ -28,7 +28,8 @@ pub struct ArchiveCheck {
     store: SimStore,
     gaps: Gaps,
     samples: Shared<Vec<Memory>>,
-    /// Reported after the checks of the members: a wrong state also makes a wrong archive.
+    /// A violation found during the storm. It is reported after the members are checked, because a wrong state would be
+    /// the root cause of a wrong archive.
     early_finding: Shared<Option<String>>,
 }
 
@@ -106,8 +107,8 @@ impl ArchiveCheck {
         }
         let applied = cluster.updates().map(|(_, update)| update.log_position.index).max()?;
         let interval_ns = Span::millis(self.plan.interval_ms).as_nanos();
-        // A request from the storm may be on its way, and a read index may have to time out.
-        // A first full copy that kept failing waits for up to ten backoffs.
+        // Allow for a request from the storm that is still in flight, and for a ReadIndex timeout. A first full copy
+        // that kept failing waits for up to ten backoffs.
         let backoff_intervals = 10 * cluster.config(0).limits.archive.full_copy_backoff_intervals as u64;
         let deadline = cluster.handle().now()
             + (4 + backoff_intervals) * interval_ns

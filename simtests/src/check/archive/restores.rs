@@ -14,7 +14,7 @@ pub struct Restores {
     pub states: Vec<(String, Restored)>,
 }
 
-/// The times that the objects of a chain give for the state after this entry. Two uploaders give two.
+/// The timestamps that a chain's objects record for this entry. Each uploader records its own.
 fn times_of(objects: &Memory, chain: &Chain, index: u64) -> Vec<u64> {
     let files = chain.files.iter().filter(|file| (file.first..=file.last.index).contains(&index));
     let of_files = files.filter_map(|&name| {
@@ -39,8 +39,9 @@ impl Restores {
             ..Request::default()
         };
         match at_once(restore(objects, request, &mut Vec::new())) {
-            // Skewed clocks, second uploaders and forced clusters make chains overlap in time, perhaps without a common
-            // entry that proves one history. The scenario `archive-upkeep` allows no such question.
+            // With skewed clocks, concurrent uploaders or forced clusters, chains can overlap in time without a common
+            // entry that proves a shared history. Pick the last chain. The scenario `archive-upkeep` allows no such
+            // ambiguity.
             Err(Error::SeveralChains(ids)) if chain.is_none() => {
                 at_once(restore(objects, Request { chain: ids.last().copied(), ..request }, &mut Vec::new()))
             }
@@ -61,7 +62,7 @@ impl Restores {
         Ok(())
     }
 
-    /// Restores to so many moments between the ends of chains.
+    /// Restores `times` times, each to a random entry, revision or time within a random chain.
     pub fn at_random(&mut self, objects: &Memory, chains: &[Chain], times: usize) -> Result<(), String> {
         for _ in 0..if chains.is_empty() { 0 } else { times } {
             let chain = self.rng.pick(chains);
@@ -98,10 +99,10 @@ impl Restores {
         Ok(())
     }
 
-    /// Checks that the oldest moment that retention must keep is the same with and without the removed objects. Returns 1
-    /// if any were removed.
+    /// Checks retention: a restore to the time `limit` must reach the same entry from the `live` objects as from all
+    /// objects `ever` written. Returns 1 if retention removed any object, otherwise 0.
     pub fn kept(&mut self, ever: &Memory, live: &Memory, limit: u64) -> Result<u64, String> {
-        // The parts of abandoned copies and the objects of probes go at any age.
+        // Parts of abandoned copies and probe objects may be deleted at any age.
         let is_history = |name: &&String| name.starts_with("log/") || name.ends_with(".json");
         let count = |store: &Memory| store.objects().keys().filter(is_history).count();
         if count(ever) == count(live) {

@@ -1,15 +1,16 @@
-//! Access: a member refuses what the caller has no right to, and a refused change leaves no trace.
+//! Access control: a member rejects calls that the caller has no permission for, and a rejected change has no effect.
 //!
-//! The checker notes the calls of clients that are not root, and all changes of users and roles. After the run, the
-//! [reference model](detcd_testkit::reference) applies the log, and so knows users, tokens and leases at every index.
+//! The checker records the calls of non-root clients, and all changes of users and roles. After the run, the [reference
+//! model](detcd_testkit::reference) applies the log, which yields users, tokens and leases at every index.
 //!
-//! - **Rights.** A member decides on a call in one of the states that it shows between arrival and answer. If the call
-//!   passed, the token must be alive in one of them, and one must give the right. If it was denied, one must lack the
-//!   right. So a member that lags may still accept an ended token, as in etcd, except for writes of keys and
-//!   linearizable reads: their states begin behind the last change that was acknowledged before they arrived.
-//! - **Logins.** The password is the user's at the entry that made the token. In the end no member knows an ended token.
-//! - **Changes** (`changes`). Each acknowledged change is in the log, and no refused one takes effect. The same holds for
-//!   leases; refused writes of keys are judged by linearizability.
+//! - **Permissions.** A member decides on a call in some state between the call's arrival and its response. An allowed
+//!   call needs one such state with a valid token, and one with the permission. A denied call needs a state without the
+//!   permission. So a lagging member may still accept an invalidated token, as in etcd. Key writes and linearizable
+//!   reads are stricter: they must see every change that was acknowledged before they arrived.
+//! - **Logins.** The password must be correct as of the entry that created the token. At the end of the run, no member
+//!   holds an invalidated token.
+//! - **Changes** (`changes`). Each acknowledged change is in the log, and no rejected change takes effect. The same
+//!   holds for leases. The linearizability checker covers rejected key writes.
 mod changes;
 mod needs;
 #[cfg(test)]
@@ -37,11 +38,11 @@ const TOKEN_TTL: Span = Span::secs(300);
 
 type Log = BTreeMap<u64, Entry>;
 
-/// How often each kind of answer was judged.
+/// How often each kind of response was judged.
 pub type Judged = BTreeMap<&'static str, u64>;
 
-/// Errors that a member gives only after it has let the caller pass.
-const AFTER_THE_CHECK: [ClientError; 17] = [
+/// Errors that a member returns only after the caller has passed authorization.
+const POST_AUTH_ERRORS: [ClientError; 17] = [
     ClientError::FutureRev,
     ClientError::LeaseNotFound,
     ClientError::UserAlreadyExist,
@@ -68,9 +69,9 @@ pub struct Access(Shared<Notes>);
 struct Notes {
     decisions: Vec<Decision>,
     changes: Vec<Change>,
-    /// The logins that got a token, by the index of its entry.
+    /// Successful logins, by the index of the entry that created the token.
     logins: BTreeMap<u64, Login>,
-    /// The leases whose grant was refused. No id is asked for twice.
+    /// The leases whose grant was refused. Clients never request an ID twice.
     refused_leases: Vec<i64>,
 }
 
@@ -80,7 +81,7 @@ struct Login {
     token: String,
 }
 
-/// A member's answer to a client that is not root.
+/// A member's response to a client that is not root.
 struct Decision {
     member: Slot,
     user: User,
@@ -100,7 +101,7 @@ enum Asked {
 enum Ruling {
     Passed,
     Denied,
-    /// The member did not accept the credentials. That is always possible: a restart ends tokens.
+    /// The member rejected the credentials. That is always legal, because a restart invalidates tokens.
     Unidentified,
 }
 
@@ -112,7 +113,7 @@ impl Ruling {
         } else if [ClientError::InvalidAuthToken, ClientError::UserEmpty].iter().any(is) {
             Some(Ruling::Unidentified)
         } else {
-            AFTER_THE_CHECK.iter().any(is).then_some(Ruling::Passed)
+            POST_AUTH_ERRORS.iter().any(is).then_some(Ruling::Passed)
         }
     }
 
@@ -214,7 +215,7 @@ impl Notes {
             }
             (AuthCall::Login { name, password }, Ok(Some(token))) => {
                 let login = Login { user: name.clone(), password: password.clone(), token: token.clone() };
-                self.logins.insert(made_at(token).unwrap_or(applied.1), login);
+                self.logins.insert(token_index(token).unwrap_or(applied.1), login);
                 return;
             }
             (AuthCall::Login { .. }, _) => return,
@@ -267,19 +268,20 @@ impl Notes {
             }
         }
         let end = log.last_key_value().map_or(start, |(index, _)| *index);
-        // The log of an imported cluster may end with changes that no client of the run asked for. Enabling is the last.
+        // An imported log may end with changes that no client of this run requested. Enabling authentication is the
+        // last of them, so the check starts there.
         let refused = changes::check(&self.changes, &entries, enabled_at.unwrap_or(end), end)?;
         judged.insert("judged: refused changes of users and roles", refused);
         Ok(judged)
     }
 }
 
-/// The index of the entry that made a simple token. The token names the entry before it.
-fn made_at(token: &str) -> Option<u64> {
+/// The index of the entry that created a simple token. The token itself contains the preceding index.
+fn token_index(token: &str) -> Option<u64> {
     token.split_once('.')?.1.parse::<u64>().ok()?.checked_add(1)
 }
 
-/// The password in a hash of the simulated runtime, which only puts a prefix before it.
+/// Extracts the password from a simulated hash, which is just the password with a prefix.
 fn password_in(hash: &[u8]) -> String {
     String::from_utf8_lossy(hash.rsplit(|byte| *byte == b'$').next().unwrap_or_default()).into_owned()
 }
@@ -307,7 +309,7 @@ impl Decision {
         self.user.token.as_ref().is_some_and(|token| model.auth.tokens.contains_key(token))
     }
 
-    /// The name under which the decision is counted, by the first state in which it can have been made.
+    /// The counter for this decision. `model` is the earliest state in which the member can have made it.
     fn counted(&self, model: &Model) -> &'static str {
         match self.ruling {
             Ruling::Passed => "judged: calls that users may make",
@@ -322,8 +324,8 @@ impl Decision {
     }
 }
 
-/// A decision, and what the states so far have shown. A member may identify the caller in one state and check the
-/// right in a later one.
+/// The progress of checking one decision against successive states. A member may authenticate the caller in one state
+/// and authorize the call in a later state.
 struct Judging<'a> {
     decision: &'a Decision,
     need: Need,

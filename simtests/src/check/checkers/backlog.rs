@@ -1,11 +1,11 @@
-//! Writers do not outrun compactions: the records that one makes unreadable are gone before the clients have written as
-//! many again, whatever the settings.
+//! Compaction keeps up with writers under any settings: compacted records are removed before clients have written the
+//! same number again.
 use detcd_core::{Limits, StateUpdate};
 use detcd_runtime_sim::Slot;
 use std::collections::BTreeMap;
 
-/// For each put, a compaction under way visits at least this many records.
-fn earned_min() -> u64 {
+/// The minimum number of records that a running compaction visits per put.
+fn visits_per_put_min() -> u64 {
     let upkeep = Limits::ALL.iter().find(|limit| limit.name == "upkeep");
     upkeep.map_or(1, |limit| limit.least as u64)
 }
@@ -19,18 +19,18 @@ pub struct Backlogs(BTreeMap<Slot, Backlog>);
 
 struct Backlog {
     life: u64,
-    /// Revisions that no put or deletion of this life made. There are more after a leader's snapshot, and then the
-    /// compaction begins anew.
+    /// The number of revisions that no put or delete of this life created. It grows when the member installs a
+    /// snapshot, which restarts the compaction.
     foreign: i64,
     bound: i64,
-    /// When this many puts were applied in this life, the records up to `bound` are gone.
+    /// The deadline, in puts applied during this life, for removing the records up to `bound`.
     puts_max: u64,
-    /// The puts in the last state. The work that a turn's puts earn is done in the next turn.
+    /// The put count of the previous state. The compaction work that a turn's puts earn runs in the next turn.
     puts_before: u64,
 }
 
 impl Backlogs {
-    /// Checks what a member shows. The states of one member must come in order.
+    /// Checks a member's published state. The states of one member must come in order.
     pub fn check(
         &mut self,
         slot: Slot,
@@ -54,10 +54,10 @@ impl Backlogs {
                 )
             });
         }
-        // One walk over the records for the compaction under way, and more for those that wait.
+        // One pass over the records for the running compaction, plus one per batch of pending compactions.
         let walks = 1 + keyspace.pending_compactions().div_ceil(joined_max) as u64;
         let visits = keyspace.record_count() as u64 + keyspace.bytes_total() / BYTES_PER_VISIT;
-        let puts_max = puts + walks * visits / earned_min();
+        let puts_max = puts + walks * visits / visits_per_put_min();
         self.0.insert(
             slot,
             Backlog { life, foreign, bound: keyspace.compact_revision(), puts_max, puts_before: puts },

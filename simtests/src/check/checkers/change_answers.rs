@@ -1,8 +1,8 @@
-//! Answers to membership changes agree with the log. A change takes effect at most as often as it was asked for and not
-//! refused, and at least as often as it was acknowledged.
+//! Responses to membership changes agree with the log. A change takes effect at most as often as it was asked for and
+//! not refused, and at least as often as it was acknowledged.
 //!
-//! `world::membership_log` decides which entries take effect. So an acknowledgement fails this check if its change names
-//! an unknown member or a peer URL that is taken, adds a learner too many, or promotes a voter.
+//! `world::membership_log` decides which entries take effect. So an acknowledgement fails this check if its change
+//! names an unknown member or a peer URL that is taken, adds a learner too many, or promotes a voter.
 use crate::world::{
     client::events::{ClientEvent, ClientObserver, Finding},
     cluster::Cluster,
@@ -45,7 +45,7 @@ impl Requests {
 }
 
 impl ChangeAnswers {
-    /// Compares all answers with the log, at the end of a run.
+    /// Compares all responses with the log, at the end of a run.
     pub fn check(&self, cluster: &Cluster) -> Option<String> {
         let log = cluster.membership_log();
         let is_read = cluster.updates().all(|(_, update)| log.at(update.raft_status.applied).is_some());
@@ -63,13 +63,13 @@ impl ClientObserver for ChangeAnswers {
             ClientEvent::ChangeAsked(change) => {
                 let effects = cluster.membership_log().effects(change).unforced;
                 self.0.with(|all| {
-                    // Automatic promotion is a request without an answer.
+                    // Automatic promotion counts as one request that never gets a response.
                     let asked = usize::from(
                         cluster.settings().promotes_learners && matches!(change, Change::Promote(_)),
                     );
                     let first = || Requests { before: effects, asked, ..Requests::default() };
                     let requests = all.entry(change.clone()).or_insert_with(first);
-                    // From now on, this request could explain the effect.
+                    // Check before counting this request, which could otherwise excuse an earlier effect.
                     let broken = requests.check_refusals(change, effects);
                     requests.asked += 1;
                     Some(("membership", broken?))

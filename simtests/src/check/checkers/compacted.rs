@@ -1,9 +1,8 @@
-//! Compactions come to their end: once nothing else happens, no member keeps records that a compaction has made
-//! unreadable, whether it was restarted in between or not.
+//! Compactions finish: once the cluster is idle, no member keeps compacted records, even if it restarted in between.
 use crate::world::cluster::Cluster;
 use detcd_core::{KeyRange, store::Keyspace};
 
-/// Waits until every member has removed what is compacted, and returns one that does not.
+/// Waits until every member has removed its compacted records. Returns a violation if a member does not.
 pub async fn all_removed(cluster: &Cluster) -> Option<String> {
     let (handle, settings) = (cluster.handle(), cluster.settings());
     let surplus = |slot| {
@@ -11,7 +10,8 @@ pub async fn all_removed(cluster: &Cluster) -> Option<String> {
         let surplus = keyspace.record_count().saturating_sub(readable(&keyspace));
         (surplus > 0).then_some((surplus, keyspace.compact_revision()))
     };
-    // Each pending compaction visits every record, and a slice may visit only one. Another may begin meanwhile.
+    // Each pending compaction visits every record, and a slice may visit only one record. Another compaction may begin
+    // meanwhile.
     let visits = |slot| {
         let update = cluster.update(slot)?;
         let keyspace = &update.view.keyspace;
@@ -35,7 +35,8 @@ pub async fn all_removed(cluster: &Cluster) -> Option<String> {
     None
 }
 
-/// The number of records that a client can still see: changes from the compaction on, and the pairs at that time.
+/// The number of records that a client can still read: the key-value pairs at the compaction revision, and all later
+/// changes.
 fn readable(keyspace: &Keyspace) -> usize {
     let bound = keyspace.compact_revision();
     if bound <= 0 {

@@ -1,4 +1,4 @@
-//! Liveness and equality: after everything healed, every member answers soon, and all hold the same state.
+//! Convergence: after all faults have healed, every member soon responds, and all members hold the same state.
 use crate::world::cluster::Cluster;
 use detcd_core::{ClientError, MemberId};
 use detcd_driver::Node;
@@ -76,7 +76,7 @@ struct Contents {
 }
 
 impl Contents {
-    /// The parts of two answers that may differ although the views are equal.
+    /// Describes the response fields that can differ between two members even if their views are equal.
     fn differs(&self, other: &Contents) -> String {
         format!(
             "what they answer (hash {:08x} and {:08x}, revision {} and {}, compacted {} and {}, {} and {} keys)",
@@ -92,7 +92,7 @@ impl Contents {
     }
 }
 
-/// A member that dies leaves its calls pending.
+/// Awaits a call only while its member lives, because a dead member's calls never complete.
 async fn while_alive<T>(
     cluster: &Cluster,
     (slot, life): (Slot, u64),
@@ -106,7 +106,7 @@ async fn while_alive<T>(
     unless(call, death).await.unwrap_or(Err(ClientError::Stopped))
 }
 
-/// Reads key by key what the memory limit refuses at once.
+/// Reads all keys. Falls back to one key per request if the memory limit rejects the full range.
 async fn read_everything(node: &Node<Sim>) -> Result<pb::RangeResponse, ClientError> {
     let from = |key: &[u8], limit| pb::RangeRequest {
         key: [key, &[0]].concat().into(),

@@ -1,4 +1,4 @@
-//! While one member leads, the deadline of a lease that is not renewed stays where it is.
+//! Under one leader, a lease's deadline does not move unless the lease is renewed.
 use crate::world::{
     client::events::{ClientEvent, ClientObserver, Finding},
     cluster::Cluster,

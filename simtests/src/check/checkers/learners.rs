@@ -1,4 +1,5 @@
-//! Learners that serve reads: one that is cut off must say so, or clients that require a leader would stay with it.
+//! A partitioned learner must report that it has no leader. Otherwise clients that require a leader would never fail
+//! over.
 use crate::world::cluster::Cluster;
 use detcd_runtime_sim::Slot;
 
@@ -11,18 +12,18 @@ pub fn serving(cluster: &Cluster) -> Vec<Slot> {
     cluster.living().into_iter().filter(serves).filter(|_| cluster.settings().learner_reads).collect()
 }
 
-/// Cuts a learner off for a while.
+/// Partitions a learner, and checks that it notices the loss of its leader.
 pub async fn notice_silence(cluster: &Cluster) -> Option<String> {
     let (handle, learner) = (cluster.handle(), *serving(cluster).first()?);
     let election_ns = cluster.settings().election.as_nanos();
-    // The late end of a fault would mend an ordinary cut.
+    // Sever the links: a fault that ends late would mend an ordinary cut.
     let is_whole = |from: &Slot| !handle.enter(|world| world.links.of(*from, learner).severed);
     let others: Vec<Slot> = (0..cluster.len()).filter(|from| *from != learner).filter(is_whole).collect();
     let sever = |severed| {
         handle.enter(|world| others.iter().for_each(|from| world.set_severed(*from, learner, severed)));
     };
     sever(true);
-    // Messages of the storm can still be on their way, and each proves the leader anew.
+    // Messages from the storm may still be in flight, and each counts as contact with the leader.
     let deadline = handle.now() + 3 * election_ns + 5_000_000_000;
     let has_leader = || cluster.node(learner).is_some_and(|(node, _)| node.require_leader().is_ok());
     while has_leader() && handle.now() < deadline {

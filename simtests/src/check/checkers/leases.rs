@@ -1,26 +1,28 @@
-//! Leases, in four rules; the first and the third are those of [`lease::Leases`].
+//! Four rules for leases. [`lease::Leases`] implements the first and the third.
 //!
-//! **`lease-promise`**: a lease does not end early. It ends by the clock of the member that leads, and any may lead by
-//! then, so it is too early if by no member's clock its time to live has passed since the client asked.
+//! **`lease-promise`**: a lease does not expire early. Expiry follows the leader's clock, and any member may be the
+//! leader by then. So an expiry is early if the TTL, counted from the client's request, has elapsed on no member's
+//! clock.
 //!
-//! **`lease-late`**: a lease that no client renews ends. By the slowest clock it has run out once its time to live and
-//! an election timeout have passed since the last renewal that can have been granted, since the leader began to lead,
-//! and since it began to show the lease: a new leader starts every lease afresh, or from its last checkpoint, and one
-//! with a slow disk applies a grant long after others. After a leadership transfer the leader may have to propose the
-//! revocation again, which takes a request timeout more; a leader that bounds its uncommitted entries may refuse the
-//! revocation, which takes half a second more, and again until it can commit, so that the writes below must be half a
-//! second apart. From then on
-//! - while one member leads: a write that was asked after that time is in the log behind the revocation or in the same
-//!   turn. A second write, asked after the first was answered, is behind it for certain. A leader that has answered
-//!   both no longer shows the lease;
-//! - after everything healed: a second later no member shows the lease.
+//! **`lease-late`**: a lease that no client renews expires. It is due one TTL plus one election timeout, on the slowest
+//! clock (5 % slow), after the latest of these events:
+//! - the last renewal that may have been granted;
+//! - the leader's election, since a new leader restarts each lease from its full TTL or its last checkpoint;
+//! - the lease's appearance in the leader's state, since a leader with a slow disk applies a grant late.
 //!
-//! Clocks run up to a twentieth too slow. If one may stand still, only the last of these applies.
+//! A leadership transfer adds a request timeout, because the leader may have to propose the revocation again. A leader
+//! that limits its uncommitted entries may refuse the revocation, and retries every 500 ms until it can commit. That
+//! adds 500 ms, and the two writes below must then be 500 ms apart.
 //!
-//! **`lease-truth`**: a renewal fails if a member had shown the lease to be gone before the client asked.
+//! Once a lease is due, two checks apply. If a clock may freeze, only the second does.
+//! - Under one leader, a write is logged after the revocation or in the same turn. A second write, sent after the first
+//!   was acknowledged, is certainly logged after it. A leader that has acknowledged both must not have the lease.
+//! - After all faults have healed, no member may have the lease one second later.
 //!
-//! **`lease-keys`**: in every state that a member shows, the keys attached to a lease are those that carry its id, and
-//! no key carries the id of a lease that does not exist.
+//! **`lease-truth`**: a renewal fails if any member had shown the lease to be gone before the client sent it.
+//!
+//! **`lease-keys`**: in every published state, the keys attached to a lease are exactly the keys that carry its ID, and
+//! no key carries the ID of a nonexistent lease.
 use crate::world::{
     client::{
         events::{Answer, Call, ClientEvent, ClientObserver, Finding},
@@ -38,65 +40,64 @@ use detcd_runtime_sim::Slot;
 use detcd_testkit::shared::Shared;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most simulated time that passes while the slowest clock counts 1000.
+/// An upper bound on the world time that passes per 1,000 units of the slowest clock.
 const SLOWEST_PERMILLE: u64 = 1_060;
 /// The time that a revocation may take after everything has healed.
 const REVOCATION_NS: u64 = 1_000_000_000;
 
 /// The pause before a leader proposes a refused revocation again.
-const REFUSED_AGAIN: Span = Span::millis(500);
+const REVOCATION_RETRY: Span = Span::millis(500);
 
 #[derive(Clone, Default)]
 pub struct Leases(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// Promised times to live, by the members' clocks, and ends of leases, in simulated time. Both are nanoseconds.
+    /// Promised TTLs, on the members' clocks, and the world times at which leases vanished. Both are in nanoseconds.
     promises: lease::Leases,
-    /// The leases that each member shows in its present life.
+    /// The leases that each member shows in its current life.
     shown: BTreeMap<Slot, (u64, BTreeSet<i64>)>,
     shown_since: BTreeMap<(Slot, i64), u64>,
-    /// The last state of each member, by life and applied index, whose leases were compared with the keys and with
-    /// those before.
+    /// The life and applied index of each member's last state that was checked for `lease-promise` and `lease-keys`.
     last_checked: BTreeMap<Slot, (u64, u64)>,
-    /// The IDs of all grants, and whether each was used before. `reused_leases` judges the promises of those.
+    /// For each requested lease ID, whether it was used before. `reused_leases` checks the TTLs of reused IDs.
     is_reused: BTreeMap<i64, bool>,
-    /// When a grant or a renewal of a lease can have been applied last.
+    /// For each lease, the latest time at which a grant or a renewal may have been applied.
     renewed: BTreeMap<i64, u64>,
     /// Grants and renewals in flight, per lease.
     open: BTreeMap<i64, u32>,
     leaders: BTreeMap<Slot, Leader>,
-    /// The first checkpoint that a leader showed of a lease, in the newest term that has one.
+    /// For each lease, the first checkpoint seen on a leader, in the newest term that has a checkpoint.
     checkpoints: BTreeMap<i64, Checkpoint>,
     /// A client asked for a leadership transfer: the leader may have dropped its own proposals.
     transferred: bool,
-    /// A clock may stand still, so no end is late.
+    /// A clock may freeze, so no expiry counts as late.
     clocks_stop: bool,
     /// A leader may refuse its own proposals.
     refuses: bool,
 }
 
-/// The time that a lease has left, as a leader showed it. It counts in this leader's term, until the lease can have
-/// been renewed again: the next leader adds an election timeout, and may write that down.
+/// A lease's remaining TTL, as seen on a leader. It is valid until the lease may have been renewed, and only in this
+/// term: the next leader adds an election timeout, and may checkpoint the longer TTL.
 #[derive(Clone, Copy, Debug)]
 struct Checkpoint {
     term: u64,
     remaining: i64,
-    /// When the write was asked, and answered, after which the leader showed it.
+    /// The arrival and response times of the write after which the checkpoint was seen.
     asked_ns: u64,
     seen_ns: u64,
 }
 
-/// When a lease has certainly run out.
+/// The time by which a lease has certainly expired.
 #[derive(Clone, Copy, Debug)]
 struct Due {
     at_ns: u64,
-    /// The checkpoint because of which the lease is due before its whole time to live.
+    /// The checkpoint, if any, that makes the lease due before its full TTL.
     checkpoint: Option<Checkpoint>,
 }
 
 impl Due {
-    /// The time left at the checkpoint, for a violation's text. It is in brackets, which fingerprints ignore.
+    /// Formats the checkpoint's remaining TTL for a violation's message, in parentheses, which fingerprints ignore.
     fn left(self, now_ns: u64) -> String {
         self.checkpoint.map_or(String::new(), |Checkpoint { remaining, seen_ns, .. }| {
             format!(" ({remaining} s was left {} ms ago)", now_ns.saturating_sub(seen_ns) / 1_000_000)
@@ -109,7 +110,7 @@ struct Leader {
     life: u64,
     term: u64,
     since_ns: u64,
-    /// When each write was asked, and answered.
+    /// The arrival and response time of each write.
     writes: Vec<(u64, u64)>,
 }
 
@@ -127,13 +128,13 @@ pub struct Answered {
 }
 
 impl Leases {
-    /// For a client that does not see the renewals of the others, and so cannot tell that a lease is late.
+    /// A checker for a client that does not see other clients' renewals, and so cannot tell that an expiry is late.
     pub fn without_renewals() -> Leases {
         Leases(Shared::new(Inner { clocks_stop: true, ..Inner::default() }))
     }
 
-    /// The plan allows leadership transfers, clocks that stand still, or revocations that are refused: by leaders that
-    /// bound their uncommitted entries, or since authentication began after the proposal.
+    /// Relaxes `lease-late` for plans with leadership transfers, frozen clocks or refused revocations. A revocation is
+    /// refused if the leader limits its uncommitted entries, or if authentication is enabled after it was proposed.
     pub fn expect(&self, transfers: bool, clocks_stop: bool, refuses: bool) {
         self.0.with(|inner| {
             inner.transferred |= transfers;
@@ -142,7 +143,7 @@ impl Leases {
         });
     }
 
-    /// A client asked when the members' clocks showed `asked`, and was told that the lease has `ttl` seconds.
+    /// Records that a client was promised `ttl` seconds. `asked` has the members' clocks when it sent the request.
     pub fn promise(&self, lease: i64, asked: Vec<Moment>, ttl: i64) {
         let ttl = Span::secs(u64::try_from(ttl).unwrap_or(0));
         self.0.with(|inner| inner.promises.promise(lease, nanoseconds(&asked), ttl.as_nanos()));
@@ -168,7 +169,7 @@ impl Leases {
         self.0.with(|inner| *inner.open.entry(lease).or_default() += 1);
     }
 
-    /// A grant or a renewal has ended for its client. It can still be applied until `until_ns`.
+    /// The client has stopped waiting for a grant or a renewal, which can still be applied until `until_ns`.
     pub fn extension_ended(&self, lease: i64, until_ns: u64) {
         self.0.with(|inner| {
             if let Some(open) = inner.open.get_mut(&lease) {
@@ -179,8 +180,8 @@ impl Leases {
         });
     }
 
-    /// A client was told that there is no such lease, which a member had shown before the client asked. Returns why
-    /// that is too early, given the members' clocks.
+    /// Checks a "not found" response for a lease that existed before the request. Returns a violation if the TTL has
+    /// elapsed on none of the members' `clocks`.
     fn denied(&self, lease: i64, clocks: &[Moment]) -> Option<String> {
         let Early { passed, ttl } = self.0.with(|inner| inner.promises.early(lease, &nanoseconds(clocks)))?;
         Some(format!(
@@ -190,7 +191,7 @@ impl Leases {
         ))
     }
 
-    /// A client asked at `asked_ns` and was told that the lease has time left. Returns why that cannot be.
+    /// Checks a response that reports a live lease. Returns a violation if the lease was gone before `asked_ns`.
     pub fn renewed(&self, lease: i64, asked_ns: u64) -> Option<String> {
         let before = self.0.with(|inner| {
             inner.promises.gone_before(lease, asked_ns).filter(|_| inner.is_reused.get(&lease) != Some(&true))
@@ -200,7 +201,7 @@ impl Leases {
         ))
     }
 
-    /// Checks the remaining time of a lease that a client asked for at `asked_ns`. Returns why it cannot be.
+    /// Checks the response to a TimeToLive request sent at `asked_ns`. Returns the violation, if any.
     fn wrong_ttl(
         &self,
         lease: i64,
@@ -216,21 +217,22 @@ impl Leases {
                 (ttl > most).then(|| format!("lease {lease} of {granted_ttl} s has {ttl} s left"))
             })
         } else if granted_ttl == 0 {
-            // For an existing lease, a leader may say that it has expired, though another one has renewed it since.
+            // Check only "not found": a stale leader may report an existing lease as expired after another leader
+            // renewed it.
             self.denied(lease, &cluster.clocks())
         } else {
             None
         }
     }
 
-    /// Checks the state of a member that has answered. Returns the broken rule, and how.
+    /// Checks a member's state at the time of a response. Returns the violated rule and a description.
     pub fn check_state(
         &self,
         update: &StateUpdate,
         answered: Answered,
         clocks: impl Fn() -> Vec<Moment>,
     ) -> Option<Finding> {
-        // One state of a member is checked once, however many answers it gives.
+        // One state of a member is checked once, however many responses it gives.
         let state = (answered.life, update.raft_status.applied);
         let is_known = self.0.with(|inner| inner.last_checked.get(&answered.member) == Some(&state));
         let early = || self.0.with(|inner| inner.early(update, answered, clocks));
@@ -241,7 +243,7 @@ impl Leases {
                 return None;
             }
             self.0.with(|inner| inner.last_checked.insert(answered.member, state));
-            misplaced(update).map(|text| ("lease-keys", format!("at m{}: {text}", answered.member + 1)))
+            key_mismatch(update).map(|text| ("lease-keys", format!("at m{}: {text}", answered.member + 1)))
         };
         early.or_else(late).or_else(keys)
     }
@@ -286,7 +288,7 @@ impl ClientObserver for Leases {
                 let is_unknown = matches!(outcome, Outcome::Unknown(_));
                 self.extension_ended(
                     lease,
-                    if is_unknown { unheard_until(now_ns, election) } else { now_ns },
+                    if is_unknown { latest_apply_ns(now_ns, election) } else { now_ns },
                 );
                 let &Outcome::Ok(Response::LeaseGrant { id, ttl, .. }) = outcome else { return None };
                 self.promise(id, clocks.to_vec(), ttl);
@@ -327,7 +329,7 @@ impl Inner {
         }
     }
 
-    /// Compares the leases with those that the member showed before.
+    /// Finds a lease that has vanished since the member's previous state, although its TTL has not elapsed.
     fn early(
         &mut self,
         update: &StateUpdate,
@@ -367,7 +369,7 @@ impl Inner {
         early
     }
 
-    /// Finds a lease that a leader shows although it had to revoke it.
+    /// Finds a lease that the leader should have revoked by now.
     fn late(&mut self, update: &StateUpdate, answered: Answered) -> Option<String> {
         let Answered { member, life, asked_ns, now_ns, led_write, election } = answered;
         if !led_write || self.clocks_stop {
@@ -380,7 +382,7 @@ impl Inner {
             *leader = new();
         }
         // The leader may have refused the revocation until it could commit the first write.
-        let pause_ns = if self.refuses { at_the_slowest(REFUSED_AGAIN) } else { 0 };
+        let pause_ns = if self.refuses { world_ns_max(REVOCATION_RETRY) } else { 0 };
         let led_ns = leader.since_ns;
         let before = leader.writes.iter().filter(|write| write.1 + pause_ns <= asked_ns);
         let settled = before.map(|write| write.0).max();
@@ -410,8 +412,7 @@ impl Inner {
         None
     }
 
-    /// When a lease with `ttl` seconds has certainly run out under a leader that has led this term since `led_ns` or
-    /// before.
+    /// The time by which a lease of `ttl` seconds has certainly expired, under a leader elected no later than `led_ns`.
     fn due(&self, lease: i64, ttl: i64, (led_ns, term): (u64, u64), now_ns: u64, election: Span) -> Due {
         let renewed = self.renewed_ns(lease, now_ns);
         let after = |since: u64, secs: i64| {
@@ -420,9 +421,9 @@ impl Inner {
                 span = span + request_timeout(election);
             }
             if self.refuses {
-                span = span + REFUSED_AGAIN;
+                span = span + REVOCATION_RETRY;
             }
-            led_ns.max(since).saturating_add(at_the_slowest(span))
+            led_ns.max(since).saturating_add(world_ns_max(span))
         };
         let whole = Due { at_ns: after(renewed, ttl), checkpoint: None };
         let checkpoint = self.checkpoint(lease, term, renewed);
@@ -430,7 +431,7 @@ impl Inner {
         rest.filter(|rest| rest.at_ns < whole.at_ns).unwrap_or(whole)
     }
 
-    /// When a grant or a renewal can have been applied last.
+    /// The latest time at which a grant or a renewal of `lease` may have been applied.
     fn renewed_ns(&self, lease: i64, now_ns: u64) -> u64 {
         match self.open.get(&lease) {
             Some(&open) if open > 0 => now_ns,
@@ -445,23 +446,23 @@ impl Inner {
     }
 }
 
-/// A member's longest time to answer or to give up, by its own clock.
+/// The time after which a member times out a request, on its own clock.
 fn request_timeout(election: Span) -> Span {
     Span::secs(5) + election.times(2)
 }
 
-fn at_the_slowest(span: Span) -> u64 {
+fn world_ns_max(span: Span) -> u64 {
     (span.as_nanos() / 1_000).saturating_mul(SLOWEST_PERMILLE)
 }
 
 /// The latest time at which an unanswered renewal can be applied: a follower forwards it for up to a request timeout,
 /// and the leader may hold it for as long again.
-fn unheard_until(now_ns: u64, election: Span) -> u64 {
-    now_ns.saturating_add(at_the_slowest(request_timeout(election).times(2)))
+fn latest_apply_ns(now_ns: u64, election: Span) -> u64 {
+    now_ns.saturating_add(world_ns_max(request_timeout(election).times(2)))
 }
 
-/// Finds a key whose lease disagrees with the lease's keys.
-fn misplaced(update: &StateUpdate) -> Option<String> {
+/// Finds a mismatch between a key's lease ID and the keys attached to that lease.
+fn key_mismatch(update: &StateUpdate) -> Option<String> {
     let (table, keyspace) = (&update.view.leases, &update.view.keyspace);
     for record in keyspace.range(&KeyRange::all(), 0).filter(|record| record.lease() != 0) {
         let (id, key) = (record.lease(), record.key());
@@ -478,8 +479,8 @@ fn misplaced(update: &StateUpdate) -> Option<String> {
     Some(format!("{} hangs on lease {id} and does not carry it", key.escape_ascii()))
 }
 
-/// After everything healed: waits until no member shows a lease, and returns one that stays too long. A member may lag
-/// for `snapshot_ns`, until it has its leader's snapshot.
+/// After all faults have healed, waits for the leases to expire on every member, and reports an overdue lease. A member
+/// may lag for `snapshot_ns` while it receives a snapshot.
 pub async fn await_expiry(cluster: &Cluster, leases: &Leases, snapshot_ns: u64) -> Option<String> {
     let (handle, election) = (cluster.handle(), cluster.settings().election);
     let (mut terms, mut led_ns, mut late_ns) = (Vec::new(), handle.now(), None);

@@ -22,7 +22,7 @@ pub struct RunHistory<'a> {
     pub history: &'a History,
     pub made: &'a RevisionRecords,
     pub initial: &'a InitialStore,
-    /// Members compact without being asked.
+    /// Automatic compaction is enabled.
     pub compacts: bool,
 }
 
@@ -51,8 +51,8 @@ fn first_revisions(made: &RevisionRecords) -> FirstRevisions<'_> {
         .collect()
 }
 
-/// Decides the puts of unknown fate: each succeeded at the revision that has its value, or never took effect. Both are
-/// possible for any such put, so a legal order of the result is legal for the original too.
+/// Resolves puts with an unknown outcome: each either succeeded at the revision that has its value, or never took
+/// effect. Both outcomes are legal for such a put, so a linearization of the result is valid for the original history.
 fn with_decided_puts(history: &History, revisions: &FirstRevisions) -> History {
     let end = history.ops().iter().map(|op| op.ret.unwrap_or(op.call) + 1).max();
     let mut attempts = BTreeMap::new();

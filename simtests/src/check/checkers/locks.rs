@@ -16,7 +16,6 @@ use detcd_testkit::shared::Shared;
 
 const KEYS: Keys<'static> = Keys { queue: PREFIX, guarded: GUARDED };
 
-/// The number of guarded writes.
 pub fn guarded_writes(records: &RevisionRecords) -> u64 {
     let is_guarded =
         |record: &&Record| !record.is_tombstone() && KEYS.token(record.key(), record.value()).is_some();
@@ -100,7 +99,7 @@ mod tests {
     use super::*;
     use detcd_core::{SeededBugs, store::Store};
 
-    /// Two queue at revisions 2 and 3; the first leaves at 4, the second at 5.
+    /// Two clients queue for a lock at revisions 2 and 3; the first leaves at 4, the second at 5.
     fn queue() -> RevisionRecords {
         let mut store = Store::new(SeededBugs::NONE);
         let mut made = RevisionRecords::new();

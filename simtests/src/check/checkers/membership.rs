@@ -21,7 +21,7 @@ struct Inner {
 }
 
 impl Membership {
-    /// Compares a member's list with the log's.
+    /// Compares the member list in a published state with the list that the log implies.
     pub fn check_state(&self, cluster: &Cluster, slot: Slot, update: &StateUpdate) -> Option<String> {
         let (applied, members) = (update.raft_status.applied, &update.view.members);
         let expected = cluster.membership_log().at(applied)?;

@@ -1,6 +1,6 @@
 //! Checkers of the whole run: histories, watches, leases, locks and states. Invariants that hold at every event are in
-//! `invariants`. Checkers that judge answers observe the events of `world::client::events`; the others are called by the
-//! final checks.
+//! `invariants`. Checkers that judge responses observe the events of `world::client::events`; the others are called by
+//! the final checks.
 mod access;
 mod backlog;
 mod change_answers;

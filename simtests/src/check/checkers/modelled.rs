@@ -27,14 +27,13 @@ const SAMPLES: u64 = 8;
 
 #[derive(Clone, Default)]
 pub struct ModelComparison {
-    /// The backend file with which every member began, if the log does not lead to its content.
+    /// The backend file with which every member began, if its content cannot be rebuilt from the log.
     start: Option<Arc<Backend>>,
     samples: Shared<Vec<Sample>>,
 }
 
-/// A state of a member.
 struct Sample {
-    /// The last entry that it contains.
+    /// The index of the last entry applied to this state.
     index: u64,
     who: String,
     state: State,
@@ -63,7 +62,7 @@ impl ModelComparison {
             if let Some(update) = cluster.update(slot).filter(|_| !cluster.has_changed_pages(slot)) {
                 let mut sample = Sample::published(slot, update.clone());
                 if cluster.settings().size(slot).disk_bytes.is_some() {
-                    // The view would pin the member's files, and so take the space of its disk.
+                    // The view would pin the member's files, which would keep their disk space in use.
                     sample.state = State::Stored(stored(&update.view, &update.log_position));
                 }
                 self.samples.lock().push(sample);
@@ -162,7 +161,7 @@ impl Sample {
     }
 }
 
-/// One and a half election timeouts, in whole seconds.
+/// The minimum lease TTL: one and a half election timeouts, in whole seconds.
 fn ttl_secs_min(election_ns: u64) -> i64 {
     (election_ns * 3 / 2).div_ceil(1_000_000_000) as i64
 }
@@ -194,7 +193,7 @@ fn checkpoints(cluster: &Cluster, past: u64) -> Vec<Sample> {
                     .write_next(usize::MAX, &mut image);
             }
             let mut backend = Backend::read(&image);
-            // An import keeps the TTL that was asked for, and a start raises it to the member's minimum.
+            // An imported backend keeps the requested TTL, but a member raises it to its minimum at start-up.
             if let Some(imported) = backend.as_mut().filter(|_| index <= past) {
                 imported.leases.values_mut().for_each(|lease| lease.ttl = lease.ttl.max(ttl_min));
             }

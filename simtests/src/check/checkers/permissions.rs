@@ -1,8 +1,8 @@
 //! Authorization: no request succeeds that the replicated permissions forbid, and none is denied that they allow.
 //!
 //! The checker keeps every table of users and roles that a member showed, by its auth revision. A member decides on a
-//! request under one of the revisions that it showed between arrival and answer. If the request succeeded, one of them
-//! must allow all of it; if it was denied, one must not. The checker computes permissions key by key, without the
+//! request under one of the revisions that it showed between arrival and response. If the request succeeded, one of
+//! them must allow all of it; if it was denied, one must not. The checker computes permissions key by key, without the
 //! members' intervals. Members with the same auth revision must show the same table.
 use crate::world::{
     client::{
@@ -29,7 +29,7 @@ struct Inner {
     checked: u64,
 }
 
-/// A user's request, with the member's states at its arrival and answer.
+/// A user's request, with the member's states at its arrival and response.
 struct Asked<'a> {
     user: &'a str,
     request: &'a Request,
@@ -39,7 +39,7 @@ struct Asked<'a> {
 }
 
 impl Permissions {
-    /// The number of checked answers.
+    /// The number of checked responses.
     pub fn checked(&self) -> u64 {
         self.0.lock().checked
     }
@@ -54,7 +54,7 @@ impl Permissions {
         })
     }
 
-    /// Checks an answer against the permissions.
+    /// Checks a response against the permissions.
     fn check(&self, asked: &Asked<'_>) -> Option<String> {
         let mut inner = self.0.lock();
         let (before, after) = (&asked.before.view.auth, &asked.after.view.auth);
@@ -62,7 +62,7 @@ impl Permissions {
         let revisions = before.revision()..=after.revision();
         let tables: Vec<&Table> = inner.tables.range(revisions).map(|(_, table)| table).collect();
         let is_whole = tables.len() as u64 == after.revision() - before.revision() + 1;
-        // Disabling raises the revision and leaves users and roles as they are.
+        // Disabling authentication raises the auth revision without changing users or roles.
         let may_have_paused = tables.windows(2).any(|pair| is_same(pair[0], pair[1]));
         let was_on = before.is_enabled() && after.is_enabled() && !may_have_paused;
         if !was_on || !is_whole {
@@ -72,7 +72,7 @@ impl Permissions {
         let is_right = match asked.outcome {
             Outcome::Ok(_) => tables.iter().any(allows),
             Outcome::Failed(ClientError::Other(text)) if text.contains("permission denied") => {
-                // An interval also covers keys that no client uses, so a denial of it may be right.
+                // A key range also covers keys that no client uses, so denying it may be correct.
                 needs.iter().any(|need| need.is_interval) || !tables.iter().all(allows)
             }
             Outcome::Failed(_) | Outcome::Unknown(_) => return None,
@@ -149,7 +149,7 @@ impl Need {
     }
 }
 
-/// `None` for requests that only [`Access`](super::Access) judges.
+/// The key permissions that a request needs; `None` for requests that only [`Access`](super::Access) judges.
 fn needs(request: &Request) -> Option<Vec<Need>> {
     Some(match request {
         Request::Put(put) if put.prev_kv || put.lease != 0 => return None,

@@ -19,18 +19,18 @@ const WAITING_MAX: usize = 4_000;
 /// The most timers allowed in the whole simulated world.
 const TIMERS_MAX: usize = 40_000;
 
-/// Replies that a stream may hold: the events that a member keeps for a slow client, and as many answers as requests
-/// are read ahead. A watch can be cancelled without a request, once.
+/// Limits on a watch stream's queue: the events buffered for a slow client, and one response per request that is read
+/// ahead. Each watch can also add one unsolicited cancellation.
 const STREAM_EVENTS_MAX: usize = 128;
 const STREAM_ANSWERS_MAX: usize = 16;
 
-/// The violation of a stream with `watches` watches that holds `waiting` replies.
+/// Returns a violation if `waiting` responses are too many for a stream with `watches` watches.
 pub fn stream_fault(waiting: usize, watches: usize) -> Option<String> {
     let most = STREAM_EVENTS_MAX + STREAM_ANSWERS_MAX + watches + 1;
     (waiting > most).then(|| format!("{waiting} replies wait in its stream, and {most} may"))
 }
 
-/// The violation of a queue with this name and length.
+/// Returns a violation if the named queue is too long.
 pub fn fault(name: &str, waiting: usize) -> Option<String> {
     (waiting > WAITING_MAX).then(|| format!("{waiting} wait in the {name}, and {WAITING_MAX} are too many"))
 }

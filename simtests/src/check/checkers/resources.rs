@@ -3,7 +3,7 @@ use crate::world::cluster::Cluster;
 use detcd_core::Config;
 use detcd_runtime_sim::{Nodes, Slot, World, observer};
 
-/// A member keeps room for the worst case, which is less than this many times what it uses.
+/// A member reserves room for the worst case, but less than this multiple of its actual usage.
 const HEADROOM_MAX: u64 = 8;
 
 /// Judges the warnings that precede NOSPACE.
@@ -59,7 +59,8 @@ pub fn check(cluster: &Cluster, slot: Slot) {
         disk.knobs.full || disk.knobs.full_folder.is_some() || disk.space.foreign > 0
     });
     let heap = view.heap_usage();
-    // A member that a quorum needs follows larger peers beyond its forecast.
+    // A member that the quorum needs keeps replicating from peers with more memory, even if its forecast exceeds its
+    // limit.
     let is_overrun = cluster.has_larger_peer(slot) && node.meters().memory_needed.get() > limit;
     let imposed = u64::from(is_overrun) * heap.index_bytes + u64::from(cannot_spill) * heap.value_bytes;
     if used > limit + imposed {

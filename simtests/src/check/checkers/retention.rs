@@ -88,7 +88,7 @@ impl Retention {
         })
     }
 
-    /// The entries of an imported directory are older than any write of the run.
+    /// Timestamps the entries found at boot, so that imported entries count as older than any write of the run.
     fn booting(&self, member: Slot, world: &World) {
         for entry in read(world.disk(member).cached(FOLDER)).flatten().into_iter().flat_map(|log| log.entries)
         {

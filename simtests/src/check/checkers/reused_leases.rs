@@ -21,7 +21,7 @@ struct LeaseId {
     is_reused: bool,
     /// The end of the last grant's TTL, on each member's clock.
     ends: Vec<Moment>,
-    /// When the last grant was acknowledged, if nothing but its expiry can end it.
+    /// When the last grant was acknowledged. Set only while expiry is the only way for the lease to end.
     promised_ns: Option<u64>,
 }
 

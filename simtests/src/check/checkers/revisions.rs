@@ -2,7 +2,7 @@
 //! published state is compared during the run.
 //!
 //! This checker is also a client. It reads every key that a revision changed, soon after the change, so that the
-//! linearizability checker has evidence even for writes without an answer.
+//! linearizability checker has evidence even for writes without a response.
 use crate::world::{
     client::{
         HistoryRecorder,
@@ -44,9 +44,9 @@ struct Inner {
     /// A hash of the changes of each revision, and the first member that showed them.
     changes: BTreeMap<i64, (u64, Slot)>,
     records: Arc<RevisionRecords>,
-    /// The revision and the alarms after so many applied entries, and the first member that showed them.
+    /// For each applied index: the revision, the alarms, and the first member that published them.
     applied: BTreeMap<u64, (i64, Arc<Vec<AlarmMember>>, Slot)>,
-    /// The last revision compared of each member, and the life in which it was.
+    /// For each member: its life, and the last revision compared in that life.
     last_compared: BTreeMap<Slot, (u64, i64)>,
     /// The newest revision that any member has shown.
     newest: i64,
@@ -122,7 +122,7 @@ impl Inner {
         }
         let newest = self.newest;
         let records = Arc::make_mut(&mut self.records);
-        // The sums are in the order of revisions, as the changes are.
+        // Changes come in revision order, so only the last hasher can belong to a change's revision.
         let mut sums: Vec<(i64, StableHasher)> = Vec::new();
         for record in keyspace.changes(from.max(compacted + 1)) {
             let at = record.mod_revision();
@@ -142,7 +142,7 @@ impl Inner {
         }
         for (at, records) in records.range(newest + 1..) {
             for (i, record) in records.iter().enumerate() {
-                // Of two changes of one key only the last is visible at the revision.
+                // If a revision changes a key twice, only the last change is readable.
                 if records[i + 1..].iter().all(|later| later.key() != record.key()) {
                     recorder.witness(READER, read_at(record, *at), shown(record, revision));
                 }
@@ -170,7 +170,7 @@ impl Inner {
     }
 }
 
-/// A clone would pin the member's file, and so take the space of a small disk.
+/// Copies a record to the heap. A plain clone would pin the member's file, and could fill a small disk.
 fn on_heap(record: &Record) -> Record {
     if !record.is_cold() {
         return record.clone();

@@ -1,4 +1,4 @@
-//! Status answers: while a member runs, its term, commit index, applied index and revision never fall, and it has
+//! Status responses: while a member runs, its term, commit index, applied index and revision never decrease, and it has
 //! applied nothing that is not committed.
 use crate::world::{
     client::events::{ClientEvent, ClientObserver, Finding},
@@ -14,7 +14,7 @@ pub struct Statuses(Shared<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// The last status of each member, and the life in which it was.
+    /// For each member: its life, and its last status in that life.
     told: BTreeMap<Slot, (u64, [u64; 4])>,
     checked: u64,
 }
@@ -26,7 +26,7 @@ impl Statuses {
         self.0.lock().checked
     }
 
-    /// Checks a status. Those of one member must come in order.
+    /// Checks a status. Each member's statuses must come in order.
     fn check(&self, member: Slot, life: u64, status: &StatusResponse) -> Option<String> {
         let revision = status.header.map_or(0, |header| header.revision).cast_unsigned();
         let told = [status.raft_term, status.raft_index, status.raft_applied_index, revision];
@@ -49,7 +49,7 @@ impl ClientObserver for Statuses {
             ClientEvent::Status { member, life, status } => {
                 return Some(("status", self.check(member, life, status)?));
             }
-            // The poller's other answers count as work here, and other checkers check them.
+            // The poller's other responses are only counted here; other checkers verify them.
             ClientEvent::TimeToLive { .. } | ClientEvent::LeaderNamed(_) => self.0.lock().checked += 1,
             _ => {}
         }

@@ -1,5 +1,5 @@
-//! Watches: every watcher is told exactly the wanted changes of the revisions that members showed, and soon after
-//! everything has healed it has been told all of them.
+//! Watches: every watcher receives exactly the matching events of the published revisions, and has received all of them
+//! soon after the faults have healed.
 use super::revisions::{ShownRevisions, event};
 use crate::world::{
     client::{
@@ -16,7 +16,7 @@ use detcd_jepsen_like::{
 use detcd_testkit::quoted::Quoted;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// No correct member sends a reply that makes a watcher leave its stream.
+/// A correct member never sends a response that makes a watcher abandon its stream.
 pub struct NoBrokenWatch;
 
 impl ClientObserver for NoBrokenWatch {
@@ -26,7 +26,7 @@ impl ClientObserver for NoBrokenWatch {
     }
 }
 
-/// Waits for every watcher and checks everything that it was told. `compactions` returns the revisions that may have
+/// Waits for every watcher and checks everything that it received. `compactions` returns the revisions that may have
 /// been compacted so far. `first_number` is the number of the first watcher.
 pub async fn await_watchers(
     cluster: &Cluster,
@@ -69,8 +69,8 @@ pub async fn await_watchers(
     None
 }
 
-/// Whether the watcher was told every wanted change up to this revision. A compaction keeps of several changes of one
-/// key at its own revision only the last.
+/// Whether the watcher has received every matching event up to `revision`. If a key changed several times in the
+/// revision of a compaction, only the last change survives.
 pub fn has_reached(
     history: &WatchHistory,
     revision: i64,
@@ -88,8 +88,8 @@ pub fn has_reached(
     next > revision || next > 0 && !made.range(next..=revision).any(is_due)
 }
 
-/// Compares everything that the watcher was told with what was made. `compactions` are the revisions that may
-/// have been compacted: a compaction removes previous pairs, too.
+/// Compares the events that the watcher received with the actual events, `made`. `compactions` are the revisions that
+/// may have been compacted, which also removes `prev_kv` values.
 pub fn check(history: &WatchHistory, made: &Made, compactions: &BTreeSet<i64>) -> Result<(), String> {
     history.read(|heard| {
         if let Some(wrong) = heard.difference(made, compactions) {
@@ -115,7 +115,7 @@ pub fn check(history: &WatchHistory, made: &Made, compactions: &BTreeSet<i64>) -
     })
 }
 
-/// The records as the events that a watch of every key is told.
+/// Converts records to the events that a watch on all keys receives.
 pub fn events_of(records: &BTreeMap<i64, Vec<Record>>) -> Made {
     records.iter().map(|(&at, records)| (at, records.iter().map(event).collect())).collect()
 }

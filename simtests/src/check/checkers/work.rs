@@ -1,5 +1,5 @@
-//! The amount of checked work, and the checkers that had next to none although the plan should have given them some: a
-//! clean run without work proves nothing.
+//! Counts how much each checker has checked, and finds checkers that stayed idle although the plan should exercise
+//! them. A run that passes without checking anything proves nothing.
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Work {
@@ -18,18 +18,18 @@ pub struct Work {
     pub guarded_writes: u64,
     /// Locks that a member's service granted, or leaders that it named.
     pub turns_granted: u64,
-    /// Answers that were compared with the user's permissions.
+    /// Responses that were compared with the user's permissions.
     pub permits: u64,
     /// Lists of members that were compared with the log.
     pub lists: u64,
-    /// Answers to the status poller.
+    /// Responses to the status poller.
     pub statuses: u64,
     pub queue_looks: u64,
     /// Automatic compactions that were compared with the retention.
     pub compactions: u64,
 }
 
-/// The checkers to which the plan gives work.
+/// The checkers that the plan should exercise.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Expected {
     pub several_members: bool,

@@ -1,6 +1,5 @@
-//! Replay: every member's state is the one that the log makes from its first entry on, whether the member read the log
-//! or a checkpoint. The checker records the log while members write it, so it has the entries that they have removed
-//! since.
+//! Replay: every member's state equals a replay of the whole log, whether the member recovered from its WAL or from a
+//! checkpoint. The checker records entries as members write them, so it still has the purged entries.
 use crate::world::cluster::Cluster;
 use detcd_core::{StateUpdate, View, state::State};
 use detcd_proto::raftpb;
@@ -25,7 +24,7 @@ struct Ancestry {
 }
 
 impl Ancestry {
-    /// Adds an entry to one member's log. The `past` first entries were committed before the run.
+    /// Adds an entry to one member's log. The first `past` entries were committed before the run.
     fn append(&mut self, log: &mut Log, entry: raftpb::Entry, past: u64) {
         let before = entry.index - 1;
         let previous =
@@ -44,7 +43,7 @@ pub struct WrittenLogs {
     ancestry: Shared<Ancestry>,
     /// Entries committed before the run.
     past: Arc<Log>,
-    /// The state after `past`, if its entries alone do not lead there.
+    /// The state after `past`, if it cannot be rebuilt from those entries alone.
     view: Option<Arc<View>>,
 }
 
@@ -61,7 +60,7 @@ impl WrittenLogs {
         let (log, mut ancestry) = (logs.entry(member).or_default(), self.ancestry.lock());
         for (index, term) in records.iter().filter_map(Record::checkpoint) {
             ancestry.checkpoints.insert(index, term);
-            // A checkpoint from the leader replaces a log that does not lead to it.
+            // A leader's snapshot replaces a log that lacks the snapshot's last entry.
             if log.get(&index).is_none_or(|entry| entry.term != term) {
                 log.clear();
             }
@@ -74,7 +73,7 @@ impl WrittenLogs {
         }
     }
 
-    /// Reads the log again at a boot: the last writes may be lost, and the entries that they replaced may be back.
+    /// Rereads the WAL at boot: the last writes may be lost, and the entries that they replaced may be back.
     fn booting(&self, member: Slot, world: &World) {
         if let Some(Some(there)) = read(world.disk(member).cached(FOLDER)) {
             let mut logs = self.logs.lock();
@@ -125,7 +124,7 @@ impl WrittenLogs {
         self.past.values()
     }
 
-    /// The state that `log` makes.
+    /// The state after applying `log`.
     pub fn replay(&self, cluster: &Cluster, log: &Log) -> State {
         let (mut state, from) = self.first_state(cluster);
         for (_, entry) in log.range(from..) {
@@ -135,7 +134,7 @@ impl WrittenLogs {
     }
 
     /// Adds the revisions above `initial` that were compacted before a checker saw them. Without their keys, too many
-    /// writes of unknown fate could have made them.
+    /// writes with an unknown outcome could have created them.
     pub fn add_unseen_revisions(
         &self,
         cluster: &Cluster,
@@ -158,8 +157,8 @@ impl WrittenLogs {
         }
     }
 
-    /// Compares the members' states with a replay of `log`, which they must have applied. One member stands for all,
-    /// which [`same_everywhere`] must have found equal.
+    /// Compares the members' states with a replay of `log`, which they must have applied. Only one member is compared,
+    /// so [`same_everywhere`] must have passed.
     pub fn differs(&self, cluster: &Cluster, log: &Log) -> Option<String> {
         let view = self.replay(cluster, log).view();
         let applied = log.len() as u64;

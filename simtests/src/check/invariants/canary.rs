@@ -2,7 +2,7 @@
 use detcd_runtime_sim::{Observer, World, WorldEvent};
 
 pub struct Canary {
-    /// The number of events in the transcript at which it fails.
+    /// The transcript length at which the canary fails.
     pub at: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Checkpoints: the log marks only states that are durable, and a member removes nothing that its
-//! next start could need (Raft paper, section 7).
+//! Checkpoints: the WAL marks only states that are durable, and a member removes nothing that its next start could need
+//! (Raft paper §7).
 use super::images::Images;
 use detcd_core::{
     checkpoint::snap,
@@ -16,7 +16,7 @@ fn durable<'a>(disk: &'a DiskContents, name: &str) -> Option<&'a [u8]> {
 }
 
 impl Checkpoints {
-    /// Checks a checkpoint that the log is about to name.
+    /// Checks that a checkpoint is durable before the WAL refers to it.
     fn marking(&mut self, member: Slot, index: u64, term: u64, world: &mut World) {
         let disk = world.disk(member);
         let file = durable(disk, &snap::image_name(index)).or(durable(disk, snap::BACKEND_FILE));
@@ -39,7 +39,7 @@ impl Checkpoints {
     }
 }
 
-/// Checks that a start is still possible after a segment was removed.
+/// Checks that the member can still recover after a WAL segment was removed.
 fn removed(member: Slot, name: &str, world: &mut World) {
     let disk = world.disk(member);
     let files = disk

@@ -1,4 +1,4 @@
-//! Members compare the hashes of their states, and never find a difference.
+//! The members' own corruption check, which compares state hashes, never finds a mismatch.
 use detcd_runtime_sim::{Slot, World, observer};
 
 pub struct NoCorruption;

@@ -1,15 +1,15 @@
-//! A member never helps to elect a log that lacks a committed entry which it has acknowledged, whatever happened to its
-//! disk since (Raft paper, section 5.4.1). The rule sees only messages, so it does not depend on any reader of the log.
+//! A member never votes for a candidate that lacks a committed entry which the member has acknowledged, whatever has
+//! happened to its disk since (Raft paper §5.4.1). The check uses only messages, so it depends on no WAL parser.
 use detcd_proto::raftpb::{Message, MessageType};
 use detcd_runtime_sim::{Slot, World, observer};
 use std::collections::BTreeMap;
 
-/// The term and the index of an entry. Logs compare as those of their last entries do.
+/// The term and index of an entry. The log with the greater last position is more up to date.
 type Position = (u64, u64);
 
 #[derive(Default)]
 pub struct NoForgetfulVote {
-    /// By term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, Leader>,
     /// The highest index that a member has acknowledged before it was committed, by member and term.
     acknowledged: BTreeMap<(Slot, u64), u64>,
@@ -19,13 +19,13 @@ pub struct NoForgetfulVote {
 
 #[derive(Default)]
 struct Leader {
-    /// The first entry of its own term that it has sent.
+    /// The index of the first entry of its own term that the leader has sent.
     first: Option<u64>,
     commit: u64,
 }
 
 impl NoForgetfulVote {
-    /// Takes note of a message, and returns the violation that it is.
+    /// Records an outgoing message. Returns a violation if it is an illegal vote.
     fn sending(&mut self, from: Slot, message: &Message) -> Option<String> {
         let term = message.term;
         match MessageType::try_from(message.r#type).ok()? {
@@ -44,7 +44,7 @@ impl NoForgetfulVote {
             }
             MessageType::MsgVote => {
                 let end = (message.log_term, message.index);
-                // A candidate that crashes before its term is durable can stand in that term again.
+                // A candidate that crashes before its term is durable can campaign in that term again.
                 let known = self.candidates.entry((message.from, term)).or_default();
                 *known = end.max(*known);
                 self.lacks(from, term, end)
@@ -56,7 +56,7 @@ impl NoForgetfulVote {
         }
     }
 
-    /// The violation of a vote in this term for a log with this end.
+    /// Returns a violation if `voter` must not vote in `term` for a candidate whose log ends at `end`.
     fn lacks(&self, voter: Slot, term: u64, end: Position) -> Option<String> {
         let committed =
             self.acknowledged.range((voter, 0)..(voter, term)).filter_map(|(&(_, term), &index)| {
@@ -86,7 +86,7 @@ impl NoForgetfulVote {
 observer! {
     impl Observer for NoForgetfulVote (&mut self, world) {
         Sending { from, message, .. } => { self.check(from, message, world) }
-        // The machine has another member now, and a cluster that is forced anew can repeat terms.
+        // The machine has another member now, and `--force-new-cluster` can repeat terms.
         Wiped { .. } => { *self = NoForgetfulVote::default(); }
     }
 }

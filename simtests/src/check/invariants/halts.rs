@@ -1,20 +1,20 @@
-//! A member halts only if its disk fails, and always if its disk destroyed synced data. Then it names the file, and
-//! never goes on with the rest. A member that finds any other damage has caused it itself, or cannot read the files
-//! that a crash leaves.
+//! A member halts only if its disk fails, and always if its disk has corrupted synced data. It must then name the file,
+//! and never continue with partial data. Any other corruption that a member reports is a bug: either the member caused
+//! it, or it cannot recover from a crash.
 use crate::world::nemesis::{BOOTED, lacks_memory, names_damage, names_flip};
 use detcd_core::{replica::RESTART_FOR_SNAPSHOT, store::CORRUPT_VALUE_MESSAGE};
 use detcd_runtime_sim::{Slot, World, observer};
 use detcd_testkit::wal::is_log;
 
-/// The error text of a failed disk. A full disk has another one, and is no reason to halt.
-const EXCUSE: &str = "input/output error";
+/// The error message of a failed disk. A full disk has a different message, and is no reason to halt.
+const EIO_MESSAGE: &str = "input/output error";
 
 pub struct HaltsWithReason {
-    /// Whether the log was damaged at each member's boot.
+    /// Whether the WAL was damaged at each member's boot.
     damaged: Vec<bool>,
-    /// Also report a start with a flipped bit, not only what is lost by it.
+    /// Report a member that starts despite a flipped bit, and not only the resulting data loss.
     causes: bool,
-    /// A member may halt for data that does not fit.
+    /// A member may halt because its data exceeds its memory limit.
     has_little_memory: bool,
 }
 
@@ -24,7 +24,7 @@ impl HaltsWithReason {
     }
 
     fn booting(&mut self, member: Slot, world: &World) {
-        // A damaged checkpoint is no reason to halt: there is another, or the log.
+        // A damaged checkpoint is no reason to halt: the member can recover from another checkpoint or from the WAL.
         self.damaged[member] = world.disk(member).damaged().any(is_log);
     }
 
@@ -41,8 +41,8 @@ impl HaltsWithReason {
         if !self.damaged[member] || !line.contains(BOOTED) {
             return;
         }
-        // The damaged file may be a segment that was not needed, and whose removal a power loss had undone. Then it is
-        // removed again by now.
+        // A power loss can bring back a purged segment. If that was the damaged file, recovery has removed it again by
+        // now.
         let damaged = world.disk(member).damaged().filter(|name| is_log(name));
         let files: Vec<String> = damaged.map(str::to_owned).collect();
         if !files.is_empty() {
@@ -56,7 +56,7 @@ fn halted(member: Slot, why: &str, world: &mut World) {
     let has_changed_value = why == CORRUPT_VALUE_MESSAGE
         && (world.disk(member).has_changed_pages() || world.disk(member).was_damaged());
     let names_file = names_damage(world, member, why) || names_flip(world, member, why);
-    if !why.contains(EXCUSE) && !names_file && !has_changed_value {
+    if !why.contains(EIO_MESSAGE) && !names_file && !has_changed_value {
         world.report_violation("recovery", format!("m{} gives up: {why}", member + 1));
     }
 }

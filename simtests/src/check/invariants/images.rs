@@ -1,4 +1,4 @@
-//! Reads backends completely, but loads no row of the keyspace twice: the backends of a run share most.
+//! Validates whole backends. The backends of a run share most keyspace rows, so each distinct row is loaded only once.
 use detcd_core::{
     SeededBugs,
     checkpoint::{Damage, LogPosition, PageWalker, RowSink, StateBuilder},
@@ -28,7 +28,7 @@ impl Images {
     }
 }
 
-/// Loads an image without the rows of the keyspace that are known to be sound.
+/// Loads an image, skipping the keyspace rows that were already validated.
 struct Rows<'a> {
     loading: StateBuilder,
     sound: &'a mut SoundRows,
@@ -46,7 +46,8 @@ impl RowSink for Rows<'_> {
     fn visit_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), &'static str> {
         let row = if self.in_keyspace { parse_revision(key) } else { None };
         let Some(row) = row else { return self.loading.visit_row(key, value) };
-        // The walk compares keys, which can differ in the mark of a tombstone alone.
+        // The tree walk checks only key order. It misses a duplicate revision whose keys differ in the tombstone
+        // marker.
         if self.revision.replace(row.0) == Some(row.0) {
             return Err("revisions out of order");
         }

@@ -1,14 +1,14 @@
 //! Rules for leaders and their heartbeats, each of which is broken long before a client could notice:
 //!
 //! - A leader changes the membership only after it has committed an entry of its term (Ongaro on raft-dev, 2015).
-//! - A leader that hears no majority steps down (Ongaro's thesis, section 6.2).
+//! - A leader that does not hear from a quorum steps down (Ongaro's thesis, section 6.2).
 //! - A member answers only heartbeats that are addressed to it.
 use detcd_core::{MemberId, Moment, Span};
 use detcd_proto::raftpb::{EntryType, Message, MessageType};
 use detcd_runtime_sim::{Milestone, Slot, World, observer};
 
-/// A leader checks its quorum once per election timeout, so the second check of a silence fails. Each check may be late
-/// by half a timeout, and so may the heartbeat that is observed.
+/// CheckQuorum runs once per election timeout, so the second check after losing the quorum fails. Each check may be
+/// half a timeout late, and so may the observed heartbeat.
 const SILENT_TIMEOUTS_MAX: u64 = 4;
 
 pub struct LeaderRules {
@@ -24,9 +24,9 @@ struct Member {
     /// The newest term that the member has led, and the index of its first entry if a message has shown it.
     term: u64,
     first_index: Option<u64>,
-    /// The peers that have responded since a majority last had.
+    /// The peers that have responded since the leader last heard from a quorum.
     heard: Vec<MemberId>,
-    /// The first and the last heartbeat since then, by the member's clock.
+    /// The first and the last heartbeat since the leader last heard from a quorum, on its own clock.
     silence: Option<(Moment, Moment)>,
     /// Heartbeats for this member that it has not answered.
     unanswered: u64,
@@ -78,7 +78,7 @@ impl Member {
         now - first > election.times(SILENT_TIMEOUTS_MAX) && !self.voters.is_empty() && !self.has_majority()
     }
 
-    /// The member answers a heartbeat. False if it has answered all that were addressed to it.
+    /// Records a heartbeat response. Returns false if no heartbeat to this member was outstanding.
     fn answer(&mut self) -> bool {
         let was_asked = self.unanswered > 0;
         self.unanswered -= u64::from(was_asked);
@@ -136,7 +136,7 @@ observer! {
         Reached { member, milestone: Milestone::MembershipApplied, replica } => {
             let member = &mut self.members[member];
             member.voters = replica.raft().voters().to_vec();
-            // A new voter counts as heard at first.
+            // A leader treats a new voter as recently active.
             member.silence = None;
         }
     }

@@ -1,5 +1,5 @@
-//! Durability: a member writes its votes and entries to disk before it tells others of them, and entries on a majority
-//! of disks stay (Raft paper, sections 5.3 and 5.4, and figure 2).
+//! Durability: a member writes its votes and entries to disk before it acknowledges them, and committed entries are
+//! never lost (Raft paper, sections 5.3 and 5.4, and figure 2).
 use super::unsynced::unsynced;
 use crate::world::membership_log::MembershipLog;
 use bytes::Bytes;
@@ -9,8 +9,8 @@ use detcd_runtime_sim::{Slot, World, observer};
 use detcd_testkit::wal::{EntryHash, FOLDER, Log, Record, hash, is_log, records};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// A part of a member's note that no checkpoint is left to start from, so that the next leader's replaces its log.
-/// Texts of up to 32 bytes are found much faster.
+/// Part of the line that a member logs when it has no usable checkpoint, so that the next snapshot replaces its log.
+/// Kept short, because substring search is much faster for needles of up to 32 bytes.
 pub const LOST_CHECKPOINTS: &str = "everything from the leader";
 
 /// Observes every member's disk and every message.
@@ -18,15 +18,15 @@ pub struct Durability {
     members: Vec<Member>,
     /// The committed entries, from index 1.
     committed: Vec<EntryHash>,
-    /// The term in which each of them was first known to be committed.
+    /// The term in which each entry of `committed` was first known to be committed.
     terms: Vec<u64>,
     /// The voters after each membership change; `None`: all members vote.
     membership_log: Option<MembershipLog>,
-    /// Entries that change the members, as appended to any log.
+    /// Membership change entries, from any member's log.
     changes: BTreeMap<(u64, EntryHash), Bytes>,
     /// Entries that a new cluster begins with. They are the same on all members and committed by definition.
     initial_entries: u64,
-    /// Also report broken causes, not only broken consequences.
+    /// Also report causes, such as an acknowledgement before its fsync, and not only the resulting data loss.
     causes: bool,
 }
 
@@ -35,20 +35,20 @@ struct Member {
     /// The log as the member appended it, synced or not.
     written: Log,
     durable: Log,
-    /// Writes to a named segment that are not synced.
+    /// Unsynced writes to a segment that already has its name.
     pending: Vec<Arc<[Record]>>,
     /// Synced writes to a segment that has no durable name yet.
     unnamed: Vec<Arc<[Record]>>,
     /// The member has booted again, and its disk has not been read since.
     is_unread: bool,
-    /// The log cannot be read; the member will report that itself.
+    /// The WAL cannot be read; the member will report that itself.
     is_unreadable: bool,
-    /// The member has lost all checkpoints that its log begins from, so the next leader's checkpoint replaces the log,
-    /// also where both agree.
+    /// The member has lost every checkpoint that its log builds on, so the next snapshot replaces the log even if the
+    /// two match.
     restarts: bool,
-    /// The newest term of a leader that the member heard of in this life, or that its disk has.
+    /// The highest term of a leader that the member has heard from in this life, or the term on its disk.
     follows: u64,
-    /// The entries that leaders sent, by index and term, each with the newest term of such a leader.
+    /// For each received entry, by index and term: the highest term of a leader that sent it.
     received: BTreeMap<(u64, u64), u64>,
     /// The log was compared with the committed entries up to this index.
     compared: u64,
@@ -63,13 +63,13 @@ impl Member {
             Record::Entry { index, hash, .. } if self.durable.at(*index).is_some_and(|had| had != *hash) => {
                 self.dropped.retain(|dropped, _| dropped < index);
             }
-            Record::Entry { index, .. } => self.drop_behind(index.saturating_sub(1)),
+            Record::Entry { index, .. } => self.mark_dropped_after(index.saturating_sub(1)),
             Record::State(_) | Record::Checkpoint { .. } => {}
         }
         self.durable.apply(record);
     }
 
-    fn drop_behind(&mut self, last: u64) {
+    fn mark_dropped_after(&mut self, last: u64) {
         let gone = (last + 1..).zip(self.durable.entries.iter().skip(last as usize));
         self.dropped.extend(gone.map(|(index, hash)| (index, *hash)));
     }
@@ -81,7 +81,7 @@ impl Member {
         self.unnamed.clear();
     }
 
-    /// A message of a leader arrives.
+    /// Records a message from a leader.
     fn hear(&mut self, message: &Message) {
         self.follows = self.follows.max(message.term);
         for entry in &message.entries {
@@ -135,7 +135,8 @@ impl Durability {
         self
     }
 
-    /// The slots of the voters for this entry, by one configuration or the one before, if members change.
+    /// The slots of the voters that can commit this entry. Around a membership change, both the current and the
+    /// previous configuration count.
     fn voter_sets(&self, index: u64, world: &World) -> Vec<Vec<Slot>> {
         let Some(membership_log) = self.membership_log.as_ref().filter(|_| index > self.initial_entries)
         else {
@@ -227,7 +228,7 @@ impl Durability {
         let records = records(bytes);
         let pending = self.members[slot].pending.iter().flat_map(|records| records.iter());
         if !records.is_empty() && pending.eq(records.iter()) {
-            // The disk was full before, and the member writes the same records once more.
+            // The member retries the same records after ENOSPC.
             return;
         }
         self.note_changes(&records);
@@ -246,13 +247,12 @@ impl Durability {
         }
     }
 
-    /// A member has applied the entries up to here.
     fn applied(&mut self, slot: Slot, applied: u64, world: &mut World) {
         let term = self.members[slot].follows;
         self.claim_committed(slot, applied, term, world);
     }
 
-    /// A member says or shows that everything up to `commit` is committed.
+    /// Checks a member's explicit or implied claim that all entries up to `commit` are committed.
     fn claim_committed(&mut self, by: Slot, commit: u64, term: u64, world: &mut World) {
         if commit <= self.initial_entries {
             return;
@@ -285,7 +285,8 @@ impl Durability {
         let who = slot + 1;
         let member = &mut self.members[slot];
         if member.is_unreadable {
-            // The member read its log before the damage, and `written` is of the life before.
+            // The member read its WAL before the damage, but the checker could not, so `written` is from the previous
+            // life.
             return;
         }
         match record {
@@ -295,7 +296,7 @@ impl Durability {
                 let had = member.durable.at(*index);
                 // A leader of an earlier term may still overwrite an entry that was committed since. It does not know
                 // of the commit, and the quorum did not need this member, which may have heard of a later leader in the
-                // same turn. Leaders of that term and later have the entry (Raft paper, section 5.4.3).
+                // same turn. Leaders of that term and later have the entry (Raft paper §5.4.3).
                 let knows = || {
                     let leader = member.received.get(&(*index, hash.term)).unwrap_or(&member.follows);
                     self.terms.get(place).is_some_and(|term| leader >= term)
@@ -343,7 +344,7 @@ impl Durability {
         }
     }
 
-    /// Compares the entries that a member takes for committed with the other members'.
+    /// Compares the entries that a member considers committed with those that other members committed.
     fn compare(&mut self, slot: Slot, commit: u64, world: &mut World) {
         let member = &mut self.members[slot];
         let upto = commit.min(self.committed.len() as u64).min(member.written.last_index());
@@ -407,7 +408,7 @@ impl Durability {
                 && (restarts || member.durable.conflicts(index, term))
                 && let Some(agreed) = self.committed.get(..index as usize)
             {
-                member.drop_behind(index);
+                member.mark_dropped_after(index);
                 member.durable.entries = agreed.to_vec();
             }
             member.persist(record);
@@ -439,7 +440,7 @@ pub(crate) fn state_fault(before: &HardState, after: &HardState) -> Option<Strin
     }
 }
 
-/// Whether only a leader sends such a message, with its commit index.
+/// Whether only leaders send this type of message, which carries their commit index.
 fn is_of_leader(message: &Message) -> bool {
     matches!(MessageType::try_from(message.r#type), Ok(MessageType::MsgApp | MessageType::MsgHeartbeat))
 }

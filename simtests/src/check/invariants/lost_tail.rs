@@ -1,5 +1,5 @@
-//! A member that lost committed entries neither votes nor stands for election before it has them again, because it may
-//! have forgotten a vote as well. This happens only on a disk that drops synced data.
+//! A member that lost committed entries neither votes nor campaigns before it has them again, because it may have
+//! forgotten a vote as well. This happens only on a disk that drops synced data.
 use detcd_proto::raftpb::{Message, MessageType};
 use detcd_runtime_sim::{Slot, World, observer};
 use detcd_testkit::shared::Shared;
@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 #[derive(Clone, Default)]
 pub struct NoVoteWithoutTail {
-    /// The members that have reported a loss in their present life, and no recovery since.
+    /// The members that have reported a loss in their current life, and no recovery since.
     lost: Shared<BTreeSet<Slot>>,
 }
 
@@ -16,10 +16,10 @@ impl NoVoteWithoutTail {
         self.lost.lock().contains(&member)
     }
 
-    // Not inlined, because the observer sees every message, and notes are few.
+    // Not inlined: the observer runs for every message, and log lines are rare.
     #[inline(never)]
     fn noted(&mut self, member: Slot, line: &str) {
-        // The level comes first.
+        // Skip the log level.
         let text = line.split_once(' ').map_or(line, |(_, text)| text);
         if text.starts_with("the log ends before the commit index") {
             self.lost.lock().insert(member);
@@ -29,7 +29,7 @@ impl NoVoteWithoutTail {
     }
 }
 
-/// A member that has lost committed entries sends a message.
+/// Checks a message from a member that has lost committed entries.
 #[inline(never)]
 fn sending(from: Slot, message: &Message, world: &mut World) {
     let promises = match MessageType::try_from(message.r#type) {

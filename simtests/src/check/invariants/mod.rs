@@ -2,8 +2,8 @@
 //! whole run are in `checkers`.
 //!
 //! **Consequences** are Raft's guarantees (one leader per term, committed entries stay). **Causes** are what a member
-//! must do before it sends (a vote is durable first). A broken cause shows the bug at once; its consequence may come
-//! minutes later, or never in this run.
+//! must do before it sends (a vote is durable first). A broken cause shows the bug immediately; its consequence may
+//! come minutes later, or never in this run.
 mod canary;
 mod checkpoints;
 mod corruption;

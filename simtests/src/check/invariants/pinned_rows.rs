@@ -30,7 +30,7 @@ impl PinnedRows {
     fn committing(&mut self, member: Slot, world: &mut World) {
         let (disk, file) = (world.disk(member), backend(world, member));
         match self.views.remove(&member) {
-            // No member could cancel this reader to make room.
+            // Hold no view on a fixed-size disk: the member could not cancel this reader to free space.
             _ if disk.space.size.is_some() || disk.was_damaged() || disk.broke_a_promise() => {}
             Some((view, commits)) if commits < COMMITS_PER_READ => {
                 drop(self.views.insert(member, (view, commits + 1)))

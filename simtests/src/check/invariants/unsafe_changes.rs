@@ -1,8 +1,9 @@
 //! A member refuses a membership change that puts the quorum at risk, before it proposes it: etcd's
 //! `--strict-reconfig-check`, and its rule for the promotion of learners.
 //!
-//! The facts are the world's: the connections that it has told the member of, the members that it has ever started, and
-//! the entries that each has acknowledged. A member cannot know that a peer is down while their connection is half-open.
+//! The checker uses the world's own records: the connections that it has told the member of, the members that it has
+//! ever started, and the entries that each has acknowledged. A member cannot know that a peer is down while their
+//! connection is half-open.
 use detcd_core::{ClientError, Member, MemberChange, MemberId, Moment, Replica, Span, Ticket};
 use detcd_proto::raftpb::MessageType;
 use detcd_runtime_sim::{Milestone, Slot, World, observer};
@@ -13,7 +14,7 @@ const HEALTHY_AFTER: Span = Span::secs(5);
 
 pub struct UnsafeChanges {
     is_strict: bool,
-    /// For each machine: its member's connections, and since when they have stood by its clock.
+    /// For each machine: the connected peers, and when each connected, on the member's clock.
     links: Vec<BTreeMap<MemberId, Moment>>,
     /// Members whose addition was asked for, and that have never run.
     unstarted: BTreeSet<MemberId>,
@@ -39,7 +40,7 @@ struct Asked<'a> {
     id: MemberId,
     now: Moment,
     members: &'a [Member],
-    /// The end of its durable log, if it leads.
+    /// The member's last durable index, if it is the leader.
     durable: Option<u64>,
 }
 
@@ -99,7 +100,7 @@ impl UnsafeChanges {
         match *change {
             MemberChange::Add { .. } if self.is_strict => {
                 let (healthy, voters) = (voters().filter(is_healthy).count(), voters().count());
-                // The only voter could never get a second one otherwise.
+                // A single voter is exempt. Otherwise its cluster could never grow.
                 (voters > 1 && !is_majority(healthy, voters + 1))
                     .then_some(Danger::Addition { healthy, voters })
             }
@@ -163,7 +164,7 @@ observer! {
             self.links[member].clear();
             self.started.insert(world.id_of(member));
             self.unstarted.remove(&world.id_of(member));
-            // A turn that panicked has left its changes.
+            // Discard the changes left over from a turn that panicked.
             self.due.clear();
         }
         Sending { message, .. } if message.r#type == MessageType::MsgAppResp as i32 && !message.reject => {

@@ -1,4 +1,4 @@
-//! The part of a member's log that its disk does not have yet, for the texts of violations.
+//! Describes the unsynced part of a member's WAL, for violation messages.
 use detcd_runtime_sim::disk::DiskContents;
 use detcd_testkit::wal::FOLDER;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
-//! How many items each collection of a member may have when it has no clients.
+//! Size limits for the collections of an idle member.
 //!
-//! The member names its collections by the paths of their fields. One that has no rule here must be empty, so a
-//! collection that is added to the core is checked without a change.
+//! A member names its collections by their field paths. A collection without a rule here must be empty, so new
+//! collections in the core are checked automatically.
 use super::Surplus;
 use crate::world::cluster::Cluster;
 use detcd_core::{Limits, View, saved::CollectionSizes};
@@ -10,8 +10,8 @@ use detcd_core::{Limits, View, saved::CollectionSizes};
 const WITH_TIMEOUT: [&str; 5] =
     ["proposals.", "reads.", "transfer.", "pending_requests", "compactor.revision_samples"];
 
-/// The head of the next segment waits for the first write to it, and is shorter than this.
-const SEGMENT_HEAD_BYTES: usize = 512;
+/// An upper bound on the next WAL segment's header, which stays buffered until the first write to that segment.
+const SEGMENT_HEADER_BYTES: usize = 512;
 
 /// The facts that bound the collections of one member.
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub struct Bounds<'a> {
     fresh: Option<&'a CollectionSizes>,
     members: usize,
     removed: usize,
-    /// Members that do not run or hear nothing.
+    /// The number of members that are down or unreachable.
     absent: usize,
     machines: usize,
     leases: usize,
@@ -53,7 +53,7 @@ impl<'a> Bounds<'a> {
         sizes.iter().filter_map(surplus).collect()
     }
 
-    /// The most items that a collection may have. None if it is not judged.
+    /// The size limit of a collection; `None` if it is not checked.
     fn most(&self, name: &str, sizes: &CollectionSizes) -> Option<usize> {
         let len = |name: &str| sizes.get(name).copied().unwrap_or(0);
         let is_under = |start: &str| name.starts_with(start);
@@ -69,7 +69,7 @@ impl<'a> Bounds<'a> {
             "state.store.keyspace.history" => len("state.store.keyspace.change_log"),
             "state.store.stable_runs.runs" => len("state.store.keyspace.change_log") / 2,
             _ if is_under("state.") => self.fresh?.get(&name["state.".len()..]).copied().unwrap_or(0),
-            // Entries leave the memory with the next checkpoint, and snapshots under way delay that.
+            // Entries are evicted at the next checkpoint, and snapshots in flight delay that.
             "raft.log.slots" | "raft.log.evicted.starts" => return None,
             "raft.log.conf_changes" => len("raft.log.slots"),
             _ if is_under("raft.membership.") => self.members,
@@ -78,13 +78,13 @@ impl<'a> Bounds<'a> {
             "peers_connected_since" => self.members.saturating_sub(1) + self.removed,
             "raft.role.leader.progress.inflight" => self.absent * self.window,
             "reconfig.removal_reported_by" => self.machines,
-            // A membership change has no timeout. The oldest makes room.
+            // Membership changes have no timeout: the oldest is evicted when the queue is full.
             "reconfig.changes.waiting" | "reconfig.changes.arrivals" => {
                 self.limits.requests.member_changes_waiting
             }
             "pending_requests" => len("reconfig.changes.waiting") + len("compactions"),
             _ if is_under("lease_deadlines.") => self.leases,
-            "wal_writes.buffer" => SEGMENT_HEAD_BYTES,
+            "wal_writes.buffer" => SEGMENT_HEADER_BYTES,
             "checkpoints.retained_indexes" => 2,
             "compactor.revision_samples" => 1,
             _ => 0,

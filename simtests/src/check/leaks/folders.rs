@@ -2,7 +2,7 @@
 //! checkpoints replace.
 //!
 //! A crash can interrupt the removal of old files, and the next checkpoint makes up for it. So the rules for
-//! checkpoints and segments follow from what the member did in its present life.
+//! checkpoints and segments follow from what the member did in its current life.
 use super::Surplus;
 use detcd_core::{checkpoint::snap, wal::SegmentName};
 use detcd_runtime_sim::{Slot, disk::DiskContents, observer};
@@ -17,12 +17,12 @@ pub struct Folders(Shared<BTreeMap<Slot, Life>>);
 
 #[derive(Default)]
 struct Life {
-    /// The indexes of the checkpoints that the member has marked in its log.
+    /// The indexes of the checkpoints that the member has marked in its WAL.
     marks: BTreeSet<u64>,
-    /// The checkpoints of which a file got its name, each with the number of marks at that time.
+    /// For each checkpoint with a file that was renamed into place, the size of `marks` at that time.
     named: BTreeMap<u64, usize>,
 
-    /// The member may keep its WAL for a while for a peer that has fallen silent since.
+    /// After sending a snapshot, the member may retain its WAL for a while, even if the recipient has gone silent.
     has_sent_snapshot: bool,
     /// The log is shorter than before the member lost its state. Only the old segments show how long it was.
     lacks_tail: bool,
@@ -45,7 +45,7 @@ impl Life {
     fn surplus(&self, checkpoints: &[String], segments: &[String], catchup_entries: u64) -> Vec<Surplus> {
         let of_checkpoints = checkpoints.iter().filter_map(|name| {
             let what = self.fault_of_checkpoint(name)?;
-            // The part that a broken transfer left is kept, so that the next one can continue it.
+            // A partly received snapshot is kept until a timeout, so that the next transfer can resume it.
             Some((snap::SNAP_DIR, name, what, name.contains("received")))
         });
         let of_log = segments.iter().filter_map(|name| {
@@ -70,7 +70,7 @@ impl Life {
         let index = checkpoint_of(name)?;
         let named = self.named.get(&index);
 
-        // A leader's snapshot can arrive after the member has passed it. It goes with the next checkpoint.
+        // A leader's snapshot can be obsolete on arrival. It is removed only at the next checkpoint.
         let is_late = named == Some(&self.marks.len());
         if self.kept().is_some_and(|(older, _)| index < older) && !is_late {
             Some("although it has two newer checkpoints")
@@ -106,7 +106,7 @@ impl Folders {
 
     fn appending(&self, member: Slot, bytes: &[u8]) {
         for (index, _) in wal::records(bytes).iter().filter_map(Record::checkpoint) {
-            // Every log begins with a mark at index 0.
+            // Every WAL begins with a mark at index 0, which has no checkpoint.
             if index > 0 {
                 self.edit(member, |life| life.marks.insert(index));
             }

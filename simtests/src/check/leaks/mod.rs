@@ -1,8 +1,8 @@
-//! Leaks: without clients, a member holds no more than a fresh start from the same log, in memory and on its disk.
+//! Leaks: without clients, a member holds no more in memory or on disk than after a fresh start from the same log.
 //!
-//! Members go on with work of their own, such as comparing hashes, so one sample proves nothing. A collection or a file
-//! has leaked if it is too much in every sample until a deadline. Requests and broken transfers may wait for their
-//! timeouts. The checker then steps the clocks forward, which costs far fewer events than waiting.
+//! Members do background work, such as comparing hashes, so one sample proves nothing. A collection or a file has
+//! leaked only if it is in excess in every sample until a deadline. Requests and interrupted transfers may linger until
+//! their timeouts, so the checker steps the clocks forward, which costs far fewer events than waiting.
 mod collections;
 mod folders;
 
@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 
 /// A step of the clocks that is longer than any timeout of a member.
 const STEP_NS: u64 = 700_000_000_000;
-/// One timeout can start another: a stream that stalls leaves a part that is kept for a while.
+/// One timeout can start another: a stalled stream leaves a partial snapshot, which is kept for a while.
 const STEPS_MAX: usize = 4;
-/// The most collections and files that a failure names.
+/// Limit on the collections and files that a violation lists.
 const NAMED_MAX: usize = 3;
 
 /// A collection or a file that a member should not have in one sample.
@@ -27,7 +27,7 @@ const NAMED_MAX: usize = 3;
 struct Surplus {
     name: String,
     text: String,
-    /// It may stay until a timeout.
+    /// The surplus is legal until a timeout expires.
     has_timeout: bool,
 }
 
@@ -61,10 +61,10 @@ pub struct Leaks<'a> {
     cluster: &'a Cluster,
     logs: &'a WrittenLogs,
     folders: &'a Folders,
-    /// If set, budgets must be free and calls must end, except those of these clients.
+    /// If set, also check that all budgets are released and all calls complete, except the calls of these clients.
     patient_clients: Option<[u32; 2]>,
     suspects: Suspects,
-    /// The applied index, and the sizes of the state that the log makes up to there, if the whole log is known.
+    /// The applied index, and the collection sizes after replaying the log up to it, if the whole log is known.
     fresh: Option<(u64, Option<CollectionSizes>)>,
 }
 
@@ -80,7 +80,7 @@ impl<'a> Leaks<'a> {
 
     /// Checks a cluster that has converged and has no clients. Members get `patience_ns` to finish their work.
     pub async fn check(mut self, patience_ns: u64) -> Option<String> {
-        // A step of the clocks can depose the leader, which drops what only a leader has. So that is judged first.
+        // Check before stepping the clocks: a step can depose the leader, which would hide leaks in leader-only state.
         self.sample_while(false, patience_ns).await;
         if let Some(text) = self.suspects.first(false) {
             return Some(text);
@@ -106,7 +106,7 @@ impl<'a> Leaks<'a> {
         });
     }
 
-    /// Takes samples, less and less often, until no suspect of this kind is left or the time is over.
+    /// Samples at growing intervals, until no suspect with this `has_timeout` is left or `patience_ns` has passed.
     async fn sample_while(&mut self, has_timeout: bool, patience_ns: u64) {
         let handle = self.cluster.handle();
         let deadline = handle.now() + patience_ns;
@@ -118,7 +118,7 @@ impl<'a> Leaks<'a> {
             {
                 return;
             }
-            // Samples that are whole heartbeats apart can all meet the same periodic work.
+            // Shift the phase: samples at multiples of the heartbeat interval could all hit the same periodic work.
             let heartbeat_ns = self.cluster.settings().heartbeat.as_nanos();
             let shift_ns = self.patient_clients.map_or(0, |_| heartbeat_ns / 7);
             handle.sleep(pauses * heartbeat_ns + shift_ns).await;
@@ -132,7 +132,7 @@ impl<'a> Leaks<'a> {
         for (node, _) in members.iter().filter_map(|&member| cluster.node(member)) {
             node.request_sizes();
         }
-        // A member takes a turn for each heartbeat. One that has missed it is left out of this sample.
+        // Every heartbeat causes a turn. A member that takes no turn in this time is left out of the sample.
         cluster.handle().sleep(2 * cluster.settings().heartbeat.as_nanos()).await;
         self.replay();
         for member in members {
@@ -167,7 +167,7 @@ impl<'a> Leaks<'a> {
         }
     }
 
-    /// Measures a fresh start, again whenever the log has grown.
+    /// Recomputes the collection sizes of a fresh start, if the log has grown.
     fn replay(&mut self) {
         let Some((_, update)) = self.cluster.updates().next() else { return };
         let applied = update.raft_status.applied;

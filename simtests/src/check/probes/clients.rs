@@ -1,4 +1,4 @@
-//! Events that clients and watchers see.
+//! Probes for events that clients and watchers see.
 use crate::world::{
     client::events::{Call, ClientEvent, ClientObserver, Finding},
     cluster::Cluster,
@@ -28,7 +28,7 @@ impl ClientObserver for ClientProbes {
             }
             ClientEvent::WatchReply(reply) => handle.enter(|world| {
                 reply_heard(reply, world);
-                if let Some(what) = worth_counting(reply) {
+                if let Some(what) = reply_counter(reply) {
                     world.count(what);
                 }
             }),
@@ -38,7 +38,6 @@ impl ClientObserver for ClientProbes {
     }
 }
 
-/// A request has ended.
 fn answered(request: &Request, outcome: &Outcome, world: &mut World) {
     let what = match outcome {
         Outcome::Ok(response) => return done(request, response, world),
@@ -134,7 +133,6 @@ fn done(request: &Request, response: &Response, world: &mut World) {
     }
 }
 
-/// A renewal has ended.
 fn renewed(outcome: &Outcome, world: &mut World) {
     match outcome {
         Outcome::Ok(_) => {}
@@ -146,7 +144,6 @@ fn renewed(outcome: &Outcome, world: &mut World) {
     }
 }
 
-/// A watcher received a reply.
 fn reply_heard(reply: &WatchResponse, world: &mut World) {
     let revision = reply.header.as_ref().map_or(0, |header| header.revision);
     if reply.created {
@@ -187,7 +184,7 @@ fn reply_heard(reply: &WatchResponse, world: &mut World) {
 }
 
 /// The name under which a reply is counted among the clients' actions, if it has one.
-fn worth_counting(reply: &WatchResponse) -> Option<&'static str> {
+fn reply_counter(reply: &WatchResponse) -> Option<&'static str> {
     if reply.canceled && reply.compact_revision > 0 {
         Some("client: watch cancelled as compacted")
     } else if reply.fragment {

@@ -1,4 +1,4 @@
-//! Events of processes and disks.
+//! Probes for process and disk events.
 use detcd_core::checkpoint::snap;
 use detcd_runtime_sim::{Slot, World, disk::SECTOR};
 use detcd_testkit::wal::{CHECKPOINTS, FOLDER, Record, records};
@@ -8,7 +8,7 @@ struct Member {
     /// The last index written.
     last: u64,
     term: u64,
-    /// A sync was requested and is not finished.
+    /// An fsync is in flight.
     is_syncing: bool,
     has_booted: bool,
 }
@@ -22,7 +22,6 @@ impl Disks {
         Disks { members: (0..members).map(|_| Member::default()).collect() }
     }
 
-    /// A sync begins or ends.
     pub fn syncs(&mut self, slot: Slot, is_syncing: bool) {
         self.members[slot].is_syncing = is_syncing;
     }

@@ -1,4 +1,4 @@
-//! Events that members report in their log lines.
+//! Probes for events that members report in their log lines.
 use detcd_runtime_sim::World;
 
 /// The beginning of a log line, after its level, and the event that it shows.

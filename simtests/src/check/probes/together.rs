@@ -1,4 +1,4 @@
-//! Counts runs in which two areas met, such as users and membership changes.
+//! Counts runs that combine two features, such as authentication and membership changes.
 use crate::plan::Plan;
 use detcd_runtime_sim::World;
 use detcd_testkit::origin::plan::Origin;
@@ -13,7 +13,7 @@ pub fn count(plan: &Plan, world: &mut World) {
     let is_restored = plan.origin != Origin::New;
     let founders = || (0..plan.settings.members).map(|slot| plan.settings.size(slot));
     let pairs = [
-        // No event shows these three, which the table of pairs needs.
+        // The table of feature pairs needs these three counters. No event reveals them, so they come from the plan.
         ("seen: a member with a quota", has_quota),
         ("seen: a member with a small disk", founders().any(|size| size.disk_bytes.is_some())),
         ("seen: a member with little memory", founders().any(|size| size.memory_bytes.is_some())),

@@ -1,4 +1,4 @@
-//! Events of the members' messages.
+//! Probes for Raft messages.
 use detcd_proto::raftpb::{Message, MessageType};
 use detcd_runtime_sim::{Slot, World};
 
@@ -6,14 +6,14 @@ pub struct Wire {
     n: usize,
     members: Vec<Member>,
     /// Appends in flight between each pair of members.
-    under_way: Vec<usize>,
+    in_flight: Vec<usize>,
     /// Whether the last append of a pair was rejected.
     refused: Vec<bool>,
     max_inflight_messages: usize,
     /// The last leader, and its term.
     leader: Option<(Slot, u64)>,
     /// The newest term with a candidate, the first candidate, and the number of candidates.
-    stood: (u64, Slot, u64),
+    last_campaign: (u64, Slot, u64),
 }
 
 #[derive(Clone, Default)]
@@ -22,8 +22,8 @@ struct Member {
     term: u64,
     /// The newest term in which the member led.
     led: u64,
-    /// Read index requests in this life since the last answer.
-    questions: u64,
+    /// ReadIndex requests in this life since the last response.
+    pending_reads: u64,
 }
 
 impl Wire {
@@ -31,11 +31,11 @@ impl Wire {
         Wire {
             n: members,
             members: vec![Member::default(); members],
-            under_way: vec![0; members * members],
+            in_flight: vec![0; members * members],
             refused: vec![false; members * members],
             max_inflight_messages,
             leader: None,
-            stood: (0, 0, 0),
+            last_campaign: (0, 0, 0),
         }
     }
 
@@ -62,7 +62,7 @@ impl Wire {
             }
             MessageType::MsgAppResp => "seen: append acknowledged",
             MessageType::MsgVote => {
-                self.stands(from, message.term, world);
+                self.note_campaign(from, message.term, world);
                 if has_context {
                     "seen: a vote is asked by order of the leader"
                 } else {
@@ -82,8 +82,8 @@ impl Wire {
             MessageType::MsgProp | MessageType::MsgBoundProp => "seen: proposal forwarded",
             MessageType::MsgReadIndex => {
                 let member = &mut self.members[from];
-                member.questions += 1;
-                if member.questions > 8 {
+                member.pending_reads += 1;
+                if member.pending_reads > 8 {
                     world.count("seen: a member has asked for a read index again and again");
                 }
                 "seen: read asked of the leader"
@@ -117,9 +117,9 @@ impl Wire {
             }
         }
         if entries > 0 {
-            self.under_way[pair] += 1;
+            self.in_flight[pair] += 1;
         }
-        let under_way = self.under_way[pair];
+        let in_flight = self.in_flight[pair];
         let bytes: usize =
             message.entries.iter().map(|entry| entry.data.as_ref().map_or(0, |data| data.len())).sum();
         let mut seen = |when: bool, what: &'static str| {
@@ -132,9 +132,9 @@ impl Wire {
         seen(entries > 1, "seen: append of several entries");
         seen(entries > 16, "seen: append of many entries");
         seen(bytes > 4096, "seen: append of several pages");
-        seen(under_way > 1 && entries > 0, "seen: several appends under way");
+        seen(in_flight > 1 && entries > 0, "seen: several appends under way");
         seen(
-            under_way >= self.max_inflight_messages && entries > 0,
+            in_flight >= self.max_inflight_messages && entries > 0,
             "seen: as many appends under way as may be",
         );
         seen(
@@ -144,14 +144,14 @@ impl Wire {
         seen(message.commit > message.index + entries as u64, "seen: commit beyond the entries of an append");
     }
 
-    fn stands(&mut self, slot: Slot, term: u64, world: &mut World) {
-        if term > self.stood.0 {
-            if self.leader.is_some_and(|(_, led)| led < self.stood.0) {
+    fn note_campaign(&mut self, slot: Slot, term: u64, world: &mut World) {
+        if term > self.last_campaign.0 {
+            if self.leader.is_some_and(|(_, led)| led < self.last_campaign.0) {
                 world.count("seen: a term without a leader");
             }
-            self.stood = (term, slot, 1);
-        } else if term == self.stood.0 && slot != self.stood.1 && self.stood.2 == 1 {
-            self.stood.2 = 2;
+            self.last_campaign = (term, slot, 1);
+        } else if term == self.last_campaign.0 && slot != self.last_campaign.1 && self.last_campaign.2 == 1 {
+            self.last_campaign.2 = 2;
             world.count("seen: two stand for election in one term");
         }
     }
@@ -162,8 +162,8 @@ impl Wire {
             self.acknowledged(from, to, message, world);
         }
         if matches!(kind, MessageType::MsgReadIndexResp) {
-            let questions = std::mem::take(&mut self.members[to].questions);
-            if questions > 1 {
+            let pending_reads = std::mem::take(&mut self.members[to].pending_reads);
+            if pending_reads > 1 {
                 world.count("seen: read answered after it was asked again");
             }
         }
@@ -187,19 +187,19 @@ impl Wire {
     fn acknowledged(&mut self, from: Slot, to: Slot, message: &Message, world: &mut World) {
         let pair = to * self.n + from;
         if message.reject {
-            self.under_way[pair] = 0;
+            self.in_flight[pair] = 0;
             return;
         }
-        self.under_way[pair] = self.under_way[pair].saturating_sub(1);
+        self.in_flight[pair] = self.in_flight[pair].saturating_sub(1);
         if std::mem::take(&mut self.refused[pair]) {
             world.count("seen: a refused member follows again");
         }
     }
 
     pub fn booting(&mut self, slot: Slot) {
-        self.members[slot].questions = 0;
+        self.members[slot].pending_reads = 0;
         for other in 0..self.n {
-            self.under_way[slot * self.n + other] = 0;
+            self.in_flight[slot * self.n + other] = 0;
         }
     }
 

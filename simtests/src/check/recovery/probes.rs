@@ -1,10 +1,10 @@
-//! A leader probes a follower until that accepts an append for the first time in the term. Two rules hold until then.
+//! A leader probes a follower until the follower accepts its first append of the term. Two rules hold until then.
 //!
-//! - Each rejection lets the leader skip a whole term of its log (Raft paper, section 5.3). So the follower rejects no
-//!   more positions than they have terms. A probe that is repeated, by the leader or by a link, has the same position.
-//! - One probe is under way at a time. The leader sends the next only after a response.
+//! - Each rejection lets the leader skip a whole term of its log (Raft paper §5.3). So the follower rejects at most one
+//!   probed index per term. A resent or duplicated probe has the same index, and counts once.
+//! - Only one probe is in flight at a time. The leader sends the next only after a response.
 //!
-//! Later rejections follow from lost messages, and the leader's window bounds them.
+//! Later rejections are caused by lost messages, and the leader's in-flight window bounds them.
 use super::CHECKER;
 use detcd_proto::raftpb::{Message, MessageType};
 use detcd_runtime_sim::{Slot, World, observer};
@@ -73,7 +73,8 @@ impl ProbePace {
             MessageType::MsgApp => {
                 (from, to, self.of_leader(message).as_mut()?.probe(message.index, message.log_term)?)
             }
-            // The leader probes behind a snapshot, and goes back again if the follower has not installed it yet.
+            // Stop checking: the leader probes after the snapshot's index, and backs up again if it is not installed
+            // yet.
             MessageType::MsgSnap => return self.of_leader(message).take().map(drop),
             MessageType::MsgAppResp if message.reject => {
                 (to, from, self.of_follower(message).as_mut()?.reject(message.index)?)
@@ -98,7 +99,7 @@ impl ProbePace {
         }
     }
 
-    /// A follower may come back with a shorter log, and reject what its earlier hints promised.
+    /// Stops checking a restarted follower: its log may be shorter than its earlier rejection hints implied.
     fn booting(&mut self, id: u64) {
         for (_, search) in self.0.iter_mut().filter(|((.., follower), _)| *follower == id) {
             search.take_if(|search| !search.rejected.is_empty());

@@ -1,4 +1,4 @@
-//! The specification's actions: [`explain`] finds the one that a step is, and checks its conditions.
+//! The specification's actions: [`explain`] maps a step to an action, and checks that action's conditions.
 use super::{
     Server, Unmet, Variable,
     next::{Next, is_pre_vote, need},
@@ -19,7 +19,7 @@ use detcd_proto::{
 
 /// Returns the action that leads from `before` to the step's variables.
 ///
-/// Pure: the caller passes `before` on with [`Server::adopt`].
+/// Does not change `before`: the caller advances it with [`Server::adopt`].
 pub fn explain(before: &Server, step: &Step) -> Result<&'static str, Unmet> {
     let next = Next { before, after: &step.state_after };
     let (action, result) = match &step.point {
@@ -61,7 +61,7 @@ impl Next<'_> {
                 format_args!("each entry was written (not {index} of term {term})"),
             );
         }
-        let first_written = writing.and_then(first_replaced).unwrap_or(u64::MAX);
+        let first_written = writing.and_then(replaced_after).unwrap_or(u64::MAX);
         let least = durable.log.last_index().min(first_written);
         let has_all = self.last_index() >= least || before.lost_checkpoint;
         need(has_all, "Restart", format_args!("log' has the durable log (up to {least})"))?;
@@ -69,7 +69,8 @@ impl Next<'_> {
             writing.and_then(|write| write.hard_state.as_ref()).map(|state| (state.term, state.vote));
         let ballot = (after.ballot.term, after.ballot.vote.unwrap_or_default().0);
         let is_durable = after.ballot == durable.ballot || Some(ballot) == written;
-        // A torn write can keep entries of a term and lose the term. No promise was made in it.
+        // A torn write can keep a new term's entries but lose its hard state. That is safe: the member has promised
+        // nothing in that term.
         let last_term = after.entries.last().map_or(after.base.1, |entry| entry.term);
         let is_torn = ballot == (last_term, 0) && last_term > durable.ballot.term;
         need(is_durable || is_torn, "Restart", "currentTerm' and votedFor' are durable")?;
@@ -209,7 +210,7 @@ impl Next<'_> {
         )
     }
 
-    /// The log after an append request: it is cut only where an entry conflicts.
+    /// Checks the log after an append request: it may be truncated only at a conflicting entry.
     pub fn appends(&self, m: &Message) -> Result<(), Unmet> {
         let (before, action) = (self.before, "AcceptAppendEntriesRequest");
         self.accepts(m)?;
@@ -256,15 +257,16 @@ impl Next<'_> {
         need(self.after.commit == m.commit, action, "commitIndex' = m.mcommitIndex")
     }
 
-    /// The last membership change that is followed by another.
+    /// The index of the second to last membership change, or 0. It is committed, or the last could not have been
+    /// proposed.
     fn proven_commit(&self) -> u64 {
         let is_change = |index: &u64| self.entry(*index).is_some_and(|entry| entry.change.is_some());
         (self.after.base.0 + 1..=self.last_index()).rev().filter(is_change).nth(1).unwrap_or(0)
     }
 }
 
-/// The first entry that a write replaces.
-fn first_replaced(write: &Write) -> Option<u64> {
+/// The index after which a write replaces the log: 0 for a snapshot, `None` if it leaves the log unchanged.
+fn replaced_after(write: &Write) -> Option<u64> {
     let restored = write.snapshot.as_ref().map(|_| 0);
     restored.or_else(|| write.entries.first().map(|entry| entry.index - 1))
 }

@@ -1,4 +1,4 @@
-//! The conditions under which the specification sends a message, and under which it leaves.
+//! The specification's conditions for queueing a message, and for releasing it to the network.
 use super::{
     Server, Unmet,
     next::{Next, is_follower, need},
@@ -13,9 +13,9 @@ impl Next<'_> {
             Ok(MessageType::MsgVote) => self.requests_vote(m),
             Ok(MessageType::MsgPreVote) => self.requests_pre_vote(m),
             Ok(MessageType::MsgVoteResp) if !m.reject => self.grants(m),
-            Ok(MessageType::MsgPreVoteResp) if !m.reject => self.consents(m),
+            Ok(MessageType::MsgPreVoteResp) if !m.reject => self.grants_pre_vote(m),
             Ok(MessageType::MsgApp) => self.appends_entries(m),
-            Ok(MessageType::MsgHeartbeat) => self.beats(m),
+            Ok(MessageType::MsgHeartbeat) => self.sends_heartbeat(m),
             Ok(MessageType::MsgSnap) => self.sends_snapshot(m),
             Ok(MessageType::MsgAppResp) => self.acknowledges(m),
             Ok(MessageType::MsgTimeoutNow) => self.leads("Send MsgTimeoutNow", m),
@@ -26,18 +26,19 @@ impl Next<'_> {
     fn requests_vote(&self, m: &Message) -> Result<(), Unmet> {
         need(self.before.role == RoleKind::Candidate, "RequestVote", "state = Candidate")?;
         need(m.term == self.before.ballot.term, "RequestVote", "mterm = currentTerm")?;
-        self.names_own_end("RequestVote", m)
+        self.carries_last_entry("RequestVote", m)
     }
 
     fn requests_pre_vote(&self, m: &Message) -> Result<(), Unmet> {
-        // A request on evidence has a context, and its sender stays a follower.
+        // A pre-vote request based on evidence that the leader is gone carries a context, and its sender stays a
+        // follower.
         let role = if m.context.is_some() { RoleKind::Follower } else { RoleKind::PreCandidate };
         need(self.before.role == role, "PreVote", "the member asks for a pre-vote")?;
         need(m.term == self.before.ballot.term + 1, "PreVote", "mterm = currentTerm + 1")?;
-        self.names_own_end("PreVote", m)
+        self.carries_last_entry("PreVote", m)
     }
 
-    fn names_own_end(&self, action: &'static str, m: &Message) -> Result<(), Unmet> {
+    fn carries_last_entry(&self, action: &'static str, m: &Message) -> Result<(), Unmet> {
         let log = &self.before.log;
         let is_end = (m.index, m.log_term) == (log.last_index(), log.last_term());
         need(is_end, action, "mlastLogIndex = Len(log), and mlastLogTerm = LastTerm(log)")
@@ -52,7 +53,7 @@ impl Next<'_> {
         }
     }
 
-    fn consents(&self, m: &Message) -> Result<(), Unmet> {
+    fn grants_pre_vote(&self, m: &Message) -> Result<(), Unmet> {
         match self.request(MessageType::MsgPreVote, m) {
             Some(request) => {
                 need(m.term == request.term, "PreVote", "the consent is for the term that was asked for")?;
@@ -63,7 +64,7 @@ impl Next<'_> {
         }
     }
 
-    /// The message that is handled, if `response` answers it.
+    /// The message being handled, if `response` responds to it.
     fn request(&self, kind: MessageType, response: &Message) -> Option<&Message> {
         let received = self.before.receiving.as_deref();
         received.filter(|m| m.r#type == kind as i32 && m.from == response.to && m.to == self.before.id)
@@ -86,7 +87,7 @@ impl Next<'_> {
         need(m.commit <= before.commit_index, action, "mcommitIndex <= commitIndex")
     }
 
-    fn beats(&self, m: &Message) -> Result<(), Unmet> {
+    fn sends_heartbeat(&self, m: &Message) -> Result<(), Unmet> {
         let (before, action) = (self.before, "Heartbeat");
         self.leads(action, m)?;
         let matches = before.match_index.get(&m.to).copied().unwrap_or(0);
@@ -132,7 +133,7 @@ impl Next<'_> {
     }
 }
 
-/// Whether a message may leave: the specification persists before it sends.
+/// Checks that a message may be released: the specification persists before it sends.
 pub fn leaves(server: &Server, m: &Message) -> Result<(), Unmet> {
     let promised = match MessageType::try_from(m.r#type) {
         Ok(MessageType::MsgVoteResp) if !m.reject => m.to,

@@ -10,8 +10,8 @@
 //!
 //! | refinement | condition here |
 //! |---|---|
-//! | PreVote: the specification has none | a campaign behind a pre-vote needs a quorum of consents to the next term |
-//! | a write is not atomic, and messages do not wait for all of it | a vote leaves once it is durable, an acknowledgement covers durable entries only, and a restart finds the durable state with any part of the write under way |
+//! | PreVote: the specification has none | a campaign after a pre-vote needs a quorum of pre-votes for the next term |
+//! | a write is not atomic, and messages do not wait for all of it | a vote leaves once it is durable, an acknowledgement covers durable entries only, and a restart finds the durable state with any part of the write in flight |
 //! | a rejected vote names a committed entry | the commit index follows if the log has that entry |
 //! | two membership changes in a log prove the first committed | the commit index may follow |
 //! | a snapshot carries no entries | the log ends with the snapshot's last entry |

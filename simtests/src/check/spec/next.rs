@@ -1,18 +1,18 @@
-//! One transition: the variables before it, and what the member has after it.
+//! One transition: the specification's variables before a step, and the member's state after it.
 use super::{LogEntry, Server, server};
 use detcd_core::raft::{RoleKind, trace::TracedState};
 use detcd_proto::raftpb::{ConfState, Message, MessageType};
 use std::{fmt, iter::zip};
 
-/// The condition of an action that does not hold.
+/// A violated condition of an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unmet {
     pub action: &'static str,
     pub condition: String,
 }
 
-/// Fails unless the condition holds. Put its numbers in brackets: fingerprints ignore those, so the failures of one bug
-/// get one fingerprint.
+/// Fails unless the condition holds. Put its numbers in parentheses, which fingerprints ignore, so the failures of one
+/// bug get one fingerprint.
 pub fn need(holds: bool, action: &'static str, condition: impl fmt::Display) -> Result<(), Unmet> {
     if holds { Ok(()) } else { Err(Unmet { action, condition: condition.to_string() }) }
 }
@@ -59,7 +59,7 @@ impl Next<'_> {
         }
     }
 
-    /// Every variable, and whether it changes. All are compared in a row, because most steps change none.
+    /// Every variable, and whether it changes. All are compared eagerly, because most steps change none.
     fn changes(&self) -> [(Variable, bool); 6] {
         let Next { before, after } = self;
         let is_same_log = before.log.last_index() == self.last_index()
@@ -74,7 +74,7 @@ impl Next<'_> {
         ]
     }
 
-    /// The action changes nothing but `allowed`, and what the message that is handled explains.
+    /// Checks that every changed variable is in `allowed`, or is explained by the message being handled.
     pub fn changes_only(&self, action: &'static str, allowed: &[Variable]) -> Result<(), Unmet> {
         for (variable, changes) in self.changes() {
             if !changes || allowed.contains(&variable) {
@@ -118,7 +118,7 @@ impl Next<'_> {
     }
 }
 
-/// Compares two configurations at every step. Most lists in them have no or few ids, which takes less time id by id.
+/// Equality of configurations. It runs at every step, and for such short lists comparing ID by ID is faster than `==`.
 fn is_same(one: &ConfState, other: &ConfState) -> bool {
     let ConfState { voters, learners, voters_outgoing, learners_next, auto_leave } = one;
     let is_equal = |a: &[u64], b: &[u64]| a.len() == b.len() && zip(a, b).all(|(a, b)| a == b);
@@ -143,6 +143,6 @@ pub fn is_pre_vote(kind: MessageType) -> bool {
 }
 
 pub fn is_follower(role: RoleKind) -> bool {
-    // The specification has no pre-vote, so a member that asks for one has not left its state.
+    // The specification has no PreVote, so a pre-candidate counts as a follower.
     matches!(role, RoleKind::Follower | RoleKind::PreCandidate)
 }

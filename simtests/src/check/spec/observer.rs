@@ -10,8 +10,8 @@ use detcd_runtime_sim::{Slot, World, event::kind_name, observer};
 use detcd_testkit::shared::Shared;
 use std::collections::BTreeMap;
 
-/// Parts of a member's notes that it cannot read its newest checkpoint, and starts from older data.
-const OLDER_STARTS: [&str; 2] = ["store from snapshot instead", "from its beginning instead"];
+/// Parts of the lines that a member logs when it cannot read its newest checkpoint, and starts from older data.
+const FALLBACK_LINES: [&str; 2] = ["store from snapshot instead", "from its beginning instead"];
 
 /// Reports the first step that no action explains.
 pub struct RaftSpec {
@@ -29,7 +29,7 @@ impl RaftSpec {
 
     fn step(&mut self, member: Slot, step: &Step, world: &mut World) {
         let is_start = matches!(step.point, TracePoint::Started);
-        // A member that is forced into a new cluster of its own treats its whole log as committed.
+        // After `--force-new-cluster`, a member treats its whole log as committed.
         if is_start && self.membership_log.alone().is_some() {
             self.servers.remove(&member);
         }
@@ -116,7 +116,7 @@ observer! {
                 self.abandoned.insert(member, server.into_files());
             }
         }
-        Noted { member, line } if OLDER_STARTS.iter().any(|text| line.contains(text)) => {
+        Noted { member, line } if FALLBACK_LINES.iter().any(|text| line.contains(text)) => {
             if let Some(server) = self.servers.get_mut(&member) {
                 server.lost_checkpoint = true;
             }

@@ -10,7 +10,6 @@ use std::{
     fmt,
 };
 
-/// An entry of a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
     /// `None`: a snapshot contains the entry, and its term is not known.
@@ -53,14 +52,15 @@ impl Log {
         self.entry(index).is_some_and(|entry| entry.term.is_none_or(|known| known == term))
     }
 
-    /// Keeps the entries up to `kept`, and appends the others. A gap is filled with unknown entries.
+    /// Keeps the entries up to `kept`, and appends `entries`. A gap is filled with unknown entries.
     pub fn replace(&mut self, kept: u64, entries: &[Entry]) {
         let unknown = LogEntry { term: None, change: None };
         self.0.resize(kept as usize, unknown);
         self.0.extend(entries.iter().map(LogEntry::of));
     }
 
-    /// The log ends with this entry, which a snapshot contains. The entries up to `same` are as before.
+    /// Installs a snapshot whose last entry has `index` and `term`. Entries up to `same` are kept; the entries in
+    /// between become unknown.
     pub fn restore(&mut self, same: u64, index: u64, term: u64) {
         self.0.truncate(same as usize);
         if index > 0 {
@@ -76,11 +76,12 @@ pub struct Durable {
     pub ballot: Ballot,
     pub log: Log,
     /// The entries that a member had written before it lost its checkpoints. Until the member writes an entry, a
-    /// restart can find those after its new log again.
+    /// restart can find them again beyond the end of its new log.
     pub earlier: EntriesInFiles,
 }
 
-/// Indexes with their terms, if known. An index can have two: it is open whether an interrupted write replaced it.
+/// Indexes with their terms, if known. An index can have two terms, if an interrupted write may have replaced its
+/// entry.
 pub type EntriesInFiles = BTreeSet<(u64, Option<u64>)>;
 
 impl Durable {
@@ -120,13 +121,13 @@ pub struct Server {
     /// The match index of each other member, from its acknowledgements in the current term.
     pub match_index: BTreeMap<u64, u64>,
     pub durable: Durable,
-    /// The write under way.
+    /// The write in flight.
     pub writing: Option<Box<Write>>,
-    /// The message that is handled.
+    /// The message being handled.
     pub receiving: Option<Box<Message>>,
-    /// Consents to a pre-vote for the next term.
+    /// The members that granted a pre-vote for the next term.
     pub pre_votes: BTreeSet<u64>,
-    /// The log equals that of the current term's leader up to here, by the requests received in this term.
+    /// The index up to which the log matches the current leader's, as proven by the requests received in this term.
     pub matched: u64,
     /// The index of the first entry that the member appended as leader.
     pub first_of_term: u64,
@@ -137,7 +138,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// A member whose state at its start is taken as it is.
+    /// Takes a member's state at start-up as given, without checking it.
     pub fn new(id: u64, started: &TracedState) -> Server {
         let mut log = Log::default();
         log.restore(0, started.base.0, started.base.1);
@@ -162,7 +163,7 @@ impl Server {
         }
     }
 
-    /// Everything that the files may hold.
+    /// Every entry that the member's files may hold.
     pub fn into_files(self) -> EntriesInFiles {
         let Durable { log, mut earlier, .. } = self.durable;
         earlier.extend((1..).zip(log.0.iter().map(|entry| entry.term)));
@@ -171,12 +172,13 @@ impl Server {
         earlier
     }
 
-    /// Takes over what the member has after a step that was explained.
+    /// Advances the variables to the member's state after a step that an action has explained.
     pub fn adopt(&mut self, step: &Step) {
         let after = &step.state_after;
         if matches!(step.point, TracePoint::Started) {
             let before = std::mem::replace(self, Server::new(self.id, after));
-            // A snapshot has the entries before the base, and the log before the restart knew their terms.
+            // The restarted member no longer knows the terms of the entries in its snapshot. Keep them from the old
+            // log.
             let known = before.log.0.into_iter().take((after.base.0 as usize).saturating_sub(1));
             for (entry, known) in self.log.0.iter_mut().zip(known) {
                 *entry = known;
@@ -227,7 +229,7 @@ impl Server {
         }
     }
 
-    /// Whether the log is the snapshot now. Otherwise the member had its entries.
+    /// Whether the snapshot has replaced the log. Otherwise the member already had the snapshot's entries.
     pub fn replaces_log(&self, snapshot: &SnapshotMetadata, after: &TracedState) -> bool {
         after.base == (snapshot.index, snapshot.term)
             && after.entries.is_empty()
@@ -256,7 +258,7 @@ impl Server {
         self.receiving = Some(Box::new(m.clone()));
     }
 
-    /// Entries in a request are in the leader's log, so the logs agree where the terms do.
+    /// Finishes handling a message. A request's entries are in the leader's log, so the logs match where the terms do.
     fn handled(&mut self) {
         let Some(m) = self.receiving.take() else { return };
         let is_append = m.r#type == MessageType::MsgApp as i32 && m.term == self.ballot.term;
@@ -280,7 +282,7 @@ impl Server {
         common - conflicting as u64
     }
 
-    /// Whether these members, and this one if its vote for itself is durable, are a quorum.
+    /// Whether `votes` form a quorum. This member's own vote counts only if `own` is set.
     pub fn wins_with(&self, votes: &BTreeSet<u64>, own: bool) -> bool {
         self.is_quorum(|member| if member == self.id { own } else { votes.contains(&member) })
     }
@@ -323,7 +325,7 @@ pub fn write_variables(
     config: &ConfState,
 ) -> fmt::Result {
     write!(f, "currentTerm={} state={role:?} votedFor={} log=<<", ballot.term, voted_for(ballot))?;
-    // Entries of one term in a row are counted.
+    // Run-length encode the terms.
     let mut stretches: Vec<(Option<u64>, u64)> = Vec::new();
     for term in log {
         match stretches.last_mut() {

@@ -1,4 +1,4 @@
-//! Small traces of one member, good and bad. Member 1 is followed.
+//! Short legal and illegal traces of member 1.
 use super::{Server, explain};
 use detcd_core::{
     MemberId,
@@ -50,7 +50,8 @@ impl Trace {
         ))
     }
 
-    /// Elected by all others in the term after that of its last entry, with an entry of that term.
+    /// A leader that all peers elected in the term after the last entry of `log`. It has appended an entry of that
+    /// term.
     fn leader(voters: u64, log: &[u64]) -> Trace {
         let mut trace = Trace::new(voters, log);
         let term = trace.campaigns();

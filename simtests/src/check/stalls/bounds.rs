@@ -1,23 +1,24 @@
-//! The work of one poll on the consensus thread or a serving thread is bounded by the limits, whatever a request touches.
-//! Work on a worker thread ends with its caller.
+//! The work of one poll on the consensus thread or a serving thread is bounded by the limits, whatever a request
+//! touches. Work on a worker thread ends with its caller.
 //!
-//! The bounds count visited records. They allow for the request's own size and for the number of leases and watchers, but
-//! not for the number of keys. They are sharp only in plans with heavy clients, whose limits are far below their keys.
+//! The bounds count visited records. They allow for the request's own size and for the number of leases and watchers,
+//! but not for the number of keys. They are tight only in plans with heavy clients, whose limits are far below their
+//! keys.
 use crate::plan::{Plan, heavy::PUTS_PER_TXN};
 use detcd_runtime_sim::{Milestone, Nodes, Slot, Task, Thread, World, observer};
 
-/// The most searches, edits and steps of iterators for one unit of a limit, such as a deleted key.
+/// The maximum of searches, edits and iterator steps per unit of a limit, such as one deleted key.
 const RECORDS_PER_UNIT: u64 = 8;
 /// A new leader visits every lease, and so does a list of leases or a round of renewals.
 const RECORDS_PER_LEASE: u64 = 8;
 /// After an election, a round can have many renewals of each lease.
 const RECORDS_PER_RENEWAL: u64 = 2;
-/// A job may finish the slice in which its caller leaves.
+/// A job may finish its current slice after its caller is gone.
 const ORPHAN_POLLS_MAX: u64 = 1;
 
 /// The name of the task that runs the core.
 const CORE: &str = "turns";
-/// This task works for streams, which outlive the hub that started it while a member stops.
+/// This task may outlive its parent: during shutdown, the streams that it serves outlive the hub that spawned it.
 const WATCH_ENCODER: &str = "watch-encoder";
 
 pub struct BoundedWork {
@@ -26,14 +27,15 @@ pub struct BoundedWork {
     serving: u64,
     /// The renewals that the running poll has served.
     renewals: u64,
-    /// The task that each member polled last after its caller had left, and how often in a row.
+    /// For each member: the last orphaned task that it polled, and the number of consecutive polls.
     orphans: Vec<(u64, u64)>,
 }
 
 impl BoundedWork {
     pub fn new(plan: &Plan, nodes: Nodes) -> BoundedWork {
         let (settings, limits) = (&plan.settings, &plan.settings.limits);
-        // An entry that is too small to be sliced can follow a slice. Compaction and relocation earn their share of both.
+        // One poll can apply a slice and then an entry that is too small to be sliced. Both earn compaction and
+        // relocation work.
         let applied = 2 * limits.store.apply_slice_records;
         let upkeep =
             limits.store.compaction_slice + settings.relocation_batch + limits.store.upkeep * applied;
@@ -75,7 +77,7 @@ impl BoundedWork {
             );
             world.report_violation("bounded-work", text);
         } else if records > bound / 2 {
-            // A summary shows how far false alarms are.
+            // These counters show the margin against false alarms in the summary.
             world.count("judged: polls beyond half of their bound");
         } else if records > bound / 4 {
             world.count("judged: polls beyond a quarter of their bound");

@@ -17,7 +17,7 @@ pub struct NoElection {
 }
 
 impl NoElection {
-    /// None if the plan has a reason for an election.
+    /// `None` if the plan can cause a legitimate election.
     pub fn of(plan: &Plan) -> Option<NoElection> {
         let keeps_leader = plan.is_fault_free() && plan.heavy?.load != Load::HungLeader;
         keeps_leader.then(|| NoElection { answered: vec![0; plan.settings.members], has_leader: false })

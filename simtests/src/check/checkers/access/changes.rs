@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// A call that has reached a member.
 pub struct Change {
     command: Command,
-    /// The member's applied index at the arrival. The call's entry is behind it.
+    /// The member's applied index when the call arrived. The call's entry has a higher index.
     after: u64,
     end: End,
 }
@@ -42,14 +42,14 @@ impl Change {
         if let End::Acknowledged { applied, .. } = self.end { applied } else { u64::MAX }
     }
 
-    /// The entries that can be this call's.
+    /// The entries that this call may have proposed.
     fn entries<'a>(&'a self, entries: &'a Entries) -> impl Iterator<Item = (&'a u64, &'a Logged)> {
         let possible = entries.range(self.after + 1..).take_while(|(index, _)| **index <= self.last_index());
         possible.filter(|(_, entry)| entry.command == self.command)
     }
 }
 
-/// Notes the answer to a call. Calls with the same command and arrival need not be told apart.
+/// Records the response to a call. Calls with the same command and arrival index are interchangeable.
 pub fn answer(
     changes: &mut [Change],
     command: &Command,
@@ -70,7 +70,7 @@ pub fn answer(
     }
 }
 
-/// The changes in the log behind `start`, by index.
+/// The changes in the log after `start`, by index.
 pub fn in_log(log: &Log, start: u64) -> Entries {
     let normal =
         log.range(start + 1..).filter(|(_, entry)| entry.r#type == i32::from(EntryType::EntryNormal));
@@ -81,7 +81,7 @@ pub fn in_log(log: &Log, start: u64) -> Entries {
     logged.collect()
 }
 
-/// The least index of each acknowledged change, and the time of its answer.
+/// For each acknowledged change, the lowest index that its entry can have, and the time of its response.
 pub fn acknowledged(changes: &[Change], entries: &Entries) -> Vec<(u64, u64)> {
     let place = |change: &Change| {
         let End::Acknowledged { at_ns, .. } = change.end else { return None };
@@ -90,8 +90,8 @@ pub fn acknowledged(changes: &[Change], entries: &Entries) -> Vec<(u64, u64)> {
     changes.iter().filter_map(place).collect()
 }
 
-/// Checks that each acknowledged call has an entry, and that each entry behind `begin` with an effect has a call of its
-/// own that was not refused. The log ends at `end`. Returns the number of refused calls.
+/// Checks that each acknowledged call has an entry, and that each effective entry after `begin` matches a distinct call
+/// that was not refused. The log ends at `end`. Returns the number of refused calls.
 pub fn check(changes: &[Change], entries: &Entries, begin: u64, end: u64) -> Result<u64, String> {
     for change in changes.iter().filter(|change| change.last_index() <= end) {
         let Change { command, after, .. } = change;
@@ -104,7 +104,8 @@ pub fn check(changes: &[Change], entries: &Entries, begin: u64, end: u64) -> Res
             ));
         }
     }
-    // Each entry takes the call that ends first, which leaves the most for later entries.
+    // Greedy matching: each entry takes the call whose index range ends first, leaving the most choice to later
+    // entries.
     let mut unused: Vec<&Change> = changes.iter().filter(|change| change.end != End::Refused).collect();
     let refused = changes.len() - unused.len();
     unused.sort_by_key(|change| change.last_index());
@@ -122,7 +123,7 @@ pub fn check(changes: &[Change], entries: &Entries, begin: u64, end: u64) -> Res
     Ok(refused as u64)
 }
 
-/// The command without what its entry leaves out.
+/// Clears the fields that the command's log entry does not carry, so that the two compare equal.
 fn as_logged(command: Command) -> Command {
     match command {
         Command::Revoke(role, permission) => Command::Revoke(role, Permission { perm_type: 0, ..permission }),

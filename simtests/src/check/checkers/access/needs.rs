@@ -1,4 +1,4 @@
-//! The right that each kind of call needs, by etcd's rules.
+//! The permission that each kind of call needs, by etcd's rules.
 use super::Asked;
 use crate::world::client::{auth_call::AuthCall, events::Call, probe::Probe};
 use bytes::Bytes;
@@ -7,15 +7,15 @@ use detcd_proto::etcdserverpb as pb;
 use detcd_testkit::reference::Model;
 
 pub enum Need {
-    /// Not even a token, but one that is given must be valid.
+    /// No token is required, but a supplied token must be valid.
     Nothing,
     Login,
     Root,
-    /// Being this user.
+    /// The caller must be this user.
     User(String),
     Role(String),
     Read(Bytes, Bytes),
-    /// The rights of this transaction.
+    /// The key permissions that this transaction requires.
     Keys(pb::TxnRequest),
     ChangeLease(i64),
     ReadLease(i64),
@@ -39,7 +39,8 @@ impl Need {
             }
     }
 
-    /// The leader names the keys of a lease, and may know more of them than the member that answers.
+    /// Whether a denial can rest on another member's state: a lease's keys come from the leader, which may know more
+    /// keys than the responding member.
     pub fn may_be_denied_elsewhere(&self) -> bool {
         matches!(self, Need::ReadLease(_))
     }
@@ -84,8 +85,8 @@ impl Asked {
         }
     }
 
-    /// Whether the call is decided behind every change that was acknowledged before it arrived. A write of keys is, since
-    /// it fails if users or roles change between the check of its token and its place in the log.
+    /// Whether authorization sees every change that was acknowledged before the call arrived. This holds for a key
+    /// write, which fails if users or roles change between its token check and its log entry.
     pub fn is_ordered(&self) -> bool {
         let Asked::Recorded(Call::Request(request)) = self else { return false };
         match &**request {

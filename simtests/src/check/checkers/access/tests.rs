@@ -64,7 +64,7 @@ fn log() -> Log {
     (1..).zip(requests).map(entry).collect()
 }
 
-/// Notes in which the change of the password had this answer at time 10.
+/// A history in which the password change returned `result` at time 10.
 fn notes(result: AuthResult) -> Notes {
     let command = Command::Password("ann".into(), "new".into());
     let mut notes = Notes { changes: vec![Change::new(command.clone(), 8)], ..Notes::default() };

@@ -1,13 +1,13 @@
-//! Finds the entry that made a difference from the model. Members are compared only now and then, so the core applies
-//! the log once more, and is compared after each entry.
+//! Finds the entry at which the core diverged from the model. Members' states are only sampled, so this replays the log
+//! and compares after each entry.
 use super::{ModelComparison, compare_hash, compare_view};
 use crate::{check::checkers::WrittenLogs, world::cluster::Cluster};
 use detcd_proto::raftpb::Entry;
 use std::collections::BTreeMap;
 
 impl ModelComparison {
-    /// The first entry after which the core differs from the model, the revision then, and the difference. None if the
-    /// entries are applied rightly: the member's state has another origin then, such as a restart.
+    /// The first entry after which the core differs from the model, with the revision and the difference. `None` if all
+    /// entries apply correctly: the divergence then has another cause, such as a restart.
     pub fn first_entry<'a>(
         &self,
         cluster: &Cluster,
