@@ -1,4 +1,4 @@
-# Prometheus rules for a cluster. Adjust the job's name; each summary leads to a row of docs/operating/guide.md, "Symptoms".
+# Prometheus rules for a cluster. Adjust the job's name; each summary leads to a row of docs/operating/symptoms.md.
 # A cluster is one job in one namespace; outside Kubernetes, the label `namespace` may be absent.
 groups:
   - name: etcd

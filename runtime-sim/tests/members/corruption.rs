@@ -1,5 +1,5 @@
-//! One of three members has lost data, or silently holds other data than its peers. The table is in docs/operating/damage.md;
-//! `UPDATE=1` rewrites it.
+//! One of three members has lost data, or silently holds other data than its peers. The table is in
+//! runtime-sim/tests/members/damage.md; `UPDATE=1` rewrites it.
 use crate::{
     cluster::{Cluster, TestNode, configs, simulate},
     damage::{flip_backend, value, write_all},
@@ -137,7 +137,7 @@ async fn start_damaged(cluster: &Cluster, hurt: fn(&mut Files)) -> (Does, String
         Err(why) => (Does::Refuses, why),
         Ok(node) => {
             nodes[2] = node;
-            // A member that starts must converge, because its peers rely on it.
+            // A member that starts must converge or halt, because its peers rely on it.
             let is_equal = becomes_equal(cluster, &nodes).await;
             cluster.sleep(Span::secs(1)).await;
             match cluster.halted().pop() {

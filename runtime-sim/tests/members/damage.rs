@@ -1,5 +1,5 @@
-//! The table of damage in docs/operating/damage.md: a damage to the files of a member, the member's message, and its behaviour.
-//! `UPDATE=1` rewrites the table.
+//! The tables in runtime-sim/tests/members/damage.md: damage to a member's files, the member's message, and its
+//! behaviour. `UPDATE=1` rewrites the tables.
 //!
 //! A member must only serve, and `etcdutl salvage` must only save, a state that existed: all writes up to some
 //! revision.
