@@ -57,7 +57,7 @@ impl Injector {
     }
 }
 
-/// Replaces each number in `path` with `*`. A number begins with a decimal digit and ends at the next dot.
+/// Replaces the part of `path` from the first decimal digit up to the next dot with `*`.
 pub fn path_pattern(path: &str) -> String {
     let Some(at) = path.bytes().position(|byte| byte.is_ascii_digit()) else { return path.to_owned() };
     let (prefix, rest) = path.split_at(at);

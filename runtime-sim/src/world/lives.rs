@@ -406,7 +406,7 @@ impl World {
         }
     }
 
-    /// Exempts a member from further checks without stopping it.
+    /// Marks a running member that checkers no longer expect to respond or catch up. Invariants still apply to it.
     pub fn exclude(&mut self, member: Slot) {
         self.members[member].is_excluded = true;
     }

@@ -53,7 +53,7 @@ pub struct Bound {
     client_ns_max: u64,
     message_bytes: u64,
     window: u64,
-    /// Requests are batched into one WAL write up to this size.
+    /// Large requests are batched into one WAL write up to this size.
     batch_bytes: u64,
     segment_bytes: u64,
 }

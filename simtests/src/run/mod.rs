@@ -79,7 +79,7 @@ pub enum Choices {
     Draw,
     /// Choices are drawn from the seed, and recorded.
     Record,
-    /// Choices come from a recording. Any that it lacks are drawn from the seed.
+    /// Choices come from a recording. Where it does not match the run or has ended, they are drawn from the seed.
     Replay(RecordedChoices),
 }
 

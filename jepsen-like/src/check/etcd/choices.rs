@@ -114,8 +114,8 @@ impl<'p, 'h> Choices<'p, 'h> {
         }
     }
 
-    /// The index of the first candidate in `able` that was not called much later than `gap`. `able` must be sorted as
-    /// by [`Choices::shuffle`].
+    /// The index of the first candidate in `able` that was not called much later than `gap`. In a long history this
+    /// skips many candidates. `able` must be sorted as by [`Choices::shuffle`].
     fn first_called_by(&self, able: &[usize], gap: i64) -> usize {
         able.partition_point(|&c| self.plan.candidates[c].above >> self.span_bits > gap >> self.span_bits)
     }

@@ -95,7 +95,7 @@ fn components(graph: &Graph<'_>, rank: u8) -> (Vec<u32>, Vec<u32>) {
                 }
             }
             if let Some(to) = deeper {
-                // Revisit this edge after `to` is finished, to propagate the lowlink of `to`.
+                // Resume at the next edge once `to` is finished and has passed its lowlink to this node.
                 calls.push((node, edge));
                 calls.push((to, 0));
                 continue;

@@ -35,8 +35,8 @@ pub async fn all_removed(cluster: &Cluster) -> Option<String> {
     None
 }
 
-/// The number of records that a client can still read: the key-value pairs at the compaction revision, and all later
-/// changes.
+/// The number of records that a client can still read: all changes from the compaction revision on, and the older
+/// key-value pairs that are live at that revision.
 fn readable(keyspace: &Keyspace) -> usize {
     let bound = keyspace.compact_revision();
     if bound <= 0 {

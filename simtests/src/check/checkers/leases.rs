@@ -71,7 +71,7 @@ struct Inner {
     checkpoints: BTreeMap<i64, Checkpoint>,
     /// A client asked for a leadership transfer: the leader may have dropped its own proposals.
     transferred: bool,
-    /// A clock may freeze, so no expiry counts as late.
+    /// A clock may freeze, so late expiry is checked only after all faults have healed.
     clocks_stop: bool,
     /// A leader may refuse its own proposals.
     refuses: bool,

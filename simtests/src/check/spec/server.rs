@@ -282,7 +282,8 @@ impl Server {
         common - conflicting as u64
     }
 
-    /// Whether `votes` form a quorum. This member's own vote counts only if `own` is set.
+    /// Whether `votes` form a quorum. This member's own vote counts only if `own` is set: unlike a pre-vote, a vote
+    /// must be durable first.
     pub fn wins_with(&self, votes: &BTreeSet<u64>, own: bool) -> bool {
         self.is_quorum(|member| if member == self.id { own } else { votes.contains(&member) })
     }

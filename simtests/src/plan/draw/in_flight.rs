@@ -87,7 +87,7 @@ fn duration_ns(fault: &TriggeredFault) -> u64 {
     fault.times * (fault.delay_ns + fault.lasting_ns * 3 / 2 + then)
 }
 
-/// Sets up the settings and load under which the fault can do harm. Plans with a small quota have no room for leases or
+/// Sets up the settings and load under which the fault can do harm. A small quota has no room for more leases or for
 /// large values.
 fn prepare(plan: &mut Plan, rng: &mut Rng, fault: &TriggeredFault) {
     if plan.settings.quota_bytes > 0 {

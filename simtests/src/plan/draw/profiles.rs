@@ -11,7 +11,7 @@ use crate::plan::{
 use detcd_runtime_sim::{Concern, Rng, links::Weather};
 use detcd_testkit::origin::plan::{Origin, Past};
 
-/// A plan without disk faults is redrawn with further generators, up to this number.
+/// If none of a plan's faults involves a disk, the faults are redrawn with further generators, up to this number.
 const LAST_DISK_GENERATOR: u64 = 16;
 
 pub fn adapt(plan: &mut Plan, profile: Profile, rng: &mut Rng) {

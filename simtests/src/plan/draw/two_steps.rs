@@ -10,7 +10,7 @@ use detcd_runtime_sim::{Concern, Rng};
 /// Adds a fault with two steps to some plans, with the settings and the load that make its moments happen.
 pub fn add(plan: &mut Plan) {
     let rng = &mut Rng::split(plan.seed, Concern::Faults, 40);
-    // Plans with a small quota assume a workload without leases and compactions.
+    // The added leases and compactions would change the workload for which a small quota was sized.
     if plan.settings.quota_bytes > 0 || !rng.permille(300) {
         return;
     }

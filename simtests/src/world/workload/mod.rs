@@ -299,7 +299,7 @@ impl Workload {
         Request::Txn(TxnRequest { compares: Vec::new(), success, failure: Vec::new() })
     }
 
-    /// Called when the client learns that a lease is gone.
+    /// Forgets a lease that is gone, or that the client is about to revoke.
     pub fn lost(&mut self, lease: i64) {
         self.former_leases.extend(self.leases.extract_if(.., |held| held.id == lease).map(|held| held.id));
     }

@@ -14,7 +14,7 @@ use crate::util::at_path;
 /// `diff`'s workloads create and delete, and the JSON gateway rejects every call.
 const CLIENT: &str = "u1";
 
-/// The subject alternative names of the members' certificate.
+/// The subject alternative names of the members' certificate. They also identify a member when it dials a peer.
 const HOSTS: [&str; 2] = ["127.0.0.1", "localhost"];
 
 #[derive(Debug)]

@@ -16,11 +16,11 @@ pub struct Basis {
     pub ok: usize,
     pub failed: usize,
     pub unknown: usize,
-    /// Key-value requests that the proxy forwarded without recording them.
+    /// API calls and stream messages that the proxy forwarded without decoding them.
     pub not_judged: usize,
     pub faults: usize,
-    /// Time lost to stalls. A stalled process can exit before a rule's deadline, which hides a stale cache or a lost
-    /// registration.
+    /// The longest total stall of a client that watches or renews leases. A stalled process can exit before a rule's
+    /// deadline, which hides a stale cache or a lost registration.
     pub stalled_seconds: u64,
 }
 

@@ -33,7 +33,7 @@ pub struct Report {
     pub findings: Vec<Finding>,
     /// The number of findings that `--allow` suppressed.
     pub allowed: usize,
-    /// The number of key-value requests that the proxy forwarded without recording them.
+    /// The number of API calls and stream messages that the proxy forwarded without decoding them.
     pub unread: usize,
     pub drawn: Vec<Drawn>,
     /// The timeout in seconds, if it ended the session.

@@ -22,7 +22,7 @@ const MARGIN: Duration = Duration::from_millis(1_300);
 
 pub struct Session {
     members: OnceLock<(Instant, Clock, Members)>,
-    /// The number of key-value requests that the proxy forwarded without recording them.
+    /// The number of API calls and stream messages that the proxy forwarded without decoding them.
     unread: AtomicUsize,
     record: Mutex<Record>,
     faults: Mutex<Faults>,

@@ -1,7 +1,8 @@
 //! Checks leases with [`lease::Leases`], on this process's clock.
 //!
 //! A lease counts as expired when a watcher receives the deletion of its key. Delays can only make a lease look longer,
-//! so they cause no false alarm. `final_checks` verifies that every lease eventually expires.
+//! so they cause no false alarm. A busy machine can delay an expiry, so `final_checks` verifies only that every lease
+//! eventually expires after the faults.
 
 use std::sync::{Arc, Mutex};
 
