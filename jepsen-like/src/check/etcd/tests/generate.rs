@@ -219,8 +219,8 @@ impl Generator<'_> {
             SortTarget::ModRevision,
             SortTarget::Value,
         ];
-        // The general checker does not allow for etcd's unstable sort. Its histories have repeated values, so such
-        // histories sort only by key.
+        // The general checker does not allow for etcd's unstable sort. It must accept `PLAIN` histories, which have
+        // repeated values, so such histories sort only by key.
         let known = if self.features.has_unique_values { targets.len() } else { 1 };
         request.sort_target = targets[rng.below(known)];
         match rng.below(6) {
