@@ -16,7 +16,7 @@ pub struct Fault {
     pub text: String,
 }
 
-/// A dot for every answer. The times of the operations have to be microseconds.
+/// A dot for every response. The times of the operations have to be microseconds.
 pub struct Timeline<'h> {
     pub ops: Vec<&'h Operation>,
     pub faults: &'h [Fault],
@@ -30,9 +30,9 @@ const TOP: f64 = 16.0;
 /// The latency axis is logarithmic and starts at 0.1 ms.
 const SHORTEST_US: f64 = 100.0;
 const DECADES: [&str; 6] = ["0.1 ms", "1 ms", "10 ms", "0.1 s", "1 s", "10 s"];
-/// The width of a fault's number.
+/// The width reserved for a fault's number label.
 const NUMBER: f64 = 20.0;
-/// Answers in the same square of this size share a dot.
+/// Responses in the same square of this size share a dot.
 const DOT: f64 = 2.0;
 /// The maximum number of labels on the time axis.
 const MARKS_MAX: u64 = 12;
@@ -83,7 +83,7 @@ impl Timeline<'_> {
 
         // The most important dots are on top.
         for fate in ["done", "refused", "open"] {
-            let ops = self.ops.iter().filter(|op| fate_of(&op.outcome) == fate);
+            let ops = self.ops.iter().filter(|op| css_class(&op.outcome) == fate);
             let places: BTreeSet<(u32, u32)> = ops
                 .filter_map(|op| op.ret.map(|ret| (x(op.call), y(ret - op.call))))
                 .map(|(x, y)| ((x / DOT) as u32, (y / DOT) as u32))
@@ -94,11 +94,11 @@ impl Timeline<'_> {
                 .collect();
             writeln!(page, "<path class={fate} d=\"{dots}\" />")?;
         }
-        page.push_str("</svg></div>\n<p>How long answers took, by the time of their call: ");
+        page.push_str("</svg></div>\n<p>Latency of each request, by the time it was sent: ");
         page.push_str(
-            "<b class=done>done</b>, <b class=refused>refused</b>, <b class=open>of unknown fate</b>. ",
+            "<b class=done>succeeded</b>, <b class=refused>failed</b>, <b class=open>outcome unknown</b>. ",
         );
-        page.push_str("Shaded: what was done to the cluster.</p>\n<ol>");
+        page.push_str("Shaded: the injected faults, listed below.</p>\n<ol>");
         for Fault { from, text, .. } in self.faults {
             writeln!(page, "<li>{:.1} s: {}", *from as f64 / 1e6, escaped(text))?;
         }
@@ -106,7 +106,7 @@ impl Timeline<'_> {
     }
 }
 
-const fn fate_of(outcome: &Outcome) -> &'static str {
+const fn css_class(outcome: &Outcome) -> &'static str {
     match outcome {
         Outcome::Ok(_) => "done",
         Outcome::Failed(_) => "refused",
@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn dots_show_call_time_and_latency() {
         let mut history = History::new();
-        // Two answers at one place share a dot.
+        // Two responses at one place share a dot.
         for client in 0..2 {
             let id = history.call(client, 5_000_000, Request::Compact { revision: 1 });
             history.ret(id, 5_001_000, Outcome::Unknown("gone".into()));

@@ -1,4 +1,4 @@
-//! The text of a violation.
+//! Formats the message of a violation.
 
 use super::{Call, Illegal};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 /// The maximum number of operations that the text lists.
 const LINES_MAX: usize = 24;
 
-/// `number` gives the number by which users know a call.
+/// Explains an illegal history. `number` maps a call's index to the operation number that users see.
 pub(crate) fn violation<M: Model>(
     model: &M,
     calls: &[Call<M::Op, M::Ret>],
@@ -56,6 +56,22 @@ pub(crate) fn violation<M: Model>(
     Violation { kind: ViolationKind::NotLinearizable, text, ops }
 }
 
+/// Rewords a message of [`violation`] for the HTML page. The message itself is also the `reason` of `check --json`,
+/// which scripts may match.
+pub(crate) fn for_page(message: &str) -> String {
+    message
+        .replace("no order of the operations lets #", "Not linearizable: #")
+        .replace(" answer what it did: ", " cannot have returned this result: ")
+        .replace(
+            "\nwhere an order comes as far as this,",
+            "\nBefore this operation, in the longest valid order,",
+        )
+        .replace("\nthese cannot be explained together", "\nThese operations contradict each other")
+        .replace("\nwhatever the rest did", "\nThe result is impossible whatever the other operations did")
+        .replace(", whatever the rest did", ", whatever the other operations did")
+        .replace(" that had begun)", " had started)")
+}
+
 /// An operation on a new, indented line.
 pub(crate) fn line<M: Model>(model: &M, call: &Call<M::Op, M::Ret>, number: usize) -> String {
     let Call { call, op, answer } = call;
@@ -70,7 +86,7 @@ fn is_concurrent<Op, Ret>(calls: &[Call<Op, Ret>], one: usize, other: usize) -> 
     !ends_before(&calls[one], &calls[other]) && !ends_before(&calls[other], &calls[one])
 }
 
-/// The states in which no order can go on.
+/// The model states in which the partial orders reach the impossible operation.
 fn states_before<M: Model>(model: &M, calls: &[Call<M::Op, M::Ret>], illegal: &Illegal) -> Option<String> {
     let mut told: Vec<String> = Vec::new();
     for (order, _) in illegal.partials.iter().filter(|(_, stuck)| *stuck == illegal.impossible) {

@@ -1,8 +1,8 @@
-//! Finds a few operations that prove a history illegal.
+//! Finds a small set of operations that proves a history illegal.
 //!
-//! An operation cannot just be left out, because others may have read its value. Instead it is set free (unless it only
-//! read): it may take effect at any time, or never. Every order that explains the history explains this weaker one,
-//! too. So if none does, the operations that were not set free cannot be explained.
+//! A write cannot simply be removed, because other operations may have read its value. Instead it is relaxed: it may
+//! take effect at any time, or never. Every linearization of the history also linearizes the relaxed history. So if the
+//! relaxed history is illegal, the unrelaxed operations prove the violation.
 
 use std::time::Instant;
 
@@ -13,10 +13,10 @@ use super::{
 use crate::model::Model;
 
 /// The budgets in states for one attempt, and for the partial orders.
-const STATES_EACH: u64 = 20_000;
-const STATES_SHOWN: u64 = 2_000_000;
+const STATES_PER_ATTEMPT: u64 = 20_000;
+const STATES_FOR_PARTIALS: u64 = 2_000_000;
 /// The budget in states for all attempts together.
-const STATES_ALL: u64 = 20_000_000;
+const STATES_TOTAL: u64 = 20_000_000;
 const PARTIALS_MAX: usize = 6;
 
 struct Shrinker<'a, M: Model> {
@@ -27,7 +27,7 @@ struct Shrinker<'a, M: Model> {
     spent: u64,
 }
 
-/// The reasons why the part `ids` is illegal. `stuck` is the first operation whose answer no order explains.
+/// The reasons why the part `ids` is illegal. `stuck` is the first operation whose response no order explains.
 pub(super) fn illegal<M: Model>(
     model: &M,
     calls: &[Call<M::Op, M::Ret>],
@@ -47,7 +47,7 @@ pub(super) fn illegal<M: Model>(
     let roles = shrinker.until(stuck);
     let mut search = Search::new(model, calls, ids, |n| roles[n as usize], shared.memory_max, PARTIALS_MAX);
     // Only the partial orders matter, not the result.
-    search.run(&mut Budget::new(shared, 0, Some(STATES_SHOWN)));
+    search.run(&mut Budget::new(shared, 0, Some(STATES_FOR_PARTIALS)));
     let partial = |(_, partial): &(u32, super::search::Partial)| {
         (partial.order.iter().map(|&n| id(n)).collect(), id(partial.stuck))
     };
@@ -57,34 +57,34 @@ pub(super) fn illegal<M: Model>(
 }
 
 impl<M: Model> Shrinker<'_, M> {
-    /// In a model that [`Model::grows`], a search backtracks as soon as a later answer becomes impossible. So the
-    /// answer that stopped it is not always the first impossible one, which is found here: the first one up to which
-    /// the history is illegal.
+    /// Finds the response that ends the shortest illegal prefix of the history. It can differ from `stuck`: in a model
+    /// that [`Model::grows`], the search backtracks as soon as a later response becomes impossible.
     fn first_impossible(&mut self, stuck: u32) -> u32 {
         let mut later: Vec<(u64, u32)> = (0..self.ids.len() as u32).filter_map(|n| self.ret(n)).collect();
         later.retain(|&ret| self.ret(stuck).is_some_and(|stuck| ret >= stuck));
         later.sort_unstable();
         let first = later.partition_point(|&(_, n)| {
             let roles = self.begun(n, Role::Open);
-            !self.is_illegal_within(&roles, STATES_SHOWN)
+            !self.is_illegal_within(&roles, STATES_FOR_PARTIALS)
         });
         later.get(first).map_or(stuck, |&(_, n)| n)
     }
 
-    /// When `n` was answered, with `n` to order equal times.
+    /// The response time of `n`, with `n` as the tie-breaker.
     fn ret(&self, n: u32) -> Option<(u64, u32)> {
         let answer = self.calls[self.ids[n as usize] as usize].answer.as_ref();
         answer.map(|(ret, _)| (*ret, n))
     }
 
-    /// The operations that had begun when `stuck` was answered, without later answers if the history is illegal without
-    /// them.
+    /// The roles that cut the history off at the response of `stuck`. Later responses are dropped if the history stays
+    /// illegal without them.
     fn until(&mut self, stuck: u32) -> Vec<Role> {
         let (without, with) = (self.begun(stuck, Role::Open), self.begun(stuck, Role::Recorded));
         if self.is_illegal(&without) { without } else { with }
     }
 
-    /// The operations that had begun when `stuck` was answered; those answered later are `late`.
+    /// The roles that keep only the operations called before `stuck` returned. Operations that return later get the
+    /// role `late`.
     fn begun(&self, stuck: u32, late: Role) -> Vec<Role> {
         let end = self.ret(stuck).expect("an operation without an answer cannot be impossible");
         let role = |(n, &id): (u32, &u32)| {
@@ -137,11 +137,11 @@ impl<M: Model> Shrinker<'_, M> {
     }
 
     fn is_illegal(&mut self, roles: &[Role]) -> bool {
-        self.is_illegal_within(roles, STATES_EACH)
+        self.is_illegal_within(roles, STATES_PER_ATTEMPT)
     }
 
     fn is_illegal_within(&mut self, roles: &[Role], states: u64) -> bool {
-        if self.spent >= STATES_ALL {
+        if self.spent >= STATES_TOTAL {
             return false;
         }
         let role = |n: u32| roles[n as usize];

@@ -241,7 +241,7 @@ fn wrong_orders_are_rejected() {
 
 #[test]
 fn threads_do_not_change_the_result() {
-    // Enough for three threads at once.
+    // Enough operations for three threads.
     let mut calls: Vec<_> = (0..4_200)
         .flat_map(|n| {
             let register = (n % 100) as u32;
@@ -263,7 +263,7 @@ fn threads_do_not_change_the_result() {
     assert_eq!((alone.verdict, alone.illegal), (together.verdict, together.illegal));
 }
 
-/// The history of a correct register: every client waits for its answer, every operation takes effect in between, and
+/// The history of a correct register: every client waits for its response, every operation takes effect in between, and
 /// no value is written twice.
 fn correct_history(seed: u64) -> Vec<RegisterCall> {
     let mut state = seed;
@@ -275,7 +275,7 @@ fn correct_history(seed: u64) -> Vec<RegisterCall> {
     let mut free_at = [0_u64; 5];
     for now in (1..=60).map(|n| n * 10) {
         let client = rng(5) as usize;
-        // The client's call lies between its last answer and this moment.
+        // The client's call lies between its last response and this moment.
         let call = free_at[client].max(now - rng(30).min(now)) + 1;
         if call > now {
             continue;
@@ -317,4 +317,14 @@ fn one_changed_read_is_illegal() {
         caught += 1;
     }
     assert!(caught > 250, "{caught}");
+}
+
+#[test]
+fn the_page_explains_a_stale_read() {
+    let calls = [op(1, 2, Write(1), Written), op(3, 4, Write(2), Written), op(5, 6, Read, Value(1))];
+    let found = judge(&REGISTERS, &calls, &Options { explain: true, ..Options::default() });
+    let text = super::explain::for_page(&found.verdict.violation().expect("the read is stale").text);
+    assert!(text.starts_with("Not linearizable: #2 cannot have returned this result: "), "{text}");
+    assert!(text.contains("in the longest valid order, the state is 2"), "{text}");
+    assert!(text.contains("These operations contradict each other"), "{text}");
 }

@@ -1,4 +1,5 @@
-//! Mixed plans up to version 15: seeds take turns among the areas of the other profiles, and combine them.
+//! Mixed plans up to version 15. An area is the focus of another profile, such as leases. Each seed gets a main area
+//! round-robin, and may get side areas.
 use super::profiles;
 use crate::plan::{Plan, profile::Profile};
 use detcd_runtime_sim::{Concern, Rng};
@@ -20,7 +21,7 @@ const ROUND: [Profile; 11] = [
 
 /// The areas in the order in which they change a plan, with the thousandths of other areas' seeds that also get them.
 /// Areas that replace the machines and faults come first; a quota comes last, because it limits the others.
-const SIDES: [(Profile, u64); 8] = [
+const SIDE_AREAS: [(Profile, u64); 8] = [
     (Profile::Restore, 60),
     (Profile::Members, 100),
     (Profile::Disk, 50),
@@ -31,7 +32,7 @@ const SIDES: [(Profile, u64); 8] = [
     (Profile::Space, 60),
 ];
 
-/// Thousandths of the seeds with the area of members that get standing learners instead of many changes.
+/// Thousandths of the seeds in the `Members` area that get long-lived learners instead of many membership changes.
 const LEARNERS_PERMILLE: u64 = 250;
 
 /// The areas of a seed, in the order in which they change its plan.
@@ -42,13 +43,13 @@ pub fn of(seed: u64) -> Vec<Profile> {
 fn around(main: Profile, seed: u64) -> Vec<Profile> {
     let rng = &mut Rng::split(seed, Concern::Plan, 200);
     let mut areas = vec![main];
-    for (area, permille) in SIDES {
+    for (area, permille) in SIDE_AREAS {
         let is_drawn = rng.permille(permille) && main != Profile::Swarm;
         if is_drawn && areas.iter().all(|&other| can_combine(area, other)) {
             areas.push(area);
         }
     }
-    SIDES.into_iter().map(|(area, _)| area).filter(|area| areas.contains(area)).collect()
+    SIDE_AREAS.into_iter().map(|(area, _)| area).filter(|area| areas.contains(area)).collect()
 }
 
 fn can_combine(one: Profile, other: Profile) -> bool {

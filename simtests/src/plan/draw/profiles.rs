@@ -11,7 +11,7 @@ use crate::plan::{
 use detcd_runtime_sim::{Concern, Rng, links::Weather};
 use detcd_testkit::origin::plan::{Origin, Past};
 
-/// The number of the last generator that may draw faults for a plan that has none on its disks.
+/// If none of a plan's faults involves a disk, the faults are redrawn with further generators, up to this number.
 const LAST_DISK_GENERATOR: u64 = 16;
 
 pub fn adapt(plan: &mut Plan, profile: Profile, rng: &mut Rng) {
@@ -37,7 +37,7 @@ fn stress_disks(plan: &mut Plan, rng: &mut Rng) {
     plan.settings.segment_bytes = *rng.pick(&[2_000, 2_000, 8_000]);
     plan.large_permille = *rng.pick(&[50, 300, 600]);
     for generator in 2.. {
-        plan.faults.retain(|fault| is_of_disks(fault.kind.name()));
+        plan.faults.retain(|fault| involves_disks(fault.kind.name()));
         if !plan.faults.is_empty() || generator > LAST_DISK_GENERATOR {
             break;
         }
@@ -82,7 +82,7 @@ fn limit_space(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
-/// Membership changes during the storm. No disk destroys synced data: every change would alter which members may be
+/// Membership changes during the storm. No disk destroys fsynced data: every change would alter which members may be
 /// lost.
 fn change_members(plan: &mut Plan, rng: &mut Rng) {
     plan.settings.spares = rng.between(2, 3) as usize;
@@ -130,8 +130,8 @@ fn restore(plan: &mut Plan, rng: &mut Rng) {
     }
 }
 
-/// Large values that move to the newest checkpoint one by one, while compactions remove some of them. Entries leave the
-/// memory early, so that members that lag need checkpoints.
+/// Large values that move to the newest checkpoint one by one, while compactions remove some of them. Log entries are
+/// evicted from memory early, so that lagging members need snapshots.
 fn enlarge_values(plan: &mut Plan, rng: &mut Rng) {
     plan.large_permille = rng.between(500, 1_000);
     plan.mix.compact = rng.between(2, 12);
@@ -156,8 +156,8 @@ pub fn draw_for_machines(plan: &mut Plan, rng: &mut Rng) {
     plan.lock_clients.clear();
 }
 
-/// Whether a fault is one of disks, or shows what a disk kept.
-fn is_of_disks(name: &str) -> bool {
+/// Whether a fault hits a disk, or tests what a disk has persisted.
+fn involves_disks(name: &str) -> bool {
     ["disk", "power", "crash", "restart", "failing", "rot", "misdirected"]
         .iter()
         .any(|word| name.contains(word))
@@ -175,7 +175,7 @@ mod tests {
             assert!(quick.settings.members <= 3 && quick.storm_ns < swarm.storm_ns);
             let disk = Profile::Disk.plan(seed);
             assert!(!disk.faults.is_empty(), "seed {seed}: nothing falls on the disks");
-            assert!(disk.faults.iter().all(|fault| is_of_disks(fault.kind.name())));
+            assert!(disk.faults.iter().all(|fault| involves_disks(fault.kind.name())));
             assert!(Profile::Watch.plan(seed).watchers.len() >= 4);
             assert!(Profile::Lease.plan(seed).mix.lease >= 40);
             assert!(Profile::Auth.plan(seed).users >= 2);

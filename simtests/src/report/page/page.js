@@ -22,6 +22,10 @@ function moment(ns, digits) {
   return new Date(Math.floor(us / 1e3)).toISOString().slice(11, 19) + (fraction && `.${fraction}`);
 }
 
+function counted(n, noun) {
+  return `${n.toLocaleString("en")} ${noun}${n === 1 ? "" : "s"}`;
+}
+
 function memberName(slot) {
   return recording.origin ? recording.origin.names[slot] : `m${slot + 1}`;
 }
@@ -110,8 +114,8 @@ function head() {
   element("command").textContent = recording.replay;
   element("copy").addEventListener("click", () => copy(recording.replay));
   const shown = recording.calls.filter((call) => call.client < READER).length;
-  element("figures").textContent = `${recording.title} · ${recording.members} members · ${events.length.toLocaleString("en")} events · ` +
-    `${shown.toLocaleString("en")} requests · ${recording.faults.length} faults · ${seconds(recording.simulated_ns, 3)} ${recording.seed ? "simulated seconds" : "seconds"}` +
+  element("figures").textContent = `${recording.title} · ${counted(recording.members, "member")} · ${counted(events.length, "event")} · ` +
+    `${counted(shown, "request")} · ${counted(data.faults.length, "fault")} · ${seconds(recording.simulated_ns, 3)} ${recording.seed ? "simulated seconds" : "seconds"}` +
     (verdict.word === "UNKNOWN" && recording.origin ? "" : verdict.judge ? ` · violation at ${moment(verdict.at)}` : "") +
     (recording.origin ? ` · ${new Date(recording.origin.wall_us / 1e3).toISOString().slice(0, 10)}, times in UTC` : "") +
     (recording.seed ? ` · transcript ${recording.digest}` : "");
@@ -130,14 +134,14 @@ function copy(text) {
     getSelection().addRange(range);
     if (document.execCommand("copy")) done();
   };
-  // A page opened from a file may have no clipboard of its own.
+  // The Clipboard API may be unavailable to a page opened from a file.
   if (navigator.clipboard) navigator.clipboard.writeText(text).then(done, byHand); else byHand();
 }
 
 function tables() {
   const steps = data.steps.map(([at, text]) => ({ event: eventAt(at), cells: [((at - recording.verdict.at) / 1e6).toFixed(1), text] }));
   fold("steps", steps.length ? table([["ms", "number"], ["from the violation", ""]], steps) : null, true);
-  const faults = recording.faults.map((fault) => ({
+  const faults = data.faults.map((fault) => ({
     event: fault.event,
     // Faults after the violation have not caused it.
     className: recording.verdict.judge && fault.from > recording.verdict.at ? "later" : "",
@@ -173,7 +177,7 @@ function orderTable() {
     })));
 }
 
-// ---- The log: only the rows in sight exist.
+// ---- The log: only the visible rows are in the DOM.
 
 let shown = [];
 let cursor = 0;
@@ -243,7 +247,7 @@ function step(by) {
   if (next !== undefined) go(next, true);
 }
 
-// ---- What is under the pointer, in words.
+// ---- Tooltips.
 
 let picked = null;
 
@@ -302,7 +306,7 @@ function click(what, at, lane) {
   go(event, false);
 }
 
-// The event of this lane that is next to a time, among those the log shows.
+// The lane's event nearest to `at`, among the events that the log shows.
 function nearest(at, lane) {
   const here = lowerBound(shown, at, (i) => events[i].at);
   for (let far = 0; far < 400; far++) {

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 /// Follows a member's name in a verdict that is true of all members.
 pub const ALL_ALIKE: &str = "and all members that apply the log";
 
-/// Checkers whose verdicts are about a state, or about an answer from it.
-const OF_STATES: [&str; 5] = ["same-state", "equal-state", "state-of-log", "reference-model", "corruption"];
+/// Checkers whose verdicts are about a member's state, or a response served from that state.
+const STATE_CHECKERS: [&str; 5] =
+    ["same-state", "equal-state", "state-of-log", "reference-model", "corruption"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blame {
@@ -20,7 +21,7 @@ pub struct Blame {
 pub fn by_text_alone(checker: &str, text: &str) -> Option<Slot> {
     let line = text.lines().next()?;
     let named: BTreeSet<Slot> = mentioned(line).collect();
-    named.first().copied().filter(|_| named.len() == 1 && !OF_STATES.contains(&checker))
+    named.first().copied().filter(|_| named.len() == 1 && !STATE_CHECKERS.contains(&checker))
 }
 
 /// None for a clean run, and for a failure of the whole cluster.
@@ -34,7 +35,7 @@ pub fn blame(recording: &Recording) -> Option<Blame> {
     let named: Vec<Slot> = mentioned(line).collect();
     if let Some(divergence) = &recording.divergence
         && divergence.at <= verdict.at
-        && (named.is_empty() || OF_STATES.contains(&verdict.checker.as_str()))
+        && (named.is_empty() || STATE_CHECKERS.contains(&verdict.checker.as_str()))
     {
         return because(divergence.member, "is the first whose state does not follow from the log".into());
     }
@@ -73,7 +74,7 @@ pub fn entry(recording: &Recording) -> Option<&LoggedEntry> {
         .strip_prefix("entry ")
         .or_else(|| Some(line.split_once(" at entry ")?.1))
         .and_then(number::<u64>);
-    // Ids of members have up to 16 hexadecimal digits.
+    // IDs of members have up to 16 hexadecimal digits.
     let ids: Vec<&str> =
         line.split(|c: char| !c.is_ascii_hexdigit()).filter(|word| word.len() > 12).collect();
     let is_change = |entry: &LoggedEntry| {
@@ -113,21 +114,21 @@ fn laggard(line: &str) -> Option<Slot> {
     }
 }
 
-/// The stream that a verdict about a watcher means: the one that brought or skipped the revision that it names.
+/// The stream that a watch verdict refers to: the stream that delivered or skipped the named revision.
 pub fn stream(recording: &Recording) -> Option<(&Watcher, &WatchStream)> {
     let verdict = &recording.verdict;
     let named: usize = number(verdict.text.strip_prefix("watcher ")?)?;
     let watcher = recording.watchers.iter().find(|watcher| watcher.number == named)?;
     let mut streams = watcher.streams.iter().filter(|stream| stream.at <= verdict.at);
     let last = streams.clone().next_back();
-    // A violation during the run is one of the newest stream.
+    // A violation reported during the run always concerns the newest stream.
     let revision = verdict.text.split_once("revision ").filter(|_| verdict.event.is_none());
     let revision: Option<i64> = revision.and_then(|(_, rest)| number(rest));
     let passed = revision.and_then(|revision| streams.find(|stream| passing(stream, revision).is_some()));
     Some((watcher, passed.or(last)?))
 }
 
-/// The place of the first reply with which a stream has reached this revision.
+/// The index of the stream's first reply that reaches `revision`.
 pub fn passing(stream: &WatchStream, revision: i64) -> Option<usize> {
     stream.replies.iter().position(|reply| match reply.events.last() {
         Some(change) => change.kv.mod_revision >= revision,

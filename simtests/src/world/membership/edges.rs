@@ -7,8 +7,8 @@ use crate::world::{
 use detcd_runtime_sim::peer_url;
 use detcd_testkit::shared::Shared;
 
-/// How long a follower may lag in applying a change. Until then it answers by the old state.
-const BEHIND_NS: u64 = 20_000_000;
+/// How long a follower may lag in applying a change. Until then it responds from the old membership.
+const APPLY_LAG_NS: u64 = 20_000_000;
 
 /// The number of additions beyond the learner limit. Most fail because another change is in flight; one may reach a
 /// follower that lags.
@@ -43,13 +43,13 @@ impl Operator {
         }
     }
 
-    /// Adds more learners than allowed at once. None is ever started, so none may be promoted.
+    /// Concurrently adds more learners than allowed. None is ever started, so none may be promoted.
     pub(super) async fn add_too_many(&mut self, choice: u64, stopped: &impl Fn() -> bool) -> Option<()> {
         let most = self.cluster().settings().learners_max as u64;
         let url = |number: u64| format!("http://x{}-{number}:2380", choice % 1_000);
         let urls: Vec<String> = (0..most + SURPLUS_LEARNERS).map(url).collect();
         let adds = urls.iter().map(|url| Command::Add { url: url.clone(), is_learner: true }).collect();
-        let added = self.send_all(adds, 3 * BEHIND_NS).await;
+        let added = self.send_all(adds, 3 * APPLY_LAG_NS).await;
         let promotions = added.iter().filter_map(|done| match done {
             Acknowledged::Added(id) => Some(Command::Promote(*id)),
             Acknowledged::Promoted(_) | Acknowledged::Removed(_) => None,
@@ -68,19 +68,19 @@ impl Operator {
         let cluster = self.cluster();
         let slot = pick(&cluster.free_slots(), choice)?;
         let add = Command::Add { url: peer_url(slot), is_learner: choice.is_multiple_of(2) };
-        let added = self.send_all(vec![add; 2 + (choice % 3) as usize], BEHIND_NS).await;
+        let added = self.send_all(vec![add; 2 + (choice % 3) as usize], APPLY_LAG_NS).await;
         self.client.report(ClientEvent::AddedAtOnce { url: &peer_url(slot), added: &added });
         self.add(slot, choice.is_multiple_of(2), choice, stopped).await
     }
 
-    /// Removes every voter at once. Some member must be left that can lead.
+    /// Removes every voter concurrently. Some member must be left that can lead.
     pub(super) async fn remove_all(&mut self) -> Option<()> {
         let voters = self.listed(|member| !member.is_learner);
         if !voters.iter().all(|member| self.cluster().is_settled(member)) {
             return None;
         }
         let removals = voters.iter().map(|ListedMember { id, .. }| Command::Remove(*id)).collect();
-        self.send_all(removals, BEHIND_NS).await;
+        self.send_all(removals, APPLY_LAG_NS).await;
         Some(())
     }
 
@@ -88,7 +88,7 @@ impl Operator {
         let cluster = self.cluster();
         let survivor = cluster.lose_all_but_one()?;
         for _ in 0..RECOVERY_POLLS {
-            if cluster.has_gone_on(survivor) {
+            if cluster.has_formed_new_cluster(survivor) {
                 return Some(());
             }
             cluster.handle().sleep(20_000_000).await;

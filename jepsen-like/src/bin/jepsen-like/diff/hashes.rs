@@ -14,7 +14,7 @@ use super::relative_revision::newest;
 use super::schema::Schema;
 use super::step::Step;
 use super::steps_of_round;
-use crate::etcd::{Server, Target, TlsArgs, path, temp_folder};
+use crate::etcd::{Server, Target, TlsArgs, path, temp_directory};
 use crate::exit_code;
 use crate::util::at_path;
 
@@ -42,7 +42,7 @@ pub struct HashesArgs {
     #[command(flatten)]
     tls: TlsArgs,
     /// The directory for the servers' data
-    #[arg(long, value_name = "DIR", default_value_os_t = temp_folder())]
+    #[arg(long, value_name = "DIR", default_value_os_t = temp_directory())]
     dir: PathBuf,
 }
 
@@ -56,7 +56,7 @@ pub async fn run(args: &HashesArgs) -> Result<ExitCode, String> {
     Ok(exit_code::of(different, 0))
 }
 
-/// The number of hashes that differ.
+/// Runs one round and returns the number of hashes that differ.
 async fn round(args: &HashesArgs, seed: u64) -> Result<usize, String> {
     let folder = args.dir.join(format!("jepsen-like-{}-hashes", std::process::id()));
     let (a, b) = (Target::parse(&args.a, &args.tls)?, Target::parse(&args.b, &args.tls)?);

@@ -18,7 +18,7 @@ Binaries that were fetched before are reused.")]
 pub struct FetchArgs {
     version: Version,
     /// The download directory
-    #[arg(long, value_name = "DIR", default_value_os_t = default_folder())]
+    #[arg(long, value_name = "DIR", default_value_os_t = default_directory())]
     dir: PathBuf,
 }
 
@@ -44,7 +44,7 @@ pub fn run(args: &FetchArgs) -> Result<ExitCode, String> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The folder with the binaries of `version`, below `dir`.
+/// The directory with the binaries of `version`, below `dir`.
 pub fn fetch(version: Version, dir: &Path) -> Result<PathBuf, String> {
     let version_folder = dir.join(version.name());
     let binaries = match version {
@@ -52,7 +52,8 @@ pub fn fetch(version: Version, dir: &Path) -> Result<PathBuf, String> {
         Version::V3_4 => version_folder.join("usr/bin"),
     };
     if !binaries.join("etcdctl").exists() {
-        // Another process may be fetching the same version: the rename makes a complete folder appear at once.
+        // Another process may be fetching the same version, so unpack into a private directory and rename it
+        // atomically.
         let fresh = dir.join(format!("{}.{}", version.name(), std::process::id()));
         std::fs::create_dir_all(&fresh).map_err(at_path(&fresh))?;
         match version {
@@ -103,7 +104,7 @@ fn run_program(command: &mut Command) -> Result<(), String> {
     Err(format!("{} ended with {}:\n{output_text}", command.get_program().display(), output.status))
 }
 
-pub fn default_folder() -> PathBuf {
+pub fn default_directory() -> PathBuf {
     let cache = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from);
     let in_home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".cache"));
     cache.or_else(in_home).unwrap_or_else(std::env::temp_dir).join("detcd/real-etcd")

@@ -1,5 +1,5 @@
-//! An etcd from the outside: its binaries, processes and calls. `run`, `diff` and `leases` share it; how answers are
-//! checked is theirs.
+//! Black-box access to an etcd: binaries, processes and RPCs. Shared by `run`, `diff` and `leases`, which check the
+//! responses themselves.
 
 mod address;
 mod certificates;
@@ -16,5 +16,5 @@ pub use self::certificates::Certificates;
 #[cfg(test)]
 pub use self::rpc::Raw;
 pub use self::rpc::{CallStream, Connection, Metadata, Received, TIMEOUT, encoded, timed_out};
-pub use self::server::{PEER_ADDRESS, Release, Server, Target, TlsArgs, http_get, temp_folder};
+pub use self::server::{PEER_ADDRESS, Release, Server, Target, TlsArgs, http_get, temp_directory};
 pub use detcd_test_cluster::log_tail;

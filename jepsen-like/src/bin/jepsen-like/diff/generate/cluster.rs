@@ -58,11 +58,11 @@ pub fn nests(step: &Step) -> bool {
     has_operation(step, |op| matches!(op, Op::RequestTxn(_)))
 }
 
-/// Whether a transaction has such an operation in either branch.
-pub fn has_operation(step: &Step, is_such: impl Fn(&Op) -> bool) -> bool {
+/// Whether the step is a transaction with an operation that satisfies `predicate`, in either branch.
+pub fn has_operation(step: &Step, predicate: impl Fn(&Op) -> bool) -> bool {
     let Action::Unary { path: path::TXN, request } = &step.action else { return false };
     let ops = pb::TxnRequest::decode(request.clone()).unwrap_or_default();
-    ops.success.iter().chain(&ops.failure).any(|op| op.request.as_ref().is_some_and(&is_such))
+    ops.success.iter().chain(&ops.failure).any(|op| op.request.as_ref().is_some_and(&predicate))
 }
 
 /// An unknown action crashes etcd, so none is generated.
@@ -70,7 +70,7 @@ fn alarm(action: AlarmAction, alarm: i32, member_id: u64) -> Step {
     Step::unary(path::ALARM, &pb::AlarmRequest { action: action as i32, member_id, alarm })
 }
 
-/// Never starts a downgrade.
+/// A Downgrade request that never actually starts a downgrade.
 fn downgrade(rng: &mut WorkloadRng) -> Step {
     let (action, versions): (i32, &[&str]) = match rng.below(4) {
         0 | 1 => (
