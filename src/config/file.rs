@@ -295,5 +295,4 @@ fn last(path: &str) -> &str {
 }
 
 #[cfg(test)]
-#[path = "file_tests.rs"]
 mod tests;

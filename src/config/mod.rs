@@ -432,6 +432,4 @@ impl Settings {
 }
 
 #[cfg(test)]
-mod effect_tests;
-#[cfg(test)]
 mod tests;

@@ -166,5 +166,4 @@ pub fn definition() -> clap::Command {
 }
 
 #[cfg(test)]
-#[path = "commands_tests.rs"]
 mod tests;

@@ -342,5 +342,4 @@ pub fn warn_unknown_variables(variables: impl Iterator<Item = OsString>, command
 }
 
 #[cfg(test)]
-#[path = "globals_tests.rs"]
 mod tests;

@@ -25,8 +25,6 @@ mod make_mirror;
 mod member;
 mod move_leader;
 mod options;
-#[cfg(test)]
-mod order_tests;
 mod password;
 mod print;
 mod put;
@@ -34,6 +32,8 @@ mod role;
 mod session;
 mod snapshot;
 mod space;
+#[cfg(test)]
+mod tests;
 mod top;
 mod txn;
 mod undo;

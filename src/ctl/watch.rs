@@ -252,5 +252,4 @@ impl Environment {
 }
 
 #[cfg(test)]
-#[path = "watch_tests.rs"]
 mod tests;

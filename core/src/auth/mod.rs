@@ -10,9 +10,7 @@ mod ranges;
 mod table;
 
 #[cfg(test)]
-mod permit_tests;
-#[cfg(test)]
-mod table_tests;
+mod tests;
 
 pub use change::TokenChange;
 pub use table::Table;

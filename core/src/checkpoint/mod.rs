@@ -27,15 +27,9 @@ pub mod snap;
 mod state_builder;
 
 #[cfg(test)]
-mod corruption_tests;
-#[cfg(test)]
-mod fixture_tests;
-#[cfg(test)]
-mod relocation_tests;
-#[cfg(test)]
-mod round_trip_tests;
-#[cfg(test)]
 mod testing;
+#[cfg(test)]
+mod tests;
 
 pub use checksums::{Checksummer, Checksums, ImagePrefix};
 pub use contents::{BackendContents, Bucket, Row};

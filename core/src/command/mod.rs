@@ -19,10 +19,4 @@ pub mod txn;
 pub(crate) use job::{Command, Job};
 
 #[cfg(test)]
-mod check_tests;
-#[cfg(test)]
-mod job_tests;
-#[cfg(test)]
-mod replay_tests;
-#[cfg(test)]
-mod txn_tests;
+mod tests;

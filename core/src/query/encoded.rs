@@ -174,5 +174,4 @@ impl RangeSink for EncodedRange {
 }
 
 #[cfg(test)]
-#[path = "encoded_tests.rs"]
 mod tests;

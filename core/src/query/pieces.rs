@@ -141,5 +141,4 @@ impl RangePieces {
 }
 
 #[cfg(test)]
-#[path = "pieces_tests.rs"]
 mod tests;

@@ -181,5 +181,4 @@ pub(super) fn passes_filters(request: &RangeRequest, record: &Record) -> bool {
 }
 
 #[cfg(test)]
-#[path = "range_tests.rs"]
 mod tests;

@@ -83,5 +83,4 @@ pub fn decode_attributes(json: &[u8]) -> Option<Attributes> {
 }
 
 #[cfg(test)]
-#[path = "member_json_tests.rs"]
 mod tests;

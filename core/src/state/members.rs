@@ -193,5 +193,4 @@ crate::saved::saved!(struct Members {
 });
 
 #[cfg(test)]
-#[path = "members_tests.rs"]
 mod tests;

@@ -215,5 +215,4 @@ fn change(record: &Record) -> String {
 }
 
 #[cfg(test)]
-#[path = "difference_tests.rs"]
 mod tests;

@@ -290,5 +290,4 @@ fn scan_frame(stream: Stream, cursor: &mut Cursor<'_>) -> Result<bool, FrameErro
 }
 
 #[cfg(test)]
-#[path = "frame_tests.rs"]
 mod tests;

@@ -333,5 +333,4 @@ fn sentence(error: ReplyError) -> String {
 }
 
 #[cfg(test)]
-#[path = "recorded_tests.rs"]
 mod tests;

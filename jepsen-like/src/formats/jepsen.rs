@@ -107,5 +107,4 @@ fn event(line: usize, map: &Value) -> Result<Event, ReadError> {
 }
 
 #[cfg(test)]
-#[path = "jepsen_tests.rs"]
 mod tests;

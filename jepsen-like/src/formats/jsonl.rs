@@ -153,5 +153,4 @@ fn begins_with(line: &str, name: &str) -> bool {
 }
 
 #[cfg(test)]
-#[path = "jsonl_tests.rs"]
 mod tests;

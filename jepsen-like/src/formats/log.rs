@@ -205,5 +205,4 @@ fn event(line: usize, text: &str) -> Result<(Option<Event>, &str), ReadError> {
 }
 
 #[cfg(test)]
-#[path = "log_tests.rs"]
 mod tests;

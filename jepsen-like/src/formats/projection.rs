@@ -192,5 +192,4 @@ fn comparison(txn: &TxnRequest, is_certain: bool) -> Option<KeyOp> {
 }
 
 #[cfg(test)]
-#[path = "projection_tests.rs"]
 mod tests;

@@ -579,5 +579,4 @@ mod json {
 }
 
 #[cfg(test)]
-#[path = "robustness_tests.rs"]
 mod tests;

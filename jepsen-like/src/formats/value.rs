@@ -331,5 +331,4 @@ impl<'t> Parser<'t> {
 }
 
 #[cfg(test)]
-#[path = "value_tests.rs"]
 mod tests;

@@ -288,5 +288,4 @@ fn as_register(request: &Request) -> Option<(&'static str, &[u8], Value)> {
 }
 
 #[cfg(test)]
-#[path = "writer_tests.rs"]
 mod tests;

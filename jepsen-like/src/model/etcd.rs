@@ -382,5 +382,4 @@ pub fn calls(history: &History) -> Vec<Call<Request, Outcome>> {
 }
 
 #[cfg(test)]
-#[path = "etcd_tests.rs"]
 mod tests;

@@ -334,5 +334,4 @@ fn split(value: &Value, has_version: bool) -> (Option<i64>, &Value) {
 }
 
 #[cfg(test)]
-#[path = "register_tests.rs"]
 mod tests;

@@ -174,5 +174,4 @@ fn chart(ops: &[Op], evidence: &[usize]) -> Chart {
 }
 
 #[cfg(test)]
-#[path = "watches_tests.rs"]
 mod tests;

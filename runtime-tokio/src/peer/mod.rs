@@ -53,6 +53,4 @@ pub use version::VersionJson;
 pub(crate) const STREAM_PREFIX: &str = "/raft/stream/";
 
 #[cfg(test)]
-mod body_tests;
-#[cfg(test)]
 mod tests;

@@ -267,5 +267,4 @@ impl Future for FirstByteSleep {
 impl rt::Sleep for FirstByteSleep {}
 
 #[cfg(test)]
-#[path = "http1_tests.rs"]
 mod tests;

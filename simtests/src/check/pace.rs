@@ -326,5 +326,4 @@ const CLIENT: u32 = 595;
 const FIRST_GENERATOR: u64 = 10_000;
 
 #[cfg(test)]
-#[path = "pace_tests.rs"]
 mod tests;

@@ -186,5 +186,4 @@ pub fn reduce<T: Clone>(mut items: Vec<T>, mut fails: impl FnMut(&[T]) -> bool) 
 }
 
 #[cfg(test)]
-#[path = "parts_tests.rs"]
 mod tests;

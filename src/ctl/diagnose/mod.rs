@@ -9,8 +9,6 @@ mod log;
 mod metrics;
 mod page;
 mod platform;
-#[cfg(test)]
-mod pod_tests;
 mod remedy;
 #[cfg(test)]
 mod tests;

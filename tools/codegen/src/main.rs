@@ -5,11 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod configuration;
-#[cfg(test)]
-mod flag_tests;
 mod generate;
-#[cfg(test)]
-mod monitoring_tests;
 mod tables;
 #[cfg(test)]
 mod tests;

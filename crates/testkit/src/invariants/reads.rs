@@ -208,5 +208,4 @@ observer! {
 }
 
 #[cfg(test)]
-#[path = "reads_tests.rs"]
 mod tests;

@@ -15,8 +15,6 @@ mod rights;
 #[cfg(test)]
 mod tests;
 mod users;
-#[cfg(test)]
-mod users_tests;
 
 pub use apply::{Refusal, Unmodelled};
 pub use rights::Rights;

@@ -199,5 +199,4 @@ fn missing_writes(folder: &Path, history: &History) -> Result<Option<String>, St
 }
 
 #[cfg(test)]
-#[path = "histories_tests.rs"]
 mod tests;

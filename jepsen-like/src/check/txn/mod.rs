@@ -25,8 +25,6 @@
 //! ```
 
 mod atomic;
-#[cfg(test)]
-mod brute_tests;
 mod consistency;
 mod cycle;
 mod facts;

@@ -153,5 +153,4 @@ impl ObjectSplitter {
 }
 
 #[cfg(test)]
-#[path = "json_tests.rs"]
 mod tests;

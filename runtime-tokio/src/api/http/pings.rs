@@ -371,5 +371,4 @@ impl<C: AsyncWrite + Unpin> AsyncWrite for PingLimiter<C> {
 }
 
 #[cfg(test)]
-#[path = "pings_tests.rs"]
 mod tests;

@@ -133,5 +133,4 @@ fn snapshot(rng: &mut Rng, election_ns: u64) -> TriggeredFault {
 }
 
 #[cfg(test)]
-#[path = "two_steps_tests.rs"]
 mod tests;

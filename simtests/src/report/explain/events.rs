@@ -258,5 +258,4 @@ fn carries_named(note: &str, named: &Named) -> bool {
 }
 
 #[cfg(test)]
-#[path = "events_tests.rs"]
 mod tests;

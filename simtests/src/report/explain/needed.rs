@@ -231,5 +231,4 @@ pub fn phrase(plan: &Plan, part: PlanPart, at: u64) -> String {
 }
 
 #[cfg(test)]
-#[path = "needed_tests.rs"]
 mod tests;

@@ -121,5 +121,4 @@ fn confirmed(events: &[Recorded], leader: Slot, read: &Call) -> String {
 }
 
 #[cfg(test)]
-#[path = "reads_tests.rs"]
 mod tests;

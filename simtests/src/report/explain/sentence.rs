@@ -58,5 +58,4 @@ fn missed_write(recording: &Recording) -> Option<String> {
 }
 
 #[cfg(test)]
-#[path = "sentence_tests.rs"]
 mod tests;

@@ -227,5 +227,4 @@ fn wrapped(f: &mut fmt::Formatter<'_>, first: &str, indent: &str, text: &str) ->
 }
 
 #[cfg(test)]
-#[path = "text_tests.rs"]
 mod tests;

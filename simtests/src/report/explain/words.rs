@@ -64,5 +64,4 @@ fn by_name<T: DeserializeOwned>(name: &str) -> Option<T> {
 }
 
 #[cfg(test)]
-#[path = "words_tests.rs"]
 mod tests;

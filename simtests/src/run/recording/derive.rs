@@ -336,5 +336,4 @@ fn lasting(line: &str) -> Option<(String, u64)> {
 }
 
 #[cfg(test)]
-#[path = "derive_tests.rs"]
 mod tests;

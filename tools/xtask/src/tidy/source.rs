@@ -45,7 +45,7 @@ impl Source {
 
 fn is_test_file(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
-    path.split('/').any(|part| part == "tests") || name == "tests.rs" || name.ends_with("_tests.rs")
+    path.split('/').any(|part| part == "tests") || name == "tests.rs"
 }
 
 /// Line numbers (from 1) that contain `word` as a whole word.

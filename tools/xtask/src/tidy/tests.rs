@@ -74,7 +74,7 @@ fn tests_in_core_may_use_std() {
     let text = "//! m\nfn a() {}\n#[cfg(test)]\nmod tests {\n    use std::fmt;\n    fn x() { 1.5; }\n}\nuse std::io;\n";
     check("core-words", "core/src/raft/log.rs", text, &[8]);
     check("core-words", "core/src/raft/log/tests.rs", "//! m\nuse std::fmt;\n", &[]);
-    check("core-words", "core/src/raft/log_tests.rs", "//! m\nuse std::fmt;\n", &[]);
+    check("core-words", "core/src/raft/tests/log.rs", "//! m\nuse std::fmt;\n", &[]);
     check("core-words", "core/src/a.rs", "#[cfg(test)]\nmod tests;\nuse std::io;\n", &[3]);
     check("core-words", "core/src/a.rs", "#[cfg(test)]\n#[path = \"x.rs\"]\nmod t;\nuse std::io;\n", &[4]);
 }

@@ -9,7 +9,7 @@ pub mod routes;
 mod rpc;
 mod server;
 #[cfg(test)]
-mod tls_tests;
+mod tests;
 
 pub use self::address::{Address, HTTP1};
 pub use self::certificates::Certificates;

@@ -1,0 +1,2 @@
+mod permit;
+mod table;

@@ -1,0 +1,4 @@
+mod corruption;
+mod fixtures;
+mod relocation;
+mod round_trip;

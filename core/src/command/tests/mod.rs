@@ -1,0 +1,4 @@
+mod check;
+mod job;
+mod replay;
+mod txn;
