@@ -10,7 +10,7 @@ use std::{
 pub use timeline::{Fault, Timeline};
 
 use crate::{
-    check::{Verdict, wgl::explain},
+    check::Verdict,
     subject::{Bar, Chart, Mark},
 };
 
@@ -45,7 +45,7 @@ pub fn page(sections: &[Section<'_>]) -> String {
 fn write_section(page: &mut String, n: usize, section: &Section<'_>) -> fmt::Result {
     let (class, word, text) = match section.verdict {
         Verdict::Ok { .. } => ("legal", "legal", String::new()),
-        Verdict::Illegal(violation) => ("illegal", "illegal", explain::for_page(&violation.text)),
+        Verdict::Illegal(violation) => ("illegal", "illegal", violation.text.clone()),
         Verdict::Unknown(why) => ("unknown", "no verdict", why.clone()),
     };
     let Section { title, facts, picture, .. } = section;

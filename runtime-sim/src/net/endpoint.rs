@@ -44,7 +44,7 @@ pub(crate) struct Endpoint {
     /// `heartbeats_received` at the last `Gone` of each peer.
     gone: BTreeMap<MemberId, u64>,
     heartbeats_received: u64,
-    /// The number of requests for a tick. Only the last request counts.
+    /// The number of ticks requested so far. Each request supersedes the earlier requests.
     wakes: u64,
 }
 

@@ -212,7 +212,7 @@ impl<'r> Expiry<'r> {
             return None;
         };
         let text = format!(
-            "Lease {lease:x} of {} s ended, and {} with it. The process went on for {} without the key. {verdict}",
+            "Lease {lease:x} of {} s ended, which deleted the key {}. The process went on for {} without the key. {verdict}",
             lifetime.ttl,
             shown(key),
             seconds(until - end),

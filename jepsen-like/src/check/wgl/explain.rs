@@ -24,7 +24,7 @@ pub(crate) fn violation<M: Model>(
     let mut text =
         format!("no order of the operations lets #{} answer what it did: {}", number(id), told(id));
     if let Some(states) = states_before(model, calls, illegal) {
-        text.push_str(&format!("\nwhere an order comes as far as this, the state is {states}"));
+        text.push_str(&format!("\nbefore it, in the longest valid order, the state is {states}"));
     }
     let others: Vec<usize> = if illegal.smallest.is_empty() {
         illegal.part.iter().copied().filter(|&other| other != id && is_concurrent(calls, id, other)).collect()
@@ -34,11 +34,11 @@ pub(crate) fn violation<M: Model>(
         let free = begun - illegal.smallest.len();
         text.push_str(&match (illegal.smallest.len(), free) {
             (1, 0) => String::new(),
-            (1, free) => format!("\nwhatever the rest did ({free} that had begun)"),
-            (_, 0) => "\nthese cannot be explained together:".into(),
+            (1, free) => format!("\nregardless of the other operations ({free} had started)"),
+            (_, 0) => "\nthese operations contradict each other:".into(),
             (_, free) => {
                 format!(
-                    "\nthese cannot be explained together, whatever the rest did ({free} that had begun):"
+                    "\nthese operations contradict each other, regardless of the others ({free} had started):"
                 )
             }
         });
@@ -54,22 +54,6 @@ pub(crate) fn violation<M: Model>(
     }
     let ops = [id].into_iter().chain(others).map(number).collect();
     Violation { kind: ViolationKind::NotLinearizable, text, ops }
-}
-
-/// Rewords a message of [`violation`] for the HTML page. The message itself is also the `reason` of `check --json`,
-/// which scripts may match.
-pub(crate) fn for_page(message: &str) -> String {
-    message
-        .replace("no order of the operations lets #", "Not linearizable: #")
-        .replace(" answer what it did: ", " cannot have returned this result: ")
-        .replace(
-            "\nwhere an order comes as far as this,",
-            "\nBefore this operation, in the longest valid order,",
-        )
-        .replace("\nthese cannot be explained together", "\nThese operations contradict each other")
-        .replace("\nwhatever the rest did", "\nThe result is impossible whatever the other operations did")
-        .replace(", whatever the rest did", ", whatever the other operations did")
-        .replace(" that had begun)", " had started)")
 }
 
 /// An operation on a new, indented line.

@@ -320,11 +320,11 @@ fn one_changed_read_is_illegal() {
 }
 
 #[test]
-fn the_page_explains_a_stale_read() {
+fn a_stale_read_is_explained() {
     let calls = [op(1, 2, Write(1), Written), op(3, 4, Write(2), Written), op(5, 6, Read, Value(1))];
     let found = judge(&REGISTERS, &calls, &Options { explain: true, ..Options::default() });
-    let text = super::explain::for_page(&found.verdict.violation().expect("the read is stale").text);
-    assert!(text.starts_with("Not linearizable: #2 cannot have returned this result: "), "{text}");
+    let text = &found.verdict.violation().expect("the read is stale").text;
+    assert!(text.starts_with("no order of the operations lets #2 "), "{text}");
     assert!(text.contains("in the longest valid order, the state is 2"), "{text}");
-    assert!(text.contains("These operations contradict each other"), "{text}");
+    assert!(text.contains("these operations contradict each other"), "{text}");
 }

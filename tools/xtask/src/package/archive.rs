@@ -8,7 +8,8 @@ use super::release::Release;
 use super::tree::{Tree, gzip};
 use crate::Failure;
 
-const DOCUMENTS: &[&str] = &["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "LICENSE", "docs"];
+const DOCUMENTS: &[&str] =
+    &["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "LICENSE", "docs"];
 
 pub fn archive(root: &Path, release: &Release, binaries: &Binaries) -> Result<Artifact, Failure> {
     let name = folder(release);
