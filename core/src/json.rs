@@ -86,6 +86,7 @@ pub fn write_string(text: &str, out: &mut String) {
     out.push('"');
 }
 
+// Not in `Limits`: larger values are invalid.
 /// The maximum nesting depth. None of etcd's files nests deeper.
 const DEPTH_MAX: u32 = 32;
 

@@ -11,6 +11,7 @@ pub struct Moment(pub u64);
 pub struct Span(pub u64);
 
 impl Span {
+    // Not in `Limits`: part of a format, or a unit.
     pub const ZERO: Span = Span(0);
 
     pub const fn nanos(ns: u64) -> Span {

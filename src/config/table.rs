@@ -150,7 +150,7 @@ pub const FLAGS: &[Flag] = flags! {
 
     ["Tracing"]
     "enable-distributed-tracing" Switch "false" "send traces to an OpenTelemetry collector";
-    "distributed-tracing-address" Text "localhost:4317" "the collector's host and port, for OTLP over gRPC without TLS";
+    "distributed-tracing-address" Text "localhost:4317" "the collector's host and port, for OTLP over gRPC; TLS needs the OTEL variables";
     "distributed-tracing-service-name" Text "etcd" "service name in traces; the same on all members";
     "distributed-tracing-instance-id" Text "" "name of this member in traces";
     "distributed-tracing-sampling-rate" Signed "0" "calls out of a million that are traced; traces sampled by a client are always continued";

@@ -2,9 +2,11 @@
 use super::FillLevel;
 use crate::{checkpoint::PADDING_DIVISOR, quota};
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// A WAL segment is cut once it exceeds 1/`SEGMENT_SHARE_DIVISOR` of the disk, because only closed segments can be
 /// deleted. This matters on small disks.
 pub const SEGMENT_SHARE_DIVISOR: u64 = 64;
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The pages that even a compact backend has beyond an image: the small buckets, and the copies of the last commits.
 pub const COPIED_BYTES: u64 = 80 << 10;
 

@@ -2,6 +2,7 @@
 use crate::store::HeapUsage;
 use alloc::{format, string::String};
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The process's fixed memory overhead: threads, buffers and metrics. A member of three takes 13 MiB at rest.
 const PROCESS_OVERHEAD_BYTES: u64 = 16 << 20;
 
@@ -26,6 +27,7 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
+    // Not in `Limits`: an estimate, which is compared with a limit.
     /// The size of a share whose protection is switched off.
     pub const UNLIMITED: u64 = 1 << 60;
 

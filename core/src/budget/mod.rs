@@ -9,6 +9,7 @@ pub use disk::{
 };
 pub use memory::MemoryBudget;
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// The NOSPACE alarm is cleared once usage falls below this percentage of the budget.
 const ALARM_CLEAR_PERCENT: u64 = 90;
 

@@ -15,6 +15,7 @@ use crate::crc32c;
 use alloc::vec::Vec;
 
 const MAGIC: &[u8; 8] = b"detcdsum";
+// Not in `Limits`: part of a format, or a unit.
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 24;
 
@@ -25,6 +26,7 @@ pub struct Checksums {
 }
 
 impl Checksums {
+    // Not in `Limits`: part of a format, or a unit.
     /// The size of each block but the last, in bytes.
     pub const BLOCK_BYTES: usize = 1 << 20;
 

@@ -14,9 +14,11 @@ use super::{
 
 use alloc::{boxed::Box, vec::Vec};
 
+// Not in `Limits`: part of a format, or a unit.
 /// The number of meta pages at the start of a bbolt file.
 const META_PAGES: u64 = 2;
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// Padding takes at most 1/`PADDING_DIVISOR` of a leaf. With one row per leaf, rows slightly larger than half a page or
 /// a whole page would double the file's size.
 pub const PADDING_DIVISOR: usize = 16;

@@ -99,6 +99,7 @@ struct PendingPage {
     lower_bound: Vec<u8>,
 }
 
+// Not in `Limits`: part of a format, or a unit.
 const META_BYTES: usize = PAGE_HEADER_BYTES + META_BODY_BYTES;
 
 impl Loader {

@@ -63,5 +63,6 @@ impl LogPosition {
     }
 }
 
+// Not in `Limits`: larger values are invalid.
 /// The largest index or term accepted from a file. No real log comes near it, and adding to it cannot overflow.
 const INDEX_MAX: u64 = 1 << 62;

@@ -216,6 +216,7 @@ fn encode_v2_store(members: &[Member], removed: &BTreeSet<MemberId>, version: Op
     out
 }
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// The capacity of the v2 store's event history. Its empty slots, five bytes each, make up most of the JSON.
 const EVENT_HISTORY_CAPACITY: usize = 1000;
 
@@ -238,6 +239,7 @@ const STATS_COUNTERS: [&str; 15] = [
     "expireCount",
 ];
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The initial buffer capacity for a member's JSON attributes; enough for most members.
 const ATTRIBUTES_BYTES: usize = 128;
 

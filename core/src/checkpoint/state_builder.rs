@@ -17,6 +17,7 @@ use alloc::{
 };
 use detcd_proto::{Message, authpb, etcdserverpb::AlarmMember, leasepb, raftpb::ConfState};
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// The longest lease that etcd grants, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 

@@ -23,6 +23,7 @@ use {
     crate::{Reply, store::Change},
 };
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The budget cost of reading a value, in record visits: the value can be large or on disk.
 const VALUE_READ_COST: usize = 16;
 

@@ -11,8 +11,10 @@ use crate::{
 use alloc::{collections::BTreeMap, vec::Vec};
 use detcd_proto::etcdserverpb::LeaseCheckpoint;
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// A new leader spreads lease deadlines to at most this rate. A lower rate extends leases further.
 const EXPIRIES_PER_SEC: u64 = 750;
+// Not in `Limits`: a simulated run outlasts it.
 /// The pause after a full batch of lease checkpoints, so that a million leases do not flood the log.
 const CHECKPOINT_PAUSE: Span = Span::millis(1);
 

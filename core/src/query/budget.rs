@@ -11,6 +11,7 @@ use core::{
     task::{Context, Poll, Waker},
 };
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The budget cost, in records, of an mmapped value that may miss the page cache. Limits page faults per slice.
 const UNCACHED_VALUE_COST: usize = 16;
 

@@ -11,6 +11,7 @@ use detcd_proto::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
 };
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// Comparing this many bytes of a value takes about as long as visiting a record.
 const VALUE_BYTES_PER_VISIT: usize = 1024;
 

@@ -8,6 +8,7 @@ use detcd_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, range_request::SortTarget, request_op::Request,
 };
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The memory overhead of a key-value pair in a response, in addition to its encoded bytes.
 const PAIR_OVERHEAD_BYTES: u64 = 160;
 

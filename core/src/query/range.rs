@@ -12,6 +12,7 @@ use crate::{
 use alloc::vec::Vec;
 use detcd_proto::etcdserverpb::{RangeRequest, RangeResponse, range_request::SortTarget};
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// A sort by value uses readahead if it reads at least 1/`READAHEAD_DENSITY_DIVISOR` of the stored values.
 const READAHEAD_DENSITY_DIVISOR: usize = 8;
 

@@ -7,6 +7,7 @@ use crate::{MemberId, Moment};
 use alloc::vec::Vec;
 use detcd_proto::raftpb::Entry;
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// A read counts as hung after so many election timeouts.
 const READ_TIMEOUTS: u64 = 5;
 

@@ -6,6 +6,7 @@ use alloc::{boxed::Box, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::raftpb::{Entry, EntryType, Message, MessageType};
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// Entry payloads of at least this size are copied, so that they do not pin their message's buffer. Lower than the size
 /// of the smallest value that the keyspace shares with the log.
 const PAYLOAD_COPY_BYTES_MIN: usize = 1024;

@@ -3,8 +3,10 @@ use super::evicted::EvictedTerms;
 use alloc::{collections::VecDeque, vec::Vec};
 use detcd_proto::raftpb::{Entry, EntryType};
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// An upper bound on an entry's encoding overhead in a message, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
+// Not in `Limits`: no decision depends on spare capacity.
 /// Capacity for this number of entries is normal and not worth shrinking.
 const RETAINED_CAPACITY: usize = 4096;
 

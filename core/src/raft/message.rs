@@ -17,6 +17,7 @@ use crate::MemberId;
 use bytes::Bytes;
 use detcd_proto::raftpb::{Entry, Message, MessageType};
 
+// Not in `Limits`: larger values are invalid.
 /// Messages with a higher term are rejected, so that incrementing the term can never overflow.
 pub const TERM_MAX: u64 = u64::MAX / 2;
 

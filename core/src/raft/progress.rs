@@ -8,8 +8,10 @@ use crate::{MemberId, Moment, SeededBugs, Span, seeded};
 use alloc::{collections::VecDeque, vec::Vec};
 use detcd_proto::raftpb::{Entry, Message, MessageType};
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// The window for appends from the WAL. Unlike other appends, they do not share their memory with the log.
 const WAL_APPENDS_IN_FLIGHT_MAX: usize = 16;
+// Not in `Limits`: relative to a setting or a measurement.
 /// The WAL after a snapshot is kept for so many election timeouts of silence: the peer may restart to load the snapshot.
 const SILENCE_TIMEOUTS_MAX: u64 = 60;
 

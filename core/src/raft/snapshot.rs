@@ -15,6 +15,7 @@ use crate::{MemberId, Moment, Note};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 
+// Not in `Limits`: larger values are invalid.
 /// Snapshots with a higher index are rejected, so that later log indexes cannot overflow.
 const INDEX_MAX: u64 = u64::MAX / 2;
 

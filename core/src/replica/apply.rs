@@ -15,6 +15,7 @@ use detcd_proto::{
     raftpb::{ConfChangeType, Entry},
 };
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// Bytes of entries to fetch from Raft per record left in the apply budget, so that few entries need to be put back.
 const FETCH_BYTES_PER_BUDGET_RECORD: usize = 128;
 

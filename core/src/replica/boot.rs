@@ -29,6 +29,7 @@ use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use bytes::Bytes;
 use detcd_proto::{etcdserverpb::Metadata, raftpb};
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// The revision of an empty keyspace.
 const FIRST_REVISION: i64 = 1;
 

@@ -9,7 +9,9 @@ use crate::{Effect, Effects, Moment, Note, checkpoint::LogPosition, seeded};
 use alloc::{boxed::Box, vec::Vec};
 use detcd_proto::{raftpb::SnapshotMetadata, walpb};
 
+// Not in `Limits`: simulated inputs fall on both sides.
 const CHECKPOINTS_RETAINED: usize = 2;
+// Not in `Limits`: relative to a setting or a measurement.
 /// The initial backoff after a failed checkpoint, in election timeouts. Doubles with each further failure.
 const BACKOFF_ELECTION_TIMEOUTS: u64 = 5;
 

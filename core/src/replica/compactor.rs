@@ -8,10 +8,12 @@ use crate::{ClientError, Moment, Note, Outcome, Retention, Span, seeded};
 use alloc::{boxed::Box, collections::VecDeque};
 use detcd_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// The longest time between two compactions.
 const INTERVAL_MAX: Span = Span::secs(3600);
 /// How often the revision is sampled per compaction interval. A failed compaction is retried at the next sample.
 const CHECKS_PER_INTERVAL: u64 = 10;
+// Not in `Limits`: a simulated run outlasts it.
 /// The minimum interval between two auto-compaction checks.
 const CHECK_INTERVAL_MIN: Span = Span::millis(10);
 

@@ -3,6 +3,7 @@ use super::{Replica, wal_writes::WritePurpose};
 use crate::{Effect, Effects, MemberId, Moment, StateUpdate, raft::Write, seeded};
 use alloc::{boxed::Box, sync::Arc};
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// Lagging peers keep at most this multiple of `log_memory_bytes` in memory. Older entries come from the WAL.
 const LAGGING_LOG_FACTOR: u64 = 32;
 

@@ -9,6 +9,7 @@ pub struct IdGenerator {
     next: u64,
 }
 
+// Not in `Limits`: part of a format, or a unit.
 const COUNTER_MASK: u64 = (1 << 48) - 1;
 
 impl IdGenerator {

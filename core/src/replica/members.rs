@@ -14,6 +14,7 @@ use detcd_proto::{
     raftpb::{ConfChange, ConfChangeType, EntryType},
 };
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// How long a peer must have been connected to count as healthy in reconfiguration checks.
 const HEALTHY_CONNECTION_AGE: Span = Span::secs(5);
 

@@ -9,6 +9,7 @@ use crate::{
     store::{Keyspace, WriteStats},
 };
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The bytes that a record takes on the heap in addition to its size in a file.
 const HEAP_RECORD_OVERHEAD_BYTES: u64 = 32;
 

@@ -3,6 +3,7 @@ use super::Replica;
 use crate::{Moment, Pressure, budget::DiskDemand, store::HeapUsage};
 use detcd_proto::etcdserverpb::{AlarmMember, AlarmType};
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The size of one lease in a checkpoint's bbolt file, in bytes.
 const LEASE_ROW_BYTES: u64 = 48;
 

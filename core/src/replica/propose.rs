@@ -9,6 +9,7 @@ use detcd_proto::{
     raftpb::EntryType,
 };
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// A request larger than `max_write_bytes / LARGE_REQUEST_DIVISOR` waits until a WAL write has room for it.
 const LARGE_REQUEST_DIVISOR: u64 = 64;
 

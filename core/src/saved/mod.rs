@@ -23,6 +23,7 @@ use alloc::vec::Vec;
 use core::{fmt, ops::RangeInclusive};
 use redact::RedactionSchema;
 
+// Not in `Limits`: part of a format, or a unit.
 /// The version of the serialization layout. Every release that changes a saved type or a decision increments it.
 ///
 /// Recordings of every released layout must replay. A new field therefore names the layout that introduced it, and
@@ -61,6 +62,7 @@ pub enum ValueMode<'a> {
 /// Receives the serialized bytes in chunks.
 pub type Sink<'a> = dyn FnMut(&[u8]) + 'a;
 
+// Not in `Limits`: a scenario exceeds the real value.
 /// The number of bytes to buffer before flushing to the sink.
 const CHUNK_BYTES: usize = 256 << 10;
 

@@ -14,6 +14,7 @@ pub struct Redactor {
     byte_permutation: Vec<u8>,
 }
 
+// Not in `Limits`: part of a format, or a unit.
 /// The length of a SHA-1 digest. Values up to this length are permuted, because truncated digests would collide.
 const DIGEST_BYTES: usize = 20;
 const FEISTEL_ROUNDS: u8 = 4;

@@ -39,6 +39,7 @@ impl ApplyCounters {
     }
 }
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// The number of finite buckets in the lease TTL histogram: 1, 2, 4 … seconds.
 pub const LEASE_TTL_BUCKETS: usize = 24;
 

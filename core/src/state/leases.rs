@@ -4,6 +4,7 @@ use crate::ClientError;
 use alloc::vec::Vec;
 use detcd_proto::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest, LeaseGrantResponse};
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// The longest lease that etcd grants, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
 

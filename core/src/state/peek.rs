@@ -13,6 +13,7 @@ pub fn key_to_prefetch(request: &[u8]) -> Option<&[u8]> {
         .find_map(|path| path.iter().try_fold(request, |message, number| find_field(message, *number)))
 }
 
+// Not in `Limits`: part of a format, or a unit.
 /// The field number of `lease_revoke` in `InternalRaftRequest`.
 const LEASE_REVOKE_FIELD: u32 = 9;
 

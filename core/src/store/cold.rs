@@ -16,8 +16,10 @@ use alloc::{boxed::Box, collections::VecDeque, sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
 use core::{fmt, ops::Range};
 
+// Not in `Limits`: a scenario exceeds the real value.
 /// Rows of at least this length span enough pages to benefit from kernel readahead.
 const LONG_ROW_BYTES: usize = 16 << 10;
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The heap bytes of a cold record with all its numbers, but without its key.
 const TYPICAL_HEADER_BYTES: u64 = 27;
 

@@ -15,6 +15,7 @@ use crate::{ClientError, seeded};
 use alloc::{sync::Arc, vec::Vec};
 use core::ops::Range;
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// Hashing this many bytes takes about as long as visiting a record.
 const BYTES_PER_VISIT: usize = 4096;
 

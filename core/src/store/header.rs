@@ -33,8 +33,10 @@ pub(super) struct RecordMeta {
 /// A reference-counted key, so that all its revisions share one allocation.
 pub(super) type SharedKey = ThinArc<(), u8>;
 
+// Not in `Limits`: part of a format, or a unit.
 /// The size of a hot record's header, excluding the key.
 pub(super) const HOT_HEADER_BYTES: usize = 4 + 4 + 4 * 8;
+// Not in `Limits`: a scenario exceeds the real value.
 /// The capacity of [`PackedHeaders`]. Smaller blocks have more overhead per header; in larger blocks, a few surviving
 /// records pin more dead headers.
 pub(super) const HEADERS_PER_BLOCK: usize = 128;

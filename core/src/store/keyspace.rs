@@ -74,6 +74,7 @@ impl fmt::Debug for Keyspace {
     }
 }
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// The number of one key's history entries to scan linearly before skipping the rest with a tree search.
 const LINEAR_SCAN_MAX: usize = 16;
 

@@ -43,6 +43,7 @@ struct LargeRecord {
 /// The prefix of the panic message with which a member exits when an mmapped value fails its checksum.
 pub const CORRUPT_VALUE_MESSAGE: &str = "the disk has changed a value in a mapped checkpoint";
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// Values of at least this size are shared instead of copied. For smaller values, the second allocation costs more than
 /// it saves.
 pub const LARGE_VALUE_BYTES: usize = 2048;
@@ -439,6 +440,7 @@ impl Record {
 /// See [`Record::stored_len`].
 #[inline]
 pub(super) fn stored_len(key_len: usize, meta: RecordMeta, value_len: usize) -> u64 {
+    // Not in `Limits`: an estimate, which is compared with a limit.
     const ROW_OVERHEAD_BYTES: usize = 17 + 16;
     let row = match (key_len, meta.version) {
         (0, _) => 0,

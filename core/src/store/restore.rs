@@ -16,9 +16,11 @@ use crate::{SeededBugs, crc32c, seeded};
 use alloc::{collections::BTreeSet, sync::Arc, vec::Vec};
 use bytes::Bytes;
 
+// Not in `Limits`: larger values are invalid.
 /// The highest revision accepted from a file. No cluster comes near it, and it leaves headroom against overflow.
 pub const REVISION_MAX: i64 = 1 << 62;
 
+// Not in `Limits`: part of a format, or a unit.
 const REVISION_PART_BYTES: usize = 8;
 const REVISION_KEY_BYTES: usize = 17;
 

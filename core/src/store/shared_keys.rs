@@ -6,6 +6,7 @@ use super::{Keyspace, Record, header::SharedKey, order::KeyRevision};
 use crate::{crc32c, meter};
 use alloc::{borrow::Cow, collections::BTreeMap, vec, vec::Vec};
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// The minimum length of a shared key. A shorter key takes hardly more memory than a pointer to it.
 pub(super) const SHARED_KEY_LEN_MIN: usize = 20;
 

@@ -7,6 +7,7 @@ use crate::{Config, KeyRange, SeededBugs};
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// Deleting at least this many keys packs the tombstones into a block, which then takes less memory than separate
 /// allocations.
 const PACKED_TOMBSTONES_MIN: usize = 8;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use core::ops::Range;
 use detcd_proto::{Message, raftpb, walpb};
 
+// Not in `Limits`: part of a format, or a unit.
 /// The size of the length word that precedes each record, in bytes.
 pub const WORD_BYTES: usize = 8;
 /// The fields before a record's data take at most this many bytes.
@@ -13,6 +14,7 @@ pub const RECORD_PREFIX_BYTES_MAX: usize = 14;
 /// Disks write whole sectors, and file systems allocate whole blocks.
 pub const SECTOR_BYTES: usize = 512;
 pub const BLOCK_BYTES: usize = 4096;
+// Not in `Limits`: larger values are invalid.
 /// The maximum record size. A greater length indicates corruption and must not be allocated.
 const RECORD_BYTES_MAX: usize = 512 << 20;
 

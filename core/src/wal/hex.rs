@@ -1,6 +1,7 @@
 //! Numbers in the names of files: 16 lower-case hexadecimal digits, as etcd writes them.
 use core::fmt;
 
+// Not in `Limits`: part of a format, or a unit.
 const HEX_DIGITS: usize = 16;
 
 /// Displays a number as 16 zero-padded hex digits. Avoids `{:016x}`, which writes each padding zero separately.

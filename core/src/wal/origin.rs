@@ -29,6 +29,7 @@ pub enum RunOrigin {
     Unverified,
 }
 
+// Not in `Limits`: part of a format, or a unit.
 /// Request IDs that differ only in this many low bits are attributed to the same proposer process.
 const COUNTER_BITS: u32 = 20;
 

@@ -8,6 +8,7 @@ use super::{
 use alloc::{collections::BTreeSet, vec::Vec};
 use detcd_proto::{etcdserverpb::Metadata, raftpb, walpb};
 
+// Not in `Limits`: part of a format, or a unit.
 /// The term of the entries that bootstrap a cluster. The first leader is elected in a later term, so this term has no
 /// key changes and no election.
 pub const BOOTSTRAP_TERM: u64 = 1;

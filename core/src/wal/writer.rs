@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use detcd_proto::{Message, etcdserverpb::Metadata, raftpb, walpb};
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// Buffer space to reserve for a hard state frame, or for an entry frame excluding its payload.
 const FRAME_OVERHEAD_BYTES: usize = 96;
 

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use core::ops::Range;
 use detcd_proto::{Message, etcdserverpb::WatchResponse};
 
+// Not in `Limits`: part of a format, or a unit.
 /// The encoded length of the `fragment` flag, which every fragment but the last has.
 const FLAG_BYTES: usize = 2;
 

@@ -6,8 +6,10 @@ use crate::{
 };
 use detcd_core::{SeededBugs, seeded};
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// One in so many audits lists all files since the full copy. The other audits list only the new files.
 const FULL_LISTING_EVERY: u64 = 10;
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The average bytes that an audit reads back, of parts and of entry files each. Stores charge for egress.
 const SCRUB_BYTES: u64 = 64 << 10;
 

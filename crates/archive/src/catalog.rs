@@ -9,10 +9,12 @@ use detcd_core::ClusterId;
 use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeMap;
 
+// Not in `Limits`: a scenario exceeds the real value.
 /// The objects in one response of S3.
 const PAGE_OBJECTS: usize = 1000;
 /// The files that are listed past a target, because the files of a second uploader may overlap it.
 const FILES_PAST_TARGET: usize = 64;
+// Not in `Limits`: simulated inputs fall on both sides.
 const CONCURRENT_LISTINGS: usize = 8;
 
 /// The chains that have an object under `full/`, of one cluster or of all. Ascending, without their files.

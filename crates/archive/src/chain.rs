@@ -1,6 +1,7 @@
 //! A chain, as the names of its objects show it.
 use crate::{ChainName, Claim, FileName, Marker, Object, Owner, Point, Writer};
 
+// Not in `Limits`: the default of a setting.
 /// The retention period that is assumed for a chain without claims: the default of `--archive-keep`.
 const UNCLAIMED_KEEP_MS: u64 = 30 * 24 * 3_600_000;
 

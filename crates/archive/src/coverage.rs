@@ -1,6 +1,7 @@
 //! The time that an archive covers, and the reasons to doubt it.
 use crate::{Chain, ChainId, Error, Marker, Store, fork};
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// Even an idle cluster uploads a full copy daily. Two more hours allow for a slow copy.
 pub const STALE_AFTER_MS: u64 = 26 * 3_600_000;
 

@@ -13,8 +13,10 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::io::Write;
 
+// Not in `Limits`: a scenario exceeds the real value.
 /// Parts that are fetched at the same time.
 const PARTS_AHEAD: usize = 4;
+// Not in `Limits`: part of a format, or a unit.
 const DIGEST_BYTES: u64 = 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

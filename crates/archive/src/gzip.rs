@@ -3,6 +3,7 @@ use bytes::Bytes;
 use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
 use std::io::{self, Read as _, Write};
 
+// Not in `Limits`: larger values are invalid.
 /// No object is this long when it is unpacked; a longer one is damaged and must not fill the memory.
 const UNPACKED_BYTES_MAX: u64 = 2 << 30;
 

@@ -48,6 +48,7 @@ pub use names::{ChainId, ChainName, FileName, Point};
 pub use scratch::Scratch;
 pub use store::{Answer, Listing, Object, Store, StoreError, put_again, put_marker};
 
+// Not in `Limits`: part of a format, or a unit.
 /// The version inside manifests and entry files. Format 2 of the archive has not changed them, so that members of both
 /// formats can share a chain.
 pub const FORMAT: u32 = 1;

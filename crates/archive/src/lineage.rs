@@ -10,6 +10,7 @@ use detcd_core::ClusterId;
 use std::collections::BTreeSet;
 
 const FOLDER: &str = "lineage";
+// Not in `Limits`: relative to a setting or a measurement.
 /// The tolerated difference between the clocks of two clusters.
 const CLOCK_SKEW_MS: u64 = 60_000;
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use detcd_core::{ClusterId, MemberId};
 use std::fmt;
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// The objects of earlier probes that one probe deletes.
 const LEFTOVERS_MAX: usize = 8;
 

@@ -9,8 +9,10 @@ use crate::{
 use detcd_core::{ClusterId, SeededBugs, View, checkpoint::LogPosition, seeded, version};
 use std::collections::BTreeSet;
 
+// Not in `Limits`: a safety margin of restored revisions.
 /// An upper bound of the revisions that a cluster creates per millisecond.
 const REVISIONS_PER_MS: i64 = 1_000;
+// Not in `Limits`: relative to a setting or a measurement.
 /// Audits close a chain within minutes of a fork. A full copy that precedes the chain's end by this time is on no branch.
 const FORK_LIFETIME_MS: u64 = 3_600_000;
 

@@ -10,6 +10,7 @@ use crate::{
 use detcd_core::{SeededBugs, seeded};
 use std::collections::{BTreeSet, VecDeque};
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// After so many refused deletions in a row, a removal tries only some of the next objects.
 const REFUSALS_BEFORE_SKIPPING: usize = 32;
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use detcd_core::{MemoryBudget, checkpoint::Replay, store::BlockPacker};
 use std::io::{self, Write};
 
+// Not in `Limits`: the default of a setting.
 /// The values that a replay keeps on the heap, in bytes.
 const HOT_BYTES: u64 = 32 << 20;
 

@@ -5,6 +5,7 @@ use crate::{
 use detcd_core::ClusterId;
 use std::cmp::Reverse;
 
+// Not in `Limits`: a scenario exceeds the real value.
 /// The chains with the newest full copies that are examined. Usually one chain is live. A deposed leader or a clone of
 /// the cluster may have begun another chain since.
 const CHAINS_EXAMINED: usize = 3;

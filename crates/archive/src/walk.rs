@@ -8,6 +8,7 @@ use detcd_proto::{Message as _, etcdserverpb::InternalRaftRequest, raftpb::Entry
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use std::{collections::VecDeque, mem};
 
+// Not in `Limits`: a scenario exceeds the real value.
 /// Files that are fetched at the same time. A day has 17,280 of them.
 const FILES_AHEAD: usize = 16;
 

@@ -20,6 +20,7 @@ use detcd_proto::etcdserverpb::{
     InternalAuthenticateRequest, InternalRaftRequest,
 };
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// bcrypt ignores the bytes of a password beyond this length.
 const PASSWORD_BYTES_MAX: usize = 72;
 

@@ -23,6 +23,7 @@ use detcd_proto::{
 };
 use std::future::Future;
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// The TTL of the lease that is granted when the caller supplies none.
 const DEFAULT_LEASE_TTL_SECS: i64 = 60;
 

@@ -16,6 +16,7 @@ use detcd_core::{
 use detcd_proto::etcdserverpb::RangeRequest;
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// A keyspace no larger than the memory limit divided by this is assumed to stay in the page cache.
 const PAGE_CACHE_SHARE_DIVISOR: u64 = 4;
 

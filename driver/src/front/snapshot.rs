@@ -10,6 +10,7 @@ use detcd_core::{
 use detcd_proto::etcdserverpb::SnapshotResponse;
 use sha2::{Digest, Sha256};
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// The maximum size of the `blob` of one `SnapshotResponse`. For a message above 32 KiB, grpc-go clears a buffer of 1 MiB.
 const BLOB_BYTES_MAX: usize = 28 * 1024;
 

@@ -88,6 +88,7 @@ const RAFT_TERM_TAG: u8 = 4 << 3;
 const WATCH_ID_TAG: u8 = 2 << 3;
 const FRAGMENT_TAG: u8 = 7 << 3;
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// etcd allows messages this many bytes above the maximum request size.
 const GRPC_OVERHEAD_BYTES: usize = 512 * 1024;
 

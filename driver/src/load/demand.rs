@@ -2,6 +2,7 @@
 //! light clients from heavy clients.
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// A client is light beside a client with this many times its demand.
 const LIGHT_RATIO: u64 = 4;
 

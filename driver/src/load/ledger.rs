@@ -3,8 +3,11 @@ use super::flow::FlowTable;
 use detcd_core::{Moment, Span};
 use std::{collections::VecDeque, sync::Arc};
 
+// Not in `Limits`: a scenario exceeds the real value.
 const RECENT_TICKS: usize = 20;
+// Not in `Limits`: no decision depends on this size.
 const OLD_PERIODS: usize = 30;
+// Not in `Limits`: a scenario exceeds the real value.
 const OLD_PERIOD: Span = Span::secs(10);
 
 pub struct Ledger {

@@ -1,5 +1,6 @@
 //! The key prefix under which a request is counted.
 
+// Not in `Limits`: a scenario exceeds the real value.
 const PREFIX_BYTES_MAX: usize = 63;
 
 /// Stored inline, so that counting a request allocates nothing and retains no request buffer.

@@ -20,11 +20,15 @@ use std::{
     },
 };
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// Sharing goes on for this many ticks after the last call of a light client.
 const SHARING_TICKS: u64 = 10;
+// Not in `Limits`: no decision depends on this size.
 const NAME_CHARS_MAX: usize = 128;
+// Not in `Limits`: relative to a setting or a measurement.
 /// Exceeded limits are logged once in this many ticks, and for at most this many clients.
 const LOG_TICKS: u64 = 20;
+// Not in `Limits`: no decision depends on this size.
 const LOGGED_CLIENTS_MAX: usize = 16;
 
 /// Lock order: a connection's tokens, a session's state, `ledger` or `clients`, a limiter or `sessions`.

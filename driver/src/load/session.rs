@@ -16,8 +16,10 @@ use std::{
     sync::{Arc, Mutex, OnceLock, atomic::AtomicU64},
 };
 
+// Not in `Limits`: no decision depends on this size.
 /// Tokens whose users a connection remembers, because verifying a signed token is expensive.
 const TOKENS_CACHED: usize = 32;
+// Not in `Limits`: a scenario exceeds the real value.
 /// Flows that a session keeps apart in one tick. Further cheap calls count under a wider prefix.
 const SESSION_FLOWS: usize = 16;
 

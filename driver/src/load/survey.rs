@@ -14,6 +14,7 @@ use std::{
     sync::{Arc, Weak, atomic::Ordering::Relaxed},
 };
 
+// Not in `Limits`: a scenario exceeds the real value.
 /// Sessions and calls that are visited between two yields.
 const VISITS_PER_SLICE: usize = 256;
 

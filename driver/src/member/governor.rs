@@ -23,10 +23,13 @@ use detcd_core::{
 use detcd_proto::raftpb::{MessageType, Shortage};
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// Worst-case space amplification of a log byte: it can be in the WAL, the backend and a tombstone, with their framing.
 const DISK_PER_LOG_BYTE: u64 = 4;
+// Not in `Limits`: a simulated run outlasts it.
 /// The interval between turns while inputs are held back.
 const HELD_INPUT_RETRY_INTERVAL: Span = Span::millis(5);
+// Not in `Limits`: relative to a setting or a measurement.
 /// Election timeouts after which pages and files that are still pinned count as lost. Stalled streams, which
 /// may pin them, are cancelled after one.
 const PINNED_FILE_ELECTION_TIMEOUTS: u64 = 4;

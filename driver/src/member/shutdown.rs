@@ -3,6 +3,7 @@
 use crate::{Node, Runtime, runtime::with_timeout};
 use detcd_core::Span;
 
+// Not in `Limits`: a simulated run outlasts it.
 /// How long connections get to flush their last responses after the member has stopped.
 const FINAL_FLUSH_TIMEOUT: Span = Span::secs(1);
 

@@ -6,6 +6,7 @@ use detcd_core::{ClientError, Config, Effects, Input, MemberId, Moment, Span, qu
 use detcd_proto::raftpb::MessageType;
 use std::{collections::VecDeque, mem};
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The overhead of a log entry in addition to its data.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 

@@ -15,6 +15,7 @@ use std::{
     task::Poll,
 };
 
+// Not in `Limits`: a simulated run outlasts it.
 /// How long the version check at startup waits for peers. A peer that is itself starting does not respond.
 const STARTUP_CHECK_TIMEOUT: Span = Span::secs(1);
 

@@ -23,6 +23,7 @@ use std::{
     },
 };
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The memory overhead of a waiting call in addition to its request: its stream, headers and future.
 const CALL_OVERHEAD_BYTES: u64 = 3 << 10;
 

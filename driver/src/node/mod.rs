@@ -30,6 +30,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
+// Not in `Limits`: a simulated run outlasts it.
 /// How long a removed member keeps running (at least two election timeouts), unless its peers confirm the removal
 /// sooner. They may still need its vote.
 const REMOVAL_GRACE_PERIOD: Span = Span::secs(1);

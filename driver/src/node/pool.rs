@@ -23,6 +23,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// Output beyond this many pauses is forgiven, such as the output from before reads were shared.
 const PAUSES_OWED_MAX: u64 = 256;
 

@@ -7,6 +7,7 @@ use core::net::SocketAddr;
 use detcd_core::{ClientError, Span};
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// Clients of other members count as light while this member proposes this many times as much.
 const REMOTE_LIGHT_RATIO: u64 = 8;
 

@@ -15,6 +15,7 @@ use std::{
     },
 };
 
+// Not in `Limits`: a scenario exceeds the real value.
 /// Caps the cardinality of the snapshot metrics: the maximum number of (direction, peer) pairs.
 const SNAPSHOT_PEERS_MAX: usize = 1024;
 
@@ -136,6 +137,7 @@ fn seconds(nanos: u64) -> f64 {
     nanos as f64 / 1e9
 }
 
+// Not in `Limits`: part of a format, or a unit.
 /// A [`Histogram`] with `BOUNDS` bounds from `FIRST_MICROS` on. The defaults are those of etcd's disk and request metrics.
 #[derive(Debug)]
 pub struct Durations<const FIRST_MICROS: u64 = 1000, const BOUNDS: usize = 14>(Histogram);

@@ -55,6 +55,7 @@ impl DeferredRecords {
 
     /// A lower bound of the records' encoded size in bytes, or 0 if unknown.
     pub fn bytes_min(&self) -> u64 {
+        // Not in `Limits`: an estimate, which is compared with a limit.
         /// The keyspace's size estimate exceeds the encoded size by at most this many bytes per record.
         const OVERESTIMATE_PER_RECORD: u64 = 48;
         let Kind::Group(_, replica) = &self.kind else { return 0 };

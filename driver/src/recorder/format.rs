@@ -6,6 +6,7 @@ use detcd_core::{
 
 /// The magic bytes at the start of a recording file.
 pub const MAGIC: [u8; 8] = *b"detcdrec";
+// Not in `Limits`: part of a format, or a unit.
 /// The version of the format, which follows [`MAGIC`].
 pub const FORMAT_VERSION: u32 = 1;
 
@@ -17,6 +18,7 @@ pub const KIND_OUTPUTS: u8 = 5;
 pub const KIND_WAL_END: u8 = 6;
 pub const KIND_CHECKSUM: u8 = 7;
 
+// Not in `Limits`: part of a format, or a unit.
 /// Size of a record's header: its length and checksum. The kind byte follows.
 pub const RECORD_HEADER_BYTES: usize = 8;
 

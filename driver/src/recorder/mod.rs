@@ -205,6 +205,7 @@ impl Recorder {
     }
 }
 
+// Not in `Limits`: no decision depends on spare capacity.
 const BUFFER_BYTES_RETAINED: usize = 1 << 20;
 
 fn value_encoding(redactor: Option<&Redactor>) -> ValueMode<'_> {

@@ -12,6 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+// Not in `Limits`: a scenario exceeds the real value.
 /// Bytes per write when an image is written to a file.
 const WRITE_CHUNK_BYTES: usize = 1 << 20;
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// The marker file of a forced cluster, relative to the data directory. etcd ignores it.
 pub(super) const MARKER_FILE: &str = "member/forced-new-cluster";
+// Not in `Limits`: a simulated run outlasts it.
 /// Delay between attempts to write the marker file.
 const RETRY_DELAY: Span = Span::secs(1);
 

@@ -8,6 +8,7 @@ use detcd_core::{
 };
 use std::path::Path;
 
+// Not in `Limits`: a safety margin of restored revisions.
 /// The number of revisions that a restore skips: more than the old cluster can have created after the snapshot.
 pub const REVISION_BUMP: i64 = 1_000_000_000;
 

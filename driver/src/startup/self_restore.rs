@@ -25,6 +25,7 @@ const WORK_DIR: &str = "restore.tmp";
 /// A marker file that stays beside the restored state until the WAL is written too. It has the prefix of temporary
 /// files, so a starting member removes it.
 const MARKER_FILE: &str = "tmp.restoring";
+// Not in `Limits`: a safety margin of restored revisions.
 /// Time allowed for one archive upload, in addition to the upload interval.
 const UPLOAD_MS: u64 = 2_000;
 

@@ -86,6 +86,7 @@ pub(super) async fn remove<R: Runtime>(rt: &R, name: &str) -> Result<(), Fault> 
     rt.disk().remove(name).await.map_err(io_fault("removing", name))
 }
 
+// Not in `Limits`: part of a format, or a unit.
 /// Bytes to read from a WAL segment to find its member and cluster IDs. The header is far shorter.
 const HEADER_READ_BYTES: usize = 4096;
 

@@ -11,8 +11,10 @@ use detcd_core::{
 };
 use std::{collections::VecDeque, io};
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// A read of the file has the size of a message, but at least this.
 const CHUNK_BYTES_MIN: usize = 16 << 10;
+// Not in `Limits`: no decision depends on this size.
 /// Enough for several peers to go back by a whole window after a lost message.
 const BOOKMARKS_MAX: usize = 128;
 

@@ -26,8 +26,10 @@ pub struct OpenSegment<F> {
     pub length: u64,
 }
 
+// Not in `Limits`: a simulated run outlasts it.
 /// Pause before a write to a full disk is retried.
 pub const DISK_FULL_RETRY_DELAY: Span = Span::secs(1);
+// Not in `Limits`: a scenario exceeds the real value.
 /// How often to repeat the error log line while the disk is full.
 const DISK_FULL_LOG_INTERVAL: Span = Span::secs(60);
 

@@ -4,6 +4,7 @@ use crate::Runtime;
 use detcd_core::Span;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+// Not in `Limits`: a simulated run outlasts it.
 /// The effects of work, such as a commit to the backend, are watched for this many intervals.
 const QUIET_INTERVALS_MAX: u32 = 30;
 

@@ -36,6 +36,7 @@ struct Inner<T> {
     wake_threshold: usize,
 }
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// After this many batches without a wait, the reader yields to other tasks on its thread.
 const BATCHES_PER_YIELD: u32 = 16;
 

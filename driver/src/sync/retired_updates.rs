@@ -8,6 +8,7 @@ use crate::Runtime;
 use detcd_core::{Limits, StateUpdate};
 use std::{mem, sync::Arc};
 
+// Not in `Limits`: simulated inputs fall on both sides.
 /// How many replaced updates to retain. Hubs release an update when they receive the next; a reader that holds an
 /// update longer frees it itself.
 const RETAINED_UPDATES_MAX: usize = 2;

@@ -20,6 +20,7 @@ use detcd_proto::{
 };
 use std::fmt;
 
+// Not in `Limits`: etcd's value, which clients or peers observe.
 /// Maximum size of a message or entry in bytes, as in etcd.
 pub const MESSAGE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 

@@ -1,10 +1,12 @@
 //! Limits and timeouts of peer links. The simulator picks small values, so that short runs hit the limits.
 use detcd_core::{SeededBugs, Span};
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// Timer ticks per [`Settings::TIMEOUT`]. Timeouts count ticks instead of elapsed time, so that after a process pause
 /// the bytes buffered in sockets are read before any stream times out.
 const TICKS_PER_TIMEOUT: u64 = 6;
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// Timer ticks between two heartbeats of a stream: three heartbeats per timeout, as in etcd.
 pub(super) const HEARTBEAT_TICKS: u64 = TICKS_PER_TIMEOUT / 3;
 
@@ -50,6 +52,7 @@ impl Default for Settings {
 }
 
 impl Settings {
+    // Not in `Limits`: the default of a setting.
     /// etcd's default and minimum for the read and write timeouts.
     pub const TIMEOUT: Span = Span::secs(5);
 

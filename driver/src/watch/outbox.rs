@@ -20,8 +20,10 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+// Not in `Limits`: part of a format, or a unit.
 /// Bytes that each watch ID in a reply adds to the unread total.
 const WATCH_ID_BYTES: usize = 8;
+// Not in `Limits`: no decision depends on spare capacity.
 /// An empty queue frees its buffer if the capacity exceeds this many replies.
 const IDLE_CAPACITY_MAX: usize = 16;
 

@@ -1,7 +1,7 @@
 //! Lists of exemptions. A reason is a line without indentation; each indented line below it has a path and names.
 
 /// Each exempted name of the file at `path`, with its reason.
-pub fn of_file<'a>(list: &'a str, path: &str) -> Vec<(&'a str, &'a str)> {
+fn of_file<'a>(list: &'a str, path: &str) -> Vec<(&'a str, &'a str)> {
     let (mut reason, mut names) = ("", Vec::new());
     for line in list.lines() {
         let mut words = line.split_whitespace();

@@ -9,11 +9,13 @@ use super::{
 };
 use crate::prefetch::prefetch;
 
+// Not in `Limits`: a memory layout that simulated data exceeds.
 /// Array elements per CPU cache line: a key takes two words, a child three.
 pub(super) const KEYS_PER_CACHE_LINE: usize = 4;
 const ABBREVIATED_KEYS_PER_CACHE_LINE: usize = 8;
 const CHILDREN_PER_CACHE_LINE: usize = 2;
 
+// Not in `Limits`: a memory layout that simulated data exceeds.
 /// The number of searches to prefetch together: roughly how many cache misses a CPU can have in flight.
 pub const PREFETCH_BATCH: usize = 16;
 
@@ -22,6 +24,7 @@ pub const PREFETCH_BATCH: usize = 16;
 pub(super) struct Path(u64);
 
 impl Path {
+    // Not in `Limits`: a memory layout that simulated data exceeds.
     const BITS_PER_LEVEL: u32 = FANOUT_MAX.next_power_of_two().ilog2();
 
     /// Extends the path with child `at`. Returns `None` if the tree is too deep for the path to fit in 64 bits.

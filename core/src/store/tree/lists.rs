@@ -2,6 +2,7 @@
 use super::node::FANOUT_MAX;
 use alloc::vec::Vec;
 
+// Not in `Limits`: a memory layout that simulated data exceeds.
 /// A node's vectors grow by this many elements instead of doubling: most of a large tree's memory is in half-full
 /// nodes.
 const CAPACITY_STEP: usize = 4;

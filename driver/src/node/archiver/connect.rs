@@ -13,6 +13,7 @@ use detcd_archive::{
 use detcd_core::{Line, Moment, Span, StateUpdate, seeded};
 use std::cmp::Reverse;
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// A shorter retention period takes effect after so many audits of the previous writer, which may still be running.
 const GRACE_AUDITS: u64 = 3;
 

@@ -16,6 +16,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
+// Not in `Limits`: an estimate, which is compared with a limit.
 /// The memory overhead of an entry: its slot, its share of the ring's spare capacity, and allocator overhead.
 const ENTRY_OVERHEAD_BYTES: u64 = 240;
 const _: () = assert!(2 * size_of::<RingSlot>() as u64 + 16 <= ENTRY_OVERHEAD_BYTES);

@@ -18,6 +18,7 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// Probes and retention repeat after so many audit periods: hourly by default.
 const SLOW_PERIODS: u64 = 60;
 

@@ -16,6 +16,7 @@ use detcd_core::{Input, Line, Moment, Rng, Span, StateUpdate, seeded};
 use detcd_proto::{Message as _, etcdserverpb::AlarmType};
 use std::{fmt::Display, sync::Arc};
 
+// Not in `Limits`: relative to a setting or a measurement.
 /// The backoff after an abandoned full copy grows to this multiple of `full_copy_backoff_intervals`.
 const COPY_BACKOFF_FACTOR_MAX: u64 = 10;
 

@@ -134,6 +134,7 @@ impl Credentials {
     }
 }
 
+// Not in `Limits`: part of a format, or a unit.
 const NANOS_PER_SEC: u64 = 1_000_000_000;
 
 impl<R: Runtime> Node<R> {

@@ -19,6 +19,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+// Not in `Limits`: larger values are invalid.
 /// Lower bound of the size limit for received snapshots, whatever the member's quota.
 const IMAGE_SIZE_LIMIT_MIN: u64 = 16 << 30;
 

@@ -23,6 +23,7 @@ use std::{
     task::Poll,
 };
 
+// Not in `Limits`: a simulated run outlasts it.
 /// Longest pause between two chunks of a snapshot.
 const PAUSE_MAX: Span = Span::millis(20);
 

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 /// The file that names the WAL's owner. If it is empty, the next data directory to start may claim the WAL.
 pub const OWNER_FILE: &str = "owner.json";
+// Not in `Limits`: part of a format, or a unit.
 /// The resolution of file timestamps, in nanoseconds.
 const TIMESTAMP_RESOLUTION_NS: u64 = 4_000_000;
 

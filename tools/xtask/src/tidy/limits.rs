@@ -3,31 +3,28 @@
 
 use super::source::Source;
 use super::{Report, Tree};
-use crate::{reasons, shipped::CRATES};
+use crate::shipped::CRATES;
 
-const LIST: &str = "simtests/constants.txt";
+/// Begins the reason for the constants up to the next empty line.
+const REASON: &str = "// Not in `Limits`: ";
 const NUMBERS: &[&str] = &["usize", "u64", "u32", "u16", "i64", "i32", "Span", "Duration"];
 
 pub fn limits(tree: &Tree, report: Report) {
     let is_checked = |source: &&Source| {
         CRATES.iter().any(|name| source.path.starts_with(&format!("{name}/src/")))
-            && !["/conformance/", "_tests/"].iter().any(|folder| source.path.contains(folder))
+            && !source.path.contains("/conformance/")
     };
     for source in tree.rust.iter().filter(is_checked) {
-        let constants = Vec::from_iter(
-            source.shipped.lines().zip(1..).filter_map(|(line, at)| Some((constant(line)?, at))),
-        );
-        let listed = reasons::of_file(tree.file(LIST).unwrap_or_default(), &source.path);
-        for (name, line) in constants.iter().filter(|(name, _)| listed.iter().all(|(known, _)| known != name))
-        {
-            report(
-                &source.path,
-                *line,
-                format!("`{name}`: make it one of core's `Limits`, or list it in {LIST}"),
-            );
-        }
-        for (name, _) in listed.iter().filter(|(known, _)| constants.iter().all(|(name, _)| name != known)) {
-            report(&source.path, 0, format!("`{name}` is listed in {LIST}, and is not there"));
+        let mut has_reason = false;
+        for ((text, code), line) in source.text.lines().zip(source.shipped.lines()).zip(1..) {
+            has_reason = text.contains(REASON) || has_reason && !text.is_empty();
+            if let Some(name) = constant(code).filter(|_| !has_reason) {
+                report(
+                    &source.path,
+                    line,
+                    format!("`{name}`: add it to core's `Limits`, or write above it: {REASON}why"),
+                );
+            }
         }
     }
 }

@@ -269,13 +269,8 @@ fn a_constant_that_bounds_something_is_found() {
         check("limits", "src/run.rs", &format!("//! m\n{bound}\n"), &[]);
     }
     check("limits", "core/src/json.rs", "let batch: usize = 1;\nconst PAUSE: Span = Span::secs(1);", &[2]);
-    let list = ("simtests/constants.txt".to_owned(), "Reason.\n  core/src/a.rs DEPTH GONE".to_owned());
-    let tree = Tree {
-        rust: vec![Source::new("core/src/a.rs", "const DEPTH: u32 = 32;")],
-        other: vec![list],
-        names: vec![],
-    };
-    assert!(matches!(&found(&tree, "limits")[..], [fault] if fault.text.contains("GONE")));
+    let excused = "// Not in `Limits`: units.\nconst A: u32 = 1;\nconst B: u32 = 2;\n\nconst C: u32 = 3;";
+    check("limits", "core/src/a.rs", excused, &[5]);
 }
 
 #[test]
