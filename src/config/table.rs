@@ -110,7 +110,7 @@ pub const FLAGS: &[Flag] = flags! {
     "auto-tls" Switch "false" "serve clients with a self-signed certificate";
 
     ["TLS for peers"]
-    "peer-cert-file" Text "" "certificate for peer connections";
+    "peer-cert-file" Text "" "certificate to present to other members";
     "peer-key-file" Text "" "key for peer-cert-file";
     "peer-trusted-ca-file" Text "" "CA bundle to verify peer certificates";
     "peer-client-cert-auth" Switch "false" "require a client certificate from peers";

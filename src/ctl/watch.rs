@@ -38,7 +38,7 @@ Examples:
 /// Follows the changes of one key, a range or a prefix
 #[derive(Args, Clone, Debug)]
 #[command(after_help = AFTER_HELP,
-          override_usage = "etcdctl watch [options] [key or prefix] [range_end] [--] [command [argument…]]")]
+          override_usage = "etcdctl watch [options] [key] [range_end] [--] [command [argument…]]")]
 pub struct WatchArgs {
     /// The key, and the end of the range (exclusive)
     #[arg(value_name = "KEY")]
