@@ -45,6 +45,7 @@ pub fn sources(root: &Path) -> Result<String, Failure> {
     Ok(sources)
 }
 
+#[cfg(test)]
 pub fn flags(sources: &str) -> Result<Vec<Flag>, Failure> {
     Ok(rows(sources, "= flags! {", "};")?.iter().filter_map(|row| flag(row)).collect())
 }
