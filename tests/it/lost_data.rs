@@ -155,9 +155,9 @@ fn a_conflict_between_followers_clears_once_all_are_restored() {
     let (mut members, backup) = (started_cluster(&folder, 3, &[]), folder.path().join("backup.db"));
     (0..10).for_each(|_| drop(retry(&members[0], &["put", "old", "x"])));
     retry(&members[0], &["snapshot", "save", backup.to_str().unwrap()]);
-    members.iter_mut().for_each(Member::kill);
+    members[0].kill();
+    members[1..].iter_mut().for_each(lose_disk);
     let start_restored = |member: &mut Member| {
-        lose_disk(member);
         restore(member, &backup);
         member.start();
     };
@@ -165,6 +165,7 @@ fn a_conflict_between_followers_clears_once_all_are_restored() {
     members[1..].iter_mut().for_each(Member::wait_healthy);
     members[0].start();
     members[1..].iter().for_each(|member| drop(member.wait_for_line("found two histories")));
+    lose_disk(&mut members[0]);
     start_restored(&mut members[0]);
     let has_error = |member: &Member| retry(member, &["endpoint", "status", "-w", "json"]).contains("errors");
     let is_clear = |_| {
