@@ -26,7 +26,7 @@ pub enum UserCommand {
     /// Gives a user the permissions of a role
     #[command(override_usage = "etcdctl user grant-role <user> <role>")]
     GrantRole(Words),
-    /// Takes a role away from a user
+    /// Removes one of a user's roles
     #[command(override_usage = "etcdctl user revoke-role <user> <role>")]
     RevokeRole(Words),
     #[command(external_subcommand)]
