@@ -1,6 +1,6 @@
 """Runs the `console` blocks of each tutorial in one shell, and compares the output with the page.
 
-Numbers, IDs and spacing may differ. A line `…` stands for any lines. With UPDATE=1, the real output replaces output that differs.
+Numbers, IDs and spacing may differ. A line `…` stands for any lines. UPDATE=1 rewrites the output that differs.
 The programs are those in target/debug, or in the directory DETCD_BIN.
 """
 
