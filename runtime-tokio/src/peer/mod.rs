@@ -50,7 +50,5 @@ pub use placement::Threads;
 pub use serve::PeerHandler;
 pub use version::VersionJson;
 
-pub(crate) const STREAM_PREFIX: &str = "/raft/stream/";
-
 #[cfg(test)]
 mod tests;

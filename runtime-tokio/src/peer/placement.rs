@@ -67,7 +67,8 @@ impl ThreadPlacement {
 
     /// Moves the connection's task to the thread that serves `path`.
     pub async fn move_to_thread_for(&self, path: &str) {
-        let is_raft = matches!(path, "/raft" | "/raft/probing") || path.starts_with(super::STREAM_PREFIX);
+        let is_raft = matches!(path, "/raft" | "/raft/probing")
+            || path.starts_with(crate::protocol::RAFT_STREAM_PREFIX);
         self.wants_consensus_thread.store(is_raft, Relaxed);
         // No waker is needed: the future is polled again when it is respawned on the other thread.
         poll_fn(|_| if self.is_on_wanted_thread() { Poll::Ready(()) } else { Poll::Pending }).await;

@@ -125,7 +125,10 @@ async fn http_response(
         "/leases" | "/leases/internal" | renewals::PATH => serve_lease_call(&net, &handler, request).await,
         "/members/hashkv" => hash_kv(&net, &handler, request).await,
         "/downgrade/enabled" => downgrade_enabled(&handler, &request).await,
-        _ => match (path.strip_prefix(super::STREAM_PREFIX), path.strip_prefix("/members/promote/")) {
+        _ => match (
+            path.strip_prefix(crate::protocol::RAFT_STREAM_PREFIX),
+            path.strip_prefix("/members/promote/"),
+        ) {
             (_, Some(id)) => promote(&handler, id, &request).await,
             (Some(rest), None) => match accept_stream(&net, rest, &request, close_signal) {
                 Ok(stream) => {

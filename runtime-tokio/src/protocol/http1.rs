@@ -109,7 +109,7 @@ impl<S: Service<Request<Incoming>>> Service<Request<Incoming>> for TrackedServic
         let path = request.uri().path();
         let survives_half_close = request.method().is_safe()
             && !profile::serves_path(path)
-            && !path.starts_with(crate::peer::STREAM_PREFIX);
+            && !path.starts_with(super::RAFT_STREAM_PREFIX);
         self.progress.is_responding.store(survives_half_close, Relaxed);
         TrackedResponse { response: self.service.call(request), progress: self.progress.clone() }
     }

@@ -8,3 +8,5 @@ pub(crate) mod frames;
 pub(crate) mod http1;
 pub mod response;
 pub(crate) mod target;
+
+pub(crate) const RAFT_STREAM_PREFIX: &str = "/raft/stream/";
