@@ -81,7 +81,7 @@ fn draw(page: &mut String, section: usize, chart: &Chart) -> fmt::Result {
     }
     for (n, (order, stuck)) in chart.orders.iter().enumerate() {
         let label = match stuck {
-            Some(stuck) => format!("valid order of length {}, which #{stuck} cannot follow", order.len()),
+            Some(stuck) => format!("valid order of length {}, without #{stuck}", order.len()),
             None => format!("valid order of length {}", order.len()),
         };
         let checked = if n == 0 { " checked" } else { "" };

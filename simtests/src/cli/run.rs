@@ -52,7 +52,8 @@ pub struct Run {
     /// Continue after a failure
     #[arg(long)]
     keep_going: bool,
-    /// The kind of runs: all, swarm, quick, disk, watch, lease, auth, members, space, restore, values
+    /// The kind of runs: all, swarm, quick, disk, watch, lease, auth, members, space, restore, values, learners,
+    /// archive, heavy
     #[arg(long, default_value = "all", value_parser = str::parse::<Profile>)]
     profile: Profile,
     /// Which simulation to use
