@@ -58,7 +58,7 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     }
     let is_lagging = Arc::<Shared<bool>>::default();
     rig.intercept(is_lagging.clone(), |is_lagging, _, call, served| async move {
-        let lags = matches!(call, PeerCall::HashKv { .. }) && *is_lagging.lock();
+        let lags = matches!(call, PeerCall::HashKv { revision: 1.. }) && *is_lagging.lock();
         if lags { Err(CallFailed::FutureRevision) } else { served.await }
     });
     let trigger = *rng.pick(&[Trigger::Periodic, Trigger::Periodic, Trigger::Compaction, Trigger::Start]);
@@ -73,6 +73,9 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let nodes = [rig.ready(0).await?, rig.ready(1).await?, rig.ready(2).await?];
     let leader = nodes.iter().position(leads).ok_or("a healthy cluster has no leader")?;
     let (node, case) = (&nodes[leader], format!("{trigger:?} of {data:?}, led by m{}", leader + 1));
+    if trigger == Trigger::Start && data[1..].contains(&Data::LacksChange) && rng.coin() {
+        return check_prefix(rig, config, &is_lagging).await;
+    }
     if trigger != Trigger::Periodic {
         let revision = node.put(put(0, 1)).await?.header.unwrap_or_default().revision;
         if trigger == Trigger::Start {
@@ -204,14 +207,22 @@ async fn check_start(
     served.dedup();
     ensure_eq("the states that serve linearizable reads", served.len(), 1)?;
     if data[me] == data[leader] && data[me] != data[other] {
-        rig.sleep_ms(config.election_timeout.times(10).as_millis()).await;
-        ensure("the alarm stays with its cause", !node.latest().view.alarms.is_empty())?;
         rig.enter(|world| world.crash(other));
         rig.sleep_ms(6_000).await;
         node.member_remove(pb::MemberRemoveRequest { id: founder(other).id.0 }).await?;
         rig.until("the alarm clears with its cause", || node.latest().view.alarms.is_empty()).await?;
     }
     Ok(())
+}
+
+/// A peer that lacks only the last change agrees at its own revision. That must not clear its alarm.
+async fn check_prefix(rig: &Rig, config: Config, is_lagging: &Shared<bool>) -> Check {
+    let node = rig.boot(0, &Config { initial_corrupt_check: true, ..config }).await?;
+    let has_alarm = || !node.latest().view.alarms.is_empty();
+    rig.until("the alarm is raised", has_alarm).await?;
+    *is_lagging.lock() = true;
+    rig.sleep_ms(30_000).await;
+    ensure("the alarm stays with its cause", has_alarm())
 }
 
 /// During the checks, one member misses a write and perhaps a compaction, briefly or for good. Lag is never corruption.
