@@ -1,16 +1,17 @@
 //! Errors and latencies at two followers when the leader is killed, goes silent, or is stopped.
 
 use std::collections::BTreeMap;
-use std::io::{Read as _, Write as _};
-use std::net::{Shutdown, TcpListener, TcpStream};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::Path;
-use std::sync::{OnceLock, mpsc};
+use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use detcd_test_cluster::{Server, Signal, unused_address};
+use mio::{Events, Interest, Poll, Token};
 
-use super::cluster::{Cluster, http};
+use super::cluster::Cluster;
 use super::groups::Bench;
 use super::table::Values;
 
@@ -70,11 +71,6 @@ impl Bench {
         let (leader, term, ended_at) = (cluster.leader()?.to_owned(), cluster.term()?, OnceLock::new());
         let followers = Vec::from_iter(cluster.clients().into_iter().filter(|client| *client != leader));
         let stop = &self.stop;
-        let call = &|number: usize| {
-            let ((path, body, field), begun) = (CALLS[number % CALLS.len()], Instant::now());
-            let response = http(stop, &followers[number % 2], "POST", path, body);
-            (response.is_ok_and(|text| text.contains(field)), begun.elapsed())
-        };
         let mut elect = || {
             stop.sleep(MARGIN)?;
             let signal = [Signal::KILL, Signal::STOP, Signal::TERM][fault as usize];
@@ -89,67 +85,68 @@ impl Bench {
             }
             Err("no leader was elected".to_owned())
         };
-        let (election, results) = thread::scope(|scope| {
+        let (election, calls) = thread::scope(|scope| {
             let election = scope.spawn(|| (elect(), ended_at.set(Instant::now())).0);
-            let mut calls = Vec::new();
-            while ended_at.get().is_none_or(|at| at.elapsed() < MARGIN) {
-                let number = calls.len();
-                calls.push(scope.spawn(move || call(number)));
-                thread::sleep(INTERVAL);
-            }
-            let results = Vec::from_iter(calls.into_iter().map(|call| call.join().expect("no call panics")));
-            election.join().expect("no call panics").map(|election| (election, results))
-        })?;
+            let calls = run_calls(&followers, &ended_at);
+            (election.join().expect("it does not panic"), calls)
+        });
+        let (election, calls) = (election?, calls.map_err(|error| format!("a follower's client: {error}"))?);
         if fault == Fault::Stopped {
             cluster.member_mut(&leader)?.wait_exit(ELECTION_MAX)?;
         }
         cluster.kill_member(&leader, Duration::ZERO)?;
-        let slowest = results.iter().map(|(_, time)| *time).max().unwrap_or_default();
-        let failed = results.iter().filter(|(is_ok, _)| !is_ok).count();
+        let slowest = calls.iter().map(|(_, time)| *time).max().unwrap_or_default();
+        let failed = calls.iter().filter(|(is_ok, _)| !is_ok).count();
         Ok((failed, if fault == Fault::Silent { slowest.saturating_sub(election) } else { slowest }))
     }
 }
 
-/// Puts a proxy at the member's advertised peer URL. It lives as long as this process.
-fn delay_peer_port(member: &mut Server, rtt: Duration) -> Result<(), String> {
-    let front = TcpListener::bind(member.setting("listen-peer-urls").trim_start_matches("http://"));
-    let (front, back) = (front.map_err(|error| error.to_string())?, unused_address()?);
-    member.set("listen-peer-urls", &format!("http://{back}"));
-    thread::spawn(move || {
-        for (client, back) in front.incoming().flatten().zip(std::iter::repeat(back)) {
-            thread::spawn(move || {
-                // The handshake.
-                thread::sleep(rtt);
-                let Ok(server) = TcpStream::connect(back) else { return };
-                thread::scope(|scope| {
-                    scope.spawn(|| carry(&client, &server, rtt / 2));
-                    carry(&server, &client, rtt / 2);
-                });
-            });
+/// Calls the followers in turn, until [`MARGIN`] after `ended_at`. Returns each call's success and latency.
+///
+/// One thread makes all calls: a thread for each would take more CPU time after the election than the members do.
+fn run_calls(followers: &[String], ended_at: &OnceLock<Instant>) -> io::Result<Vec<(bool, Duration)>> {
+    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(1024));
+    let (mut pending, mut results, mut next_at) = (BTreeMap::new(), Vec::new(), Instant::now());
+    let has_ended = |margin| ended_at.get().is_some_and(|at| at.elapsed() >= margin);
+    while !has_ended(if pending.is_empty() { MARGIN } else { ELECTION_MAX }) {
+        if next_at <= Instant::now() {
+            next_at += INTERVAL;
+            if !has_ended(MARGIN) {
+                let (number, begun) = (pending.len() + results.len(), Instant::now());
+                let ((path, body, field), address) = (CALLS[number % CALLS.len()], &followers[number % 2]);
+                let mut stream = send(address, path, body)?;
+                poll.registry().register(&mut stream, Token(number), Interest::READABLE)?;
+                pending.insert(Token(number), (stream, String::new(), field, begun));
+            }
         }
-    });
-    Ok(())
+        poll.poll(&mut events, Some(next_at.saturating_duration_since(Instant::now())))?;
+        for event in &events {
+            let Some((stream, response, field, begun)) = pending.get_mut(&event.token()) else { continue };
+            let read = stream.read_to_string(response).map_err(|error| error.kind());
+            if read != Err(ErrorKind::WouldBlock) {
+                let is_ok =
+                    read.is_ok() && response.split(' ').nth(1) == Some("200") && response.contains(*field);
+                results.push((is_ok, begun.elapsed()));
+                pending.remove(&event.token());
+            }
+        }
+    }
+    results.extend(pending.into_values().map(|(.., begun)| (false, begun.elapsed())));
+    Ok(results)
 }
 
-fn carry(mut from: &TcpStream, mut to: &TcpStream, delay: Duration) {
-    let (sender, receiver) = mpsc::channel::<(Instant, Vec<u8>)>();
-    to.set_nodelay(true).ok();
-    thread::scope(|scope| {
-        scope.spawn(move || {
-            for (read_at, bytes) in receiver {
-                thread::sleep(delay.saturating_sub(read_at.elapsed()));
-                if bytes.is_empty() || to.write_all(&bytes).is_err() {
-                    break;
-                }
-            }
-            to.shutdown(Shutdown::Both).ok();
-        });
-        let mut buffer = vec![0; 64 << 10];
-        loop {
-            let len = from.read(&mut buffer).unwrap_or(0);
-            if sender.send((Instant::now(), buffer[..len].to_vec())).is_err() || len == 0 {
-                break;
-            }
-        }
-    });
+fn send(address: &str, path: &str, body: &str) -> io::Result<mio::net::TcpStream> {
+    let request =
+        format!("POST {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let mut stream = TcpStream::connect(address)?;
+    stream.write_all(request.as_bytes())?;
+    stream.set_nonblocking(true)?;
+    Ok(mio::net::TcpStream::from_std(stream))
+}
+
+/// Puts a proxy at the member's advertised peer URL.
+fn delay_peer_port(member: &mut Server, rtt: Duration) -> Result<(), String> {
+    let (front, back) = (member.setting("listen-peer-urls").replace("http://", ""), unused_address()?);
+    member.set("listen-peer-urls", &format!("http://{back}"));
+    super::delay::start(&front, back, rtt).map_err(|error| format!("a proxy at {front}: {error}"))
 }

@@ -1,6 +1,7 @@
 //! Compares the speed and memory of this etcd with those of another one, under the same load.
 
 pub mod cluster;
+mod delay;
 mod failover;
 pub mod generator;
 mod groups;
