@@ -56,9 +56,10 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     if rng.permille(120) {
         return check_lag(rig, rng).await;
     }
-    let is_lagging = Arc::<Shared<bool>>::default();
-    rig.intercept(is_lagging.clone(), |is_lagging, _, call, served| async move {
-        let lags = matches!(call, PeerCall::HashKv { revision: 1.. }) && *is_lagging.lock();
+    // Peers refuse to hash this revision and later ones, as if they lagged. Revision 0 stands for a peer's own.
+    let refused_from = Arc::<Shared<Option<i64>>>::default();
+    rig.intercept(refused_from.clone(), |refused_from, _, call, served| async move {
+        let lags = matches!((call, *refused_from.lock()), (PeerCall::HashKv { revision }, Some(from)) if revision >= from);
         if lags { Err(CallFailed::FutureRevision) } else { served.await }
     });
     let trigger = *rng.pick(&[Trigger::Periodic, Trigger::Periodic, Trigger::Compaction, Trigger::Start]);
@@ -74,12 +75,12 @@ async fn play(rig: &Rig, rng: &mut Rng) -> Check {
     let leader = nodes.iter().position(leads).ok_or("a healthy cluster has no leader")?;
     let (node, case) = (&nodes[leader], format!("{trigger:?} of {data:?}, led by m{}", leader + 1));
     if trigger == Trigger::Start && data[1..].contains(&Data::LacksChange) && rng.coin() {
-        return check_prefix(rig, config, &is_lagging).await;
+        return check_prefix(rig, config, &refused_from).await;
     }
     if trigger != Trigger::Periodic {
         let revision = node.put(put(0, 1)).await?.header.unwrap_or_default().revision;
         if trigger == Trigger::Start {
-            return check_start(rig, config, &data, leader, &is_lagging, rng).await;
+            return check_start(rig, config, &data, leader, &refused_from, rng).await;
         }
         node.compact(compact(revision)).await?;
     }
@@ -144,7 +145,7 @@ async fn check_start(
     config: Config,
     data: &[Data],
     leader: Slot,
-    is_lagging: &Shared<bool>,
+    refused_from: &Shared<Option<i64>>,
     rng: &mut Rng,
 ) -> Check {
     let followers = rng.shuffled(Vec::from_iter((0..MEMBERS).filter(|slot| *slot != leader)));
@@ -160,7 +161,7 @@ async fn check_start(
     rig.start(&Config { initial_corrupt_check: true, ..config.clone() });
     if rng.permille(400) {
         // Peers that catch up soon must not change the verdict.
-        *is_lagging.lock() = true;
+        *refused_from.lock() = Some(0);
         rig.until("the check starts", || rig.logged(me, "starting initial corruption check") > 0).await?;
         rig.settle().await;
         ensure(
@@ -168,7 +169,7 @@ async fn check_start(
             rig.node(me).is_some_and(|node| node.ready().now_or_never().is_none()),
         )?;
         rig.ready(leader).await?.put(put(0, 1)).await?;
-        *is_lagging.lock() = false;
+        *refused_from.lock() = None;
     }
     let blame = |slot: Slot| format!("Warn found data inconsistency of peers members={}", founder(slot).id);
     let verdict = match (data[me] == data[leader], data[me] == data[other]) {
@@ -216,11 +217,11 @@ async fn check_start(
 }
 
 /// A peer that lacks only the last change agrees at its own revision. That must not clear its alarm.
-async fn check_prefix(rig: &Rig, config: Config, is_lagging: &Shared<bool>) -> Check {
+async fn check_prefix(rig: &Rig, config: Config, refused_from: &Shared<Option<i64>>) -> Check {
     let node = rig.boot(0, &Config { initial_corrupt_check: true, ..config }).await?;
     let has_alarm = || !node.latest().view.alarms.is_empty();
     rig.until("the alarm is raised", has_alarm).await?;
-    *is_lagging.lock() = true;
+    *refused_from.lock() = Some(1);
     rig.sleep_ms(30_000).await;
     ensure("the alarm stays with its cause", has_alarm())
 }

@@ -34,7 +34,12 @@ enum Fault {
 }
 
 async fn play(rig: &Rig, rng: &mut Rng, members: usize) -> Check {
-    let config = Config { snapshot_count: 10, snapshot_catchup_entries: 1_000, ..rig.config(members) };
+    let config = Config {
+        fast_failover: true,
+        snapshot_count: 10,
+        snapshot_catchup_entries: 1_000,
+        ..rig.config(members)
+    };
     let skips_entries = rng.permille(150);
     let config = if skips_entries { Config { snapshot_catchup_entries: 1, ..config } } else { config };
     let nodes = match members {

@@ -39,6 +39,7 @@ pub struct Shared<T>(Mutex<T>);
 pub struct Rig {
     stage: Stage,
     bugs: SeededBugs,
+    fast_failover: bool,
     log: Log,
 }
 
@@ -59,8 +60,9 @@ impl Rig {
         script: impl AsyncFnOnce(&Rig, &mut Rng) -> Check + Send + 'static,
     ) -> Result<(), String> {
         let (bugs, has_tasks) = (context.bugs, context.rng.coin());
+        let fast_failover = context.seed.is_multiple_of(2);
         context.in_world(machines, has_tasks, async move |stage, rng| {
-            let rig = Rig { stage: stage.clone(), bugs, log: Log::default() };
+            let rig = Rig { stage: stage.clone(), bugs, fast_failover, log: Log::default() };
             rig.enter(|world| {
                 world.overrides.logs_announcements = true;
                 world.add_observer(rig.log.clone());
@@ -81,7 +83,7 @@ impl Rig {
         Config {
             heartbeat_interval: Span::millis(500),
             election_timeout: Span::secs(2),
-            fast_failover: true,
+            fast_failover: self.fast_failover,
             bugs: self.bugs,
             ..Stage::config(0, members)
         }
