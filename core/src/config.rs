@@ -2,7 +2,7 @@
 use crate::{ClusterId, DiskBudget, Limits, MemberId, MemoryBudget, SeededBugs, Span};
 use alloc::{string::String, vec::Vec};
 
-// Not in `Limits`: the default of a setting.
+// Not in `Limits` (2 constants): the default of a setting.
 /// The default keyspace size from which small values move to disk. A smaller keyspace saves too little memory to
 /// justify the risk of waiting for the disk.
 pub const COLD_THRESHOLD_BYTES: u64 = 64 << 20;

@@ -33,7 +33,7 @@ pub(crate) fn rewind_zero_byte(register: u32) -> u32 {
     })
 }
 
-// Not in `Limits`: part of a format, or a unit.
+// Not in `Limits` (2 constants): part of a format, or a unit.
 /// The polynomial 1. Polynomials are bit-reflected, so the highest bit is the constant term.
 const POLYNOMIAL_ONE: u32 = 1 << 31;
 const POLYNOMIAL: u32 = 0x82f6_3b78;

@@ -8,7 +8,7 @@
 //! credit is spent in the next turn, after the responses are sent. Additional slices are throttled while clients write.
 use crate::{Config, Moment, Pace, Replica, replica::CheckpointBacklog, seeded, store::WriteStats};
 
-// Not in `Limits`: relative to a setting or a measurement.
+// Not in `Limits` (2 constants): relative to a setting or a measurement.
 /// A checkpoint of a large state also waits until the WAL has grown by 1/`WAL_GROWTH_DIVISOR` of the state or of a
 /// segment, because only whole segments can be purged. Tools wait for small checkpoints, so these follow
 /// `snapshot_count` alone.

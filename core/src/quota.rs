@@ -4,7 +4,7 @@ use detcd_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::R
 // Not in `Limits`: the default of a setting.
 /// etcd's default quota, used when `--quota-backend-bytes` is 0.
 const DEFAULT_QUOTA_BYTES: i64 = 2 * 1024 * 1024 * 1024;
-// Not in `Limits`: etcd's value, which clients or peers observe.
+// Not in `Limits` (2 constants): etcd's value, which clients or peers observe.
 /// The quota cost of a put in addition to its key and value, in bytes.
 const PUT_OVERHEAD: i64 = 256;
 pub const LEASE_GRANT_COST: i64 = 64;
@@ -19,7 +19,7 @@ pub fn effective_bytes(configured_quota: i64) -> i64 {
 /// The size in bytes that the keyspace would have as a bbolt file: `used` rounded up to whole pages, plus the four
 /// pages of an empty file. Never zero, because etcdctl divides by it.
 pub fn image_bytes(used: u64) -> i64 {
-    // Not in `Limits`: part of a format, or a unit.
+    // Not in `Limits` (2 constants): part of a format, or a unit.
     const PAGE_BYTES: u64 = 4096;
     const PAGES_MIN: u64 = 4;
     let pages = used.div_ceil(PAGE_BYTES).saturating_add(PAGES_MIN);

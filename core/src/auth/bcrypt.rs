@@ -8,7 +8,7 @@ use base64::Engine as _;
 use bcrypt::BASE_64;
 use sha1::{Digest, Sha1};
 
-// Not in `Limits`: etcd's value, which clients or peers observe.
+// Not in `Limits` (3 constants): etcd's value, which clients or peers observe.
 /// etcd's default bcrypt cost.
 const BCRYPT_COST: u32 = 10;
 /// bcrypt ignores password bytes beyond this length.

@@ -15,7 +15,7 @@ use crate::crc32c;
 use alloc::vec::Vec;
 
 const MAGIC: &[u8; 8] = b"detcdsum";
-// Not in `Limits`: part of a format, or a unit.
+// Not in `Limits` (2 constants): part of a format, or a unit.
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 24;
 

@@ -2,7 +2,7 @@
 #![deny(clippy::indexing_slicing)]
 use alloc::vec::Vec;
 
-// Not in `Limits`: part of a format, or a unit.
+// Not in `Limits` (6 constants): part of a format, or a unit.
 /// The size of written pages, in bytes. Files with other page sizes can be read.
 pub const PAGE_BYTES: usize = 4096;
 /// The header of a page: id u64, flags u16, count u16, overflow pages u32.
@@ -16,14 +16,14 @@ pub const BUCKET_HEADER_BYTES: usize = 16;
 /// A bucket whose only page would be no longer than this is stored inline.
 pub const INLINE_BYTES_MAX: usize = PAGE_BYTES / 4;
 
-// Not in `Limits`: part of a format, or a unit.
+// Not in `Limits` (4 constants): part of a format, or a unit.
 pub const BRANCH_FLAG: u16 = 0x01;
 pub const LEAF_FLAG: u16 = 0x02;
 const META_FLAG: u16 = 0x04;
 /// Flag of a leaf's element: the value is a bucket.
 pub const BUCKET_FLAG: u32 = 0x01;
 
-// Not in `Limits`: part of a format, or a unit.
+// Not in `Limits` (3 constants): part of a format, or a unit.
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
 /// The freelist page id that means "not stored": readers find the free pages by a scan.

@@ -9,7 +9,7 @@ use detcd_proto::{
     mvccpb::KeyValue,
 };
 
-// Not in `Limits`: a scenario exceeds the real value.
+// Not in `Limits` (3 constants): a scenario exceeds the real value.
 /// The length of a full chunk: a multiple of the usual HTTP/2 frame.
 const CHUNK_BYTES: usize = 4 * 16 * 1024;
 /// Values of at least this length are referenced from their records instead of copied into a chunk.

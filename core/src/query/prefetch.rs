@@ -6,7 +6,7 @@ use super::encoded::ZERO_COPY_BYTES_MIN;
 use crate::prefetch::prefetch;
 use crate::store::RecordRef;
 
-// Not in `Limits`: a memory layout that simulated data exceeds.
+// Not in `Limits` (3 constants): a memory layout that simulated data exceeds.
 pub const RECORD_BATCH: usize = 32;
 const CACHE_LINE_BYTES: usize = 64;
 /// After this many consecutive cache lines, the hardware prefetcher takes over.

@@ -8,7 +8,7 @@ use crate::{ClientError, Moment, Note, Outcome, Retention, Span, seeded};
 use alloc::{boxed::Box, collections::VecDeque};
 use detcd_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 
-// Not in `Limits`: etcd's value, which clients or peers observe.
+// Not in `Limits` (2 constants): etcd's value, which clients or peers observe.
 /// The longest time between two compactions.
 const INTERVAL_MAX: Span = Span::secs(3600);
 /// How often the revision is sampled per compaction interval. A failed compaction is retried at the next sample.

@@ -13,7 +13,7 @@ use detcd_proto::etcdserverpb::{
 
 /// Used space that causes a warning, in percent of the quota.
 const WARNING_PERCENTS: [i64; 3] = [80, 90, 95];
-// Not in `Limits`: relative to a setting or a measurement.
+// Not in `Limits` (2 constants): relative to a setting or a measurement.
 /// Hysteresis: a quota warning is re-armed once usage falls this many percentage points below its threshold.
 const WARNING_HYSTERESIS_PERCENT: i64 = 5;
 /// How long space must stay available before NOSPACE is cleared, in election timeouts. The delay lets operators see the

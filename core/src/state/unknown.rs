@@ -3,7 +3,7 @@ use alloc::{format, string::String};
 use bytes::Buf;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
-// Not in `Limits`: part of a format, or a unit.
+// Not in `Limits` (3 constants): part of a format, or a unit.
 /// The `id` and `header` fields of `InternalRaftRequest` are metadata, and do not select a request type.
 const ID_FIELD: u32 = 1;
 const HEADER_FIELD: u32 = 100;

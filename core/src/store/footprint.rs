@@ -12,7 +12,7 @@ use detcd_proto::{
 };
 use prost::encoding::encoded_len_varint;
 
-// Not in `Limits`: an estimate, which is compared with a limit.
+// Not in `Limits` (13 constants): an estimate, which is compared with a limit.
 /// Heap bytes per slice of the change log, including its share of the tree's nodes.
 const SLICE_BYTES: u64 = 28;
 /// Heap bytes per history entry, including its share of the tree's nodes, which are at least half full.
@@ -242,7 +242,7 @@ impl HeapUsage {
 
     /// Adds the memory of `leases` leases, including the expiry deadlines that a leader tracks.
     pub fn with_leases(self, leases: usize) -> HeapUsage {
-        // Not in `Limits`: an estimate, which is compared with a limit.
+        // Not in `Limits` (2 constants): an estimate, which is compared with a limit.
         const LEASE_BYTES: u64 = 350;
         const REVOCATION_BYTES: u64 = 310;
         let leases = leases as u64;

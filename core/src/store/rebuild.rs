@@ -13,7 +13,7 @@ use crate::meter;
 use alloc::{collections::VecDeque, sync::Arc, vec::Vec};
 use core::{cmp::Ordering, iter};
 
-// Not in `Limits`: a memory layout that simulated data exceeds.
+// Not in `Limits` (2 constants): a memory layout that simulated data exceeds.
 /// The records are sorted in up to this many parts, one after the other: all at once would take as much memory as a long
 /// history itself.
 const PARTS_MAX: usize = 32;

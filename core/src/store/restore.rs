@@ -20,7 +20,7 @@ use bytes::Bytes;
 /// The highest revision accepted from a file. No cluster comes near it, and it leaves headroom against overflow.
 pub const REVISION_MAX: i64 = 1 << 62;
 
-// Not in `Limits`: part of a format, or a unit.
+// Not in `Limits` (2 constants): part of a format, or a unit.
 const REVISION_PART_BYTES: usize = 8;
 const REVISION_KEY_BYTES: usize = 17;
 

@@ -16,7 +16,7 @@ use core::ops::Range;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use triomphe::ThinArc;
 
-// Not in `Limits`: a memory layout that simulated data exceeds.
+// Not in `Limits` (3 constants): a memory layout that simulated data exceeds.
 /// The minimum number of history entries to fold into a run. Folding fewer would save no memory.
 pub(super) const FOLD_ENTRIES_MIN: usize = 6;
 const ENCODED_REVISIONS_BYTES: usize = 54;

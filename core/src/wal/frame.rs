@@ -6,7 +6,7 @@ use bytes::Bytes;
 use core::ops::Range;
 use detcd_proto::{Message, raftpb, walpb};
 
-// Not in `Limits`: part of a format, or a unit.
+// Not in `Limits` (4 constants): part of a format, or a unit.
 /// The size of the length word that precedes each record, in bytes.
 pub const WORD_BYTES: usize = 8;
 /// The fields before a record's data take at most this many bytes.

@@ -25,7 +25,7 @@ use detcd_proto::etcdserverpb::{WatchCreateRequest, WatchResponse, watch_request
 pub const EMPTY_RANGE_REASON: &str = "mvcc: watcher range is empty";
 pub const DUPLICATE_ID_REASON: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
-// Not in `Limits`: etcd's value, which clients or peers observe.
+// Not in `Limits` (2 constants): etcd's value, which clients or peers observe.
 /// Shorter progress intervals are raised to this.
 const PROGRESS_INTERVAL_MIN: Span = Span::millis(100);
 /// Streams that require a leader are closed after this many election timeouts without a leader.

@@ -9,7 +9,7 @@ use detcd_core::ClusterId;
 use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeMap;
 
-// Not in `Limits`: a scenario exceeds the real value.
+// Not in `Limits` (2 constants): a scenario exceeds the real value.
 /// The objects in one response of S3.
 const PAGE_OBJECTS: usize = 1000;
 /// The files that are listed past a target, because the files of a second uploader may overlap it.

@@ -1,7 +1,7 @@
 //! The price list of the accounting, in estimated microseconds of a member's work. Jobs on the worker pool are timed
 //! instead.
 
-// Not in `Limits`: an estimate, which is compared with a limit.
+// Not in `Limits` (7 constants): an estimate, which is compared with a limit.
 /// Decoding a request and sending its response.
 pub const CALL: u64 = 5;
 /// Logging, replicating and applying an entry.

@@ -7,7 +7,7 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-// Not in `Limits`: relative to a setting or a measurement.
+// Not in `Limits` (2 constants): relative to a setting or a measurement.
 /// The claims that go first share a lane at this low price. They are not free, or they could starve all other claims.
 const URGENT_COST_MAX: u64 = 4;
 /// A huge claim does not wait for thousands of cheaper claims.

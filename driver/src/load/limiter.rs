@@ -2,7 +2,7 @@
 use detcd_core::{Moment, Span};
 use std::collections::BTreeMap;
 
-// Not in `Limits`: a scenario exceeds the real value.
+// Not in `Limits` (2 constants): a scenario exceeds the real value.
 /// A client may use this much of its rate at once.
 const BURST: Span = Span::secs(1);
 /// The size of a response is known only afterwards, so bytes are a debt. It bars a client for at most this time.

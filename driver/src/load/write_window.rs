@@ -5,7 +5,7 @@
 //! where the latency is not much higher.
 use detcd_core::{Moment, Span};
 
-// Not in `Limits`: relative to a setting or a measurement.
+// Not in `Limits` (3 constants): relative to a setting or a measurement.
 /// A probe lasts this many round trips, and other rounds two.
 const PROBE_ROUND_TRIPS: u64 = 6;
 const ROUNDS_BETWEEN_PROBES: u32 = 64;

@@ -17,7 +17,7 @@ use detcd_core::{
 };
 use std::sync::atomic::Ordering::Relaxed;
 
-// Not in `Limits`: a simulated run outlasts it.
+// Not in `Limits` (3 constants): a simulated run outlasts it.
 const SAMPLE_INTERVAL: Span = Span::millis(50);
 /// The sampling interval while writes could fill the disk within a few normal intervals.
 const LOW_SPACE_SAMPLE_INTERVAL: Span = Span::millis(10);

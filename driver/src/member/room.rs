@@ -16,7 +16,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
 };
 
-// Not in `Limits`: relative to a setting or a measurement.
+// Not in `Limits` (2 constants): relative to a setting or a measurement.
 /// Election timeouts between an outgrown member's requests for a snapshot that fits.
 const SNAPSHOT_REQUEST_TIMEOUTS: u64 = 5;
 /// The same for a snapshot that may not fit, and between its warnings.

@@ -16,7 +16,7 @@ use std::path::Path;
 /// How long to wait for more member lists after the first, which may come from a lagging member.
 pub const LATE_RESPONSE_WAIT: Span = Span::millis(100);
 
-// Not in `Limits`: etcd's value, which clients or peers observe.
+// Not in `Limits` (2 constants): etcd's value, which clients or peers observe.
 /// A failed lookup of a peer's name is retried for 30 s, as in etcd: an orchestrator can publish the name after the start.
 const RESOLVE_RETRY_DELAY: Span = Span::secs(1);
 const RESOLVE_RETRIES: usize = 30;

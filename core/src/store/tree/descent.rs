@@ -9,7 +9,7 @@ use super::{
 };
 use crate::prefetch::prefetch;
 
-// Not in `Limits`: a memory layout that simulated data exceeds.
+// Not in `Limits` (3 constants): a memory layout that simulated data exceeds.
 /// Array elements per CPU cache line: a key takes two words, a child three.
 pub(super) const KEYS_PER_CACHE_LINE: usize = 4;
 const ABBREVIATED_KEYS_PER_CACHE_LINE: usize = 8;

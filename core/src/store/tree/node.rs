@@ -11,7 +11,7 @@ use super::{
 };
 use alloc::{sync::Arc, vec, vec::Vec};
 
-// Not in `Limits`: a memory layout that simulated data exceeds.
+// Not in `Limits` (2 constants): a memory layout that simulated data exceeds.
 /// The maximum number of entries in a leaf or children in a branch. Larger nodes make the tree shallower but cost more
 /// to copy.
 pub(super) const FANOUT_MAX: usize = 32;

@@ -17,7 +17,7 @@ use detcd_proto::etcdserverpb::{
 };
 use std::collections::BTreeMap;
 
-// Not in `Limits`: relative to a setting or a measurement.
+// Not in `Limits` (2 constants): relative to a setting or a measurement.
 /// After a full check, the leader waits at least this many times its duration.
 const FULL_CHECK_PAUSE_FACTOR: u64 = 100;
 /// How many heartbeats a lagging peer gets to catch up.

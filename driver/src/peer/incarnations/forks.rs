@@ -7,7 +7,7 @@ use detcd_core::{MemberId, crc32c, raft::Raft, wal::BOOTSTRAP_TERM};
 use detcd_proto::raftpb::{LogMark, Message, MessageType};
 use std::collections::BTreeMap;
 
-// Not in `Limits`: part of a format, or a unit.
+// Not in `Limits` (2 constants): part of a format, or a unit.
 /// A request's unique ID is within this distance of one of its ends.
 const SUMMED_BYTES: usize = 128;
 /// The first entry of a term is empty, and so the same in any history. A mark skips up to this many.

@@ -22,7 +22,7 @@ use std::{
     sync::{Arc, Mutex, atomic::Ordering::Relaxed},
 };
 
-// Not in `Limits`: a simulated run outlasts it.
+// Not in `Limits` (2 constants): a simulated run outlasts it.
 /// How long to wait for an aborted stream to stop. It may be blocked in an fsync.
 const ABORT_TIMEOUT: Span = Span::secs(1);
 const POLL_INTERVAL: Span = Span::millis(20);

@@ -5,8 +5,8 @@ use super::source::Source;
 use super::{Report, Tree};
 use crate::shipped::CRATES;
 
-/// Begins the reason for the constants up to the next empty line.
-const REASON: &str = "// Not in `Limits`: ";
+/// Begins the reason for the next constant, or with ` (3 constants)` for the next three, within one paragraph.
+const REASON: &str = "// Not in `Limits`";
 const NUMBERS: &[&str] = &["usize", "u64", "u32", "u16", "i64", "i32", "Span", "Duration"];
 
 pub fn limits(tree: &Tree, report: Report) {
@@ -15,18 +15,32 @@ pub fn limits(tree: &Tree, report: Report) {
             && !source.path.contains("/conformance/")
     };
     for source in tree.rust.iter().filter(is_checked) {
-        let mut has_reason = false;
-        for ((text, code), line) in source.text.lines().zip(source.shipped.lines()).zip(1..) {
-            has_reason = text.contains(REASON) || has_reason && !text.is_empty();
-            if let Some(name) = constant(code).filter(|_| !has_reason) {
-                report(
+        // The line of the current reason, and the number of constants that it has yet to cover.
+        let (mut reason_line, mut expected) = (0, 0);
+        for ((text, code), line) in source.text.lines().zip(source.shipped.lines()).chain([("", "")]).zip(1..)
+        {
+            let reason = text.trim_start().strip_prefix(REASON);
+            if reason.is_some() || text.is_empty() {
+                if expected > 0 {
+                    report(&source.path, reason_line, "a constant of this reason is gone".to_owned());
+                }
+                (reason_line, expected) = (line, reason.map_or(0, |reason| count(reason).unwrap_or(1)));
+            }
+            match constant(code) {
+                Some(name) if expected == 0 => report(
                     &source.path,
                     line,
-                    format!("`{name}`: add it to core's `Limits`, or write above it: {REASON}why"),
-                );
+                    format!("`{name}`: add it to core's `Limits`, or write above it: {REASON}: why"),
+                ),
+                Some(_) => expected -= 1,
+                None => {}
             }
         }
     }
+}
+
+fn count(reason: &str) -> Option<usize> {
+    reason.strip_prefix(" (")?.split_once(" constants)")?.0.parse().ok()
 }
 
 /// The name of the numeric constant that this line declares.

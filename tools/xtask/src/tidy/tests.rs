@@ -269,8 +269,10 @@ fn a_constant_that_bounds_something_is_found() {
         check("limits", "src/run.rs", &format!("//! m\n{bound}\n"), &[]);
     }
     check("limits", "core/src/json.rs", "let batch: usize = 1;\nconst PAUSE: Span = Span::secs(1);", &[2]);
-    let excused = "// Not in `Limits`: units.\nconst A: u32 = 1;\nconst B: u32 = 2;\n\nconst C: u32 = 3;";
-    check("limits", "core/src/a.rs", excused, &[5]);
+    for (count, faults) in [("", &[3, 5][..]), (" (2 constants)", &[5]), (" (3 constants)", &[1, 5])] {
+        let constants = "const A: u32 = 1;\nconst B: u32 = 2;\n\nconst C: u32 = 3;";
+        check("limits", "core/src/a.rs", &format!("// Not in `Limits`{count}: units.\n{constants}"), faults);
+    }
 }
 
 #[test]
