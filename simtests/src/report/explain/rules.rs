@@ -129,6 +129,8 @@ const RULES: &[Rule] = &[
     ),
     rule("memory-limit", &[Start], "the memory that a member accounts for stays within its limit"),
     rule("bounded-queues", &[Messages], "no queue grows without limit"),
+    rule("canary", &[Messages, Writes], "a run ends before the event that --canary names"),
+    rule("replay", &[Messages, Writes], "this version makes the same decisions as the recorded member"),
 ];
 
 pub fn of(checker: &str) -> Option<Rule> {
@@ -155,6 +157,44 @@ mod tests {
         for page in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating")).unwrap() {
             let page = format!("operating/{}", page.unwrap().file_name().display());
             assert!(!page.ends_with(".md") || promises.contains(&page), "{page}");
+        }
+    }
+
+    #[test]
+    fn the_rules_match_the_checkers_in_the_source() {
+        let paths = [
+            "simtests/src/check",
+            "simtests/src/cli/recording.rs",
+            "simtests/src/recordings",
+            "simtests/src/run",
+            "simtests/src/world",
+            "runtime-sim/src",
+            "crates/testkit/src/invariants",
+        ];
+        let source = paths.map(detcd_testkit::source::read).concat().replace(char::is_whitespace, "");
+        // The code that precedes the name of a checker, without whitespace.
+        let prefixes = [
+            "report_violation(",
+            "CHECKER:&str=",
+            "checker:",
+            "Some((",
+            "then_some((",
+            "named(",
+            "|text|(",
+            "report(",
+            "report(at,",
+            "fail(",
+        ];
+        for prefix in prefixes.map(|prefix| format!("{prefix}\"")) {
+            assert!(source.contains(&prefix), "no checker is named after {prefix}");
+            for rest in source.split(&prefix).skip(1) {
+                let (name, _) = rest.split_once('"').unwrap();
+                assert!(of(name).is_some(), "{name} has no rule");
+            }
+        }
+        for Rule { checker, .. } in RULES {
+            let follows = |prefix: &str| source.contains(&format!("{prefix}\"{checker}\""));
+            assert!(prefixes.into_iter().chain(["else{"]).any(follows), "no code reports {checker}");
         }
     }
 
