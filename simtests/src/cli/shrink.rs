@@ -76,8 +76,8 @@ impl Shrink {
         } else {
             println!("to    {}", in_one_line(&shrunk.plan));
             println!(
-                "      {} faults instead of {}, {} plans run",
-                faults(&shrunk.plan),
+                "      {} instead of {}, {} plans run",
+                count(faults(&shrunk.plan) as usize, "fault"),
                 faults(&case.plan),
                 shrunk.tried
             );

@@ -144,11 +144,12 @@ impl fmt::Display for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} members, heartbeat {} ms, election {} ms, pre-vote {}, segments of {} bytes, a checkpoint after {} entries, \
+            "{} {}, heartbeat {} ms, election {} ms, pre-vote {}, segments of {} bytes, a checkpoint after {} entries, \
              {} before it kept, messages of {} bytes, {} in flight, \
              {} bytes applied at once, {} may wait for a quorum, watchers hear of progress every {} ms, past changes are \
              looked at by {}, {} replies wait for them and those of {} bytes are split, leases are noted every {} ms",
             self.members,
+            if self.members == 1 { "member" } else { "members" },
             self.heartbeat.as_millis(),
             self.election.as_millis(),
             if self.pre_vote { "on" } else { "off" },

@@ -18,6 +18,7 @@ use crate::{
         },
     },
 };
+use detcd_runtime_sim::Event;
 use std::{collections::BTreeMap, fmt};
 
 const WIDTH: usize = 100;
@@ -115,6 +116,7 @@ impl Explanation<'_> {
                 Role::Unknown => return format!("{name} is not recorded"),
                 Role::Candidate | Role::PreCandidate => "campaigns",
                 Role::Booting => return format!("{name} boots"),
+                Role::Down if self.is_unused_spare(member) => return format!("{name} is an unused spare"),
                 Role::Down => return format!("{name} is down"),
             };
             // A leader's own entries follow the entries that it had when elected.
@@ -125,6 +127,13 @@ impl Explanation<'_> {
             format!("{name} {role}, term {term}, commit {commit} of {last}{note}")
         });
         members.collect::<Vec<_>>().join("; ")
+    }
+
+    /// Whether a machine that may join has not booted before the violation.
+    fn is_unused_spare(&self, slot: usize) -> bool {
+        let mut before = self.recording.events.iter().filter(|kept| kept.at <= self.recording.verdict.at);
+        slot >= self.plan.settings.members
+            && !before.any(|kept| matches!(kept.event, Event::Boot { member, .. } if member == slot))
     }
 
     fn show_needed(&self, f: &mut fmt::Formatter<'_>, needed: &Needed) -> fmt::Result {

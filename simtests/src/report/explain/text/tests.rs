@@ -36,3 +36,25 @@ fn the_first_lines_lead_to_the_cause() {
     assert!(at("  and client c1") < at("Settings: "));
     assert!(lines.iter().all(|line| line.chars().count() <= WIDTH), "{text}");
 }
+
+#[test]
+fn a_spare_is_down_only_after_it_has_run() {
+    let (mut plan, mut recording) = (crate::run::plan(1, Options::default()), stale_read());
+    plan.settings.members = 1;
+    recording.events = vec![
+        detcd_runtime_sim::Recorded { at: 1, event: Event::Boot { member: 1, life: 1 } },
+        detcd_runtime_sim::Recorded { at: 2, event: Event::Died { member: 1, power: false } },
+    ];
+    let (steps, others, detail) = (Vec::new(), Vec::new(), Detail { events: 0, everything: true });
+    let explanation = Explanation { plan: &plan, recording: &recording, needed: None, steps, others, detail };
+    assert_eq!(explanation.members_at_violation(), "m1 is down; m2 is down; m3 is an unused spare");
+}
+
+#[test]
+fn the_settings_count_one_member_in_the_singular() {
+    let mut plan = crate::run::plan(1, Options::default());
+    for (members, start) in [(1, "1 member, "), (3, "3 members, ")] {
+        plan.settings.members = members;
+        assert!(plan.settings.to_string().starts_with(start));
+    }
+}
