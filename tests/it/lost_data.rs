@@ -165,9 +165,15 @@ fn a_conflict_between_followers_clears_once_all_are_restored() {
     members[1..].iter_mut().for_each(Member::wait_healthy);
     members[0].start();
     members[1..].iter().for_each(|member| drop(member.wait_for_line("found two histories")));
+    let has_error = |member: &Member| retry(member, &["endpoint", "status", "-w", "json"]).contains("errors");
+    // A follower hides the error while the old member is silent, and shows it again at the next campaign.
+    let is_reported = |_| {
+        std::thread::sleep(std::time::Duration::from_millis(200));
+        members[1..].iter().all(has_error)
+    };
+    assert!((0..300).any(is_reported));
     lose_disk(&mut members[0]);
     start_restored(&mut members[0]);
-    let has_error = |member: &Member| retry(member, &["endpoint", "status", "-w", "json"]).contains("errors");
     let is_clear = |_| {
         std::thread::sleep(std::time::Duration::from_secs(1));
         !members.iter().any(has_error)
