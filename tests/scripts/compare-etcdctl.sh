@@ -68,15 +68,16 @@ known_between_servers=(
   'version' 'the output does not depend on the server'
   'auth status' 'since 3.7 the call needs no permission'
   'endpoint status*' 'each server reports its own version and sizes'
-  'member update *' 'etcd shows a learner whose URLs were changed as a voter: docs/reference/differences.md'
   'alarm list*' 'the response of 3.4 has no header'
   '--user ann:ann endpoint hashkv' 'until 3.6 maintenance calls returned the code Unknown'
   '--user ann:ann compaction 5' 'until 3.6 a compaction needed no permission'
   '--user ann:ann watch k/ --prefix --rev 1' 'the previous command compacted the revision'
-  'defrag --cluster' 'etcdctl 3.4 sends a URL as the authority, which detcd rejects: docs/reference/differences.md'
 )
 if [[ $mode == clients && $("$2" version 2>/dev/null) != 'etcdctl version: 3.7.'* ]]; then
   known_between_clients+=("${known_with_older_clients[@]}")
+fi
+if [[ $mode == servers && $("$3" --version 2>/dev/null) != 'etcd Version: 3.7.'* ]]; then
+  known_between_servers+=('member update *' 'older versions show a learner whose URLs were changed as a voter')
 fi
 # ---------------------------------------------------------------------------------------------------------------------
 
