@@ -19,6 +19,7 @@ pub fn archive(root: &Path, release: &Release, binaries: &Binaries) -> Result<Ar
     for document in DOCUMENTS {
         tree.copy(&format!("{name}/{document}"), &root.join(document))?;
     }
+    tree.edit_markdown(|path, text| without_source_links(root, &path[name.len() + 1..], text));
     Ok(Artifact { name: format!("{name}.tar.gz"), bytes: gzip(&tree.tar("", release.time)?)? })
 }
 
@@ -33,4 +34,42 @@ pub fn symbols(release: &Release, binaries: &Binaries) -> Result<Artifact, Failu
 
 fn folder(release: &Release) -> String {
     format!("detcd-v{}-linux-{}", release.version, release.arch)
+}
+
+/// The archive has no source code, so a link into it becomes its label and the path.
+fn without_source_links(root: &Path, page: &str, text: &str) -> String {
+    let unlink = |piece: &str| {
+        let (before, target) = piece.strip_suffix(')')?.rsplit_once("](")?;
+        Some((before.to_owned(), source_path(root, page, target)?))
+    };
+    let mut edited = String::new();
+    for piece in text.split_inclusive(')') {
+        let Some((before, path)) = unlink(piece) else {
+            edited.push_str(piece);
+            continue;
+        };
+        edited.push_str(&before);
+        if let Some(bracket) = edited.rfind('[') {
+            edited.remove(bracket);
+        }
+        if !before.trim_end_matches('`').ends_with(&path) {
+            edited.push_str(&format!(" (`{path}` in the source)"));
+        }
+    }
+    edited
+}
+
+/// The path of a link's target from the root, if the source has it and the archive does not.
+fn source_path(root: &Path, page: &str, target: &str) -> Option<String> {
+    let mut parts: Vec<&str> = page.split('/').collect();
+    parts.pop();
+    for part in target.split('#').next()?.split('/') {
+        match part {
+            "." | "" => {}
+            ".." => parts.truncate(parts.len().saturating_sub(1)),
+            name => parts.push(name),
+        }
+    }
+    let path = parts.join("/");
+    (!DOCUMENTS.contains(parts.first()?) && root.join(&path).exists()).then_some(path)
 }

@@ -84,6 +84,9 @@ fn the_archive_is_laid_out_as_etcds() {
     assert!(file("README.md").1.starts_with(b"# detcd"));
     assert_eq!(file("docs/").0, 0o755);
     assert_eq!(file("docs/operating/guide.md").0, 0o644);
+    let architecture = String::from_utf8_lossy(&file("docs/ARCHITECTURE.md").1);
+    assert!(architecture.contains("core/src/raft/vote.rs") && !architecture.contains("](../core/"));
+    assert!(String::from_utf8_lossy(&file("README.md").1).contains("](docs/"));
 }
 
 #[test]

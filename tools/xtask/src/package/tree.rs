@@ -51,6 +51,16 @@ impl Tree {
         Ok(())
     }
 
+    /// Replaces the text of each Markdown file with `edit(path, text)`.
+    pub fn edit_markdown(&mut self, edit: impl Fn(&str, &str) -> String) {
+        for (path, entry) in &mut self.0 {
+            if let Some(data) = entry.data.as_mut().filter(|_| path.ends_with(".md")) {
+                let text = edit(path, &String::from_utf8_lossy(data));
+                *data = text.into_bytes();
+            }
+        }
+    }
+
     /// The size of all files in bytes.
     pub fn size(&self) -> usize {
         self.0.values().filter_map(|entry| entry.data.as_ref()).map(Vec::len).sum()
