@@ -11,21 +11,21 @@ use serde::Deserialize;
 
 use crate::cargo::{self, cargo_command, target_dir};
 use crate::shipped::{self, CRATES, Source};
-use crate::{Failure, pgo, reasons};
+use crate::{Failure, pgo};
 
 pub const HELP: &str = "\
 Writes a browsable report and the list of regions that never ran to target/coverage. Needs llvm-cov and llvm-profdata
 of rustc's LLVM version: `rustup component add llvm-tools`, or conda-forge's llvm-tools on the PATH.";
 
-/// Says why regions do not run.
-const REASONS: &str = "simtests/uncovered.txt";
+/// Begins a comment that says why regions of the function around it do not run.
+const REASON: &str = "// Not simulated: ";
 
 #[derive(Args)]
 pub struct Options {
     /// The seeds, as for `etcdsim run`
     #[arg(long, value_name = "N|A..B", default_value = "1000")]
     pub seeds: String,
-    /// Fail if a region neither runs nor has a reason in simtests/uncovered.txt
+    /// Fail if a region never runs, and its function has no comment `// Not simulated: WHY`
     #[arg(long)]
     pub check: bool,
 }
@@ -53,7 +53,7 @@ type Regions = BTreeMap<[usize; 4], bool>;
 
 pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
     let (mut merge, out) = (llvm_tool(root, "llvm-profdata")?, target_dir(root).join("coverage"));
-    let (sources, reasons) = (shipped::sources(root)?, fs::read_to_string(root.join(REASONS))?);
+    let sources = shipped::sources(root)?;
     let mut build = cargo_command(root);
     build
         .env("CARGO_TARGET_DIR", &out)
@@ -81,7 +81,7 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
         let mut tally = Tally::default();
         for source in sources.iter().filter(|source| source.path.starts_with(name)) {
             if let Some(regions) = regions.get(&root.join(&source.path)) {
-                tally.add(source, regions, &reasons, &mut list)?;
+                tally.add(source, regions, &mut list)?;
             }
         }
         let Tally { run, listed, unlisted } = tally;
@@ -102,7 +102,7 @@ pub fn run(root: &Path, options: &Options) -> Result<(), Failure> {
             options.seeds
         ))),
         1.. if options.check => {
-            Err(Failure::new(format!("{all_unlisted} regions have no reason in {REASONS}")))
+            Err(Failure::new(format!("{all_unlisted} regions need a comment in their function: {REASON}why")))
         }
         _ => Ok(()),
     }
@@ -145,17 +145,17 @@ struct Tally {
 }
 
 impl Tally {
-    /// Counts the shipped regions of a file, and writes a line for each region that never ran.
-    fn add(
-        &mut self,
-        source: &Source,
-        regions: &Regions,
-        reasons: &str,
-        list: &mut impl Write,
-    ) -> Result<(), Failure> {
+    /// Counts the shipped regions of a file, and writes a line for each region that never ran, and for each reason
+    /// that these seeds did not need.
+    fn add(&mut self, source: &Source, regions: &Regions, list: &mut impl Write) -> Result<(), Failure> {
         let Source { path, text, .. } = source;
         let line_starts =
             Vec::from_iter([0].into_iter().chain(text.match_indices('\n').map(|(at, _)| at + 1)));
+        let reason_at = |at: usize| text[at + REASON.len()..].lines().next().unwrap_or_default();
+        let reasons = BTreeMap::from_iter(
+            text.match_indices(REASON).map(|(at, _)| (source.function(at), reason_at(at))),
+        );
+        let mut needless = reasons.clone();
         for (&[line, column, ..], &has_run) in regions {
             let offset = line_starts[line - 1] + column - 1;
             if !source.is_shipped(offset) {
@@ -166,9 +166,13 @@ impl Tally {
                 continue;
             }
             let function = source.function(offset);
-            let reason = reasons::find(reasons, path, function);
+            let reason = reasons.get(function).copied();
+            needless.remove(function);
             *if reason.is_some() { &mut self.listed } else { &mut self.unlisted } += 1;
             writeln!(list, "{path}:{line}:{column} {function}: {}", reason.unwrap_or("UNLISTED"))?;
+        }
+        for function in needless.keys() {
+            writeln!(list, "{path} {function}: NEEDLESS REASON")?;
         }
         Ok(())
     }
@@ -195,12 +199,15 @@ mod tests {
 
     #[test]
     fn a_region_runs_or_is_listed_or_is_reported() {
-        let text = "fn a() {}\nfn b() {}\nfn c() {}\n#[cfg(test)] fn d() {}";
+        let text = "fn a() { // Not simulated: old.\n}\nfn b() { // Not simulated: rare.\n}\nfn c() {}\n#[cfg(test)] fn d() {}";
         let source = Source::parse("x.rs".into(), text.into()).unwrap();
-        let regions = Regions::from_iter((1..=4).map(|line| ([line, 1, line, 9], line == 1)));
+        let regions = Regions::from_iter([1, 3, 5, 6].map(|line| ([line, 1, line, 9], line == 1)));
         let (mut tally, mut list) = (Tally::default(), Vec::new());
-        tally.add(&source, &regions, "First.\n  y.rs c\n  x.rs a b\nSecond.\n  z.rs b", &mut list).unwrap();
+        tally.add(&source, &regions, &mut list).unwrap();
         assert_eq!(tally, Tally { run: 1, listed: 1, unlisted: 1 });
-        assert_eq!(String::from_utf8(list).unwrap(), "x.rs:2:1 b: First.\nx.rs:3:1 c: UNLISTED\n");
+        assert_eq!(
+            String::from_utf8(list).unwrap(),
+            "x.rs:3:1 b: rare.\nx.rs:5:1 c: UNLISTED\nx.rs a: NEEDLESS REASON\n"
+        );
     }
 }

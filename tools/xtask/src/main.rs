@@ -17,7 +17,6 @@ mod patches;
 mod pgo;
 mod portability;
 mod purity;
-mod reasons;
 mod scripts;
 mod shipped;
 mod simulator;
