@@ -146,6 +146,7 @@ impl Raft {
                 self.campaign(now, CampaignType::Election);
             }
             // These votes were requested before a crash in which the disk lost the term. Wait until it is durable.
+            // Not simulated: a win before the ballot is durable. Another role is impossible; the callers check it.
             VoteResult::Won if !self.durability.ballot_is_durable(self.ballot) => {}
             VoteResult::Won => self.become_leader(now),
         }

@@ -26,6 +26,7 @@ impl Raft {
     }
 
     fn may_change_membership(&self, change: &ConfChangeV2) -> bool {
+        // Not simulated: another role; only a leader's proposals get here.
         let Role::Leader(leader) = &self.role else { return false };
         let applied = self.applying_index - u64::from(self.is_applying_conf_change);
         applied >= leader.pending_conf_index
@@ -35,6 +36,7 @@ impl Raft {
 
     fn append_conf_change(&mut self, entry: Entry) {
         let index = self.append_as_leader(entry);
+        // Not simulated: another role; only a leader appends a membership change.
         if let Role::Leader(leader) = &mut self.role {
             leader.pending_conf_index = index;
         }
@@ -43,6 +45,7 @@ impl Raft {
     /// Proposes to leave the joint configuration once it is applied, if `auto_leave` is set.
     pub(super) fn leave_joint_when_due(&mut self) {
         let leave = ConfChangeV2::default();
+        // Not simulated: another role; only `flush_leader` calls this.
         let Role::Leader(leader) = &self.role else { return };
         if self.membership.auto_leave && leader.transfer.is_none() && self.may_change_membership(&leave) {
             let kind = EntryType::EntryConfChangeV2 as i32;
@@ -106,6 +109,7 @@ impl Raft {
                     self.abort_transfer();
                 }
             }
+            // Not simulated: a candidate that applies its own demotion or removal.
             Role::PreCandidate(_) | Role::Candidate(_) if !may_campaign => {
                 self.become_follower(now, self.ballot.term, None);
             }

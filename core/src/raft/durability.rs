@@ -177,6 +177,7 @@ impl Durability {
     pub fn on_persisted(&mut self, number: u64) {
         let write = self.in_flight.take().expect("only what was given out can be persisted");
         assert_eq!(number, self.write_count, "one write at a time");
+        // Not simulated: the variant of this assertion for the seeded bug `AsyncAppendAba`.
         assert!(
             seeded!(write.last_index <= self.written_index, self.bugs, AsyncAppendAba = true),
             "a truncated entry became durable"

@@ -20,6 +20,7 @@ pub struct Suspicion {
 impl Raft {
     /// Acts on evidence that the leader's process is gone. The leader's next message refutes it.
     pub fn suspect_leader(&mut self, now: Moment) {
+        // Not simulated: evidence that arrives without a reachable leader, or at a member that is not a follower.
         let (Some(leader), stands) = (self.reachable_leader(), self.may_stand()) else { return };
         let Role::Follower(follower) = &mut self.role else { return };
         let waits_until = now + Span(self.settings.heartbeat_interval.0 / 2);

@@ -74,6 +74,7 @@ impl Raft {
                 self.become_follower(now, self.ballot.term, Some(leader));
             }
         }
+        // Not simulated: another role; a leader has returned above, and a candidate has become a follower.
         if let Role::Follower(follower) = &mut self.role {
             follower.leader_accepts_bound |= m.accepts_bound();
             follower.suspicion = None;
@@ -94,6 +95,7 @@ impl Raft {
         if !seeded!(matches, self.bugs, CompactedTermZero = matches || log_term == 0) {
             let (hint, hint_term) = self.log.last_possible_match(index, log_term);
             // The logs always match up to the commit index, so never hint below it.
+            // Not simulated: an append that contradicts a committed entry, or another role after `accept_leader`.
             let (reject_hint, log_term) = if hint < self.commit {
                 (self.commit, self.log.term(self.commit).unwrap_or(0))
             } else {
@@ -170,6 +172,7 @@ impl Raft {
 
     pub(super) fn flush_follower(&mut self) {
         self.clear_lost_tail_if_recovered();
+        // Not simulated: another role; `flush` calls this only for a follower.
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = self.leader else {
             follower.proposals_to_forward.clear();

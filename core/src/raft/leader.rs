@@ -40,6 +40,7 @@ impl Leader {
 
 impl Raft {
     pub(super) fn become_leader(&mut self, now: Moment) {
+        // Not simulated: a failure of this assertion; only a candidate wins an election.
         assert!(matches!(self.role, Role::Candidate(_)), "only a candidate is elected");
         // Otherwise this member could crash and win the same term again with a different log.
         assert!(self.durability.ballot_is_durable(self.ballot), "only a durable ballot makes a leader");
@@ -73,6 +74,7 @@ impl Raft {
     }
 
     pub(super) fn propose_as_leader(&mut self, entry: Entry) -> Result<(), ClientError> {
+        // Not simulated: another role, which the callers exclude, and an entry of an unknown type.
         let Role::Leader(leader) = &self.role else { return Err(ClientError::NoLeader) };
         let committed = seeded!(self.commit, self.bugs, UncommittedSizeLeak = leader.first_index);
         let uncommitted = self.log.bytes_between(committed, self.log.last_index());
@@ -98,6 +100,7 @@ impl Raft {
         if leader.transfer.as_ref().is_some_and(|transfer| transfer.deadline <= now) {
             self.abort_transfer();
         }
+        // Not simulated: another role; aborting a transfer keeps the leadership.
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.heartbeat_due <= now {
             leader.heartbeat_due = now + self.settings.heartbeat_interval;
@@ -114,6 +117,7 @@ impl Raft {
     /// Runs once per election timeout. The leader steps down if it has not heard from a quorum, if its disk has
     /// stalled, or if it is no longer a voter, which its peers have learned by then.
     fn check_quorum(&mut self, now: Moment) {
+        // Not simulated: another role, here and below; only a leader gets here, and stepping down returns early.
         let Role::Leader(leader) = &mut self.role else { return };
         if now < leader.quorum_check_due {
             return;
@@ -147,6 +151,7 @@ impl Raft {
 
     /// Steps down and tells the best transfer target to campaign immediately.
     fn step_down_for_successor(&mut self, now: Moment) {
+        // Not simulated: a leader that steps down without any transfer target.
         if let Some(target) = self.transfer_target(|_| true) {
             self.send(message::to(MessageType::MsgTimeoutNow, target));
         }
@@ -155,6 +160,7 @@ impl Raft {
 
     pub(super) fn send_heartbeats(&mut self, to: &[MemberId], context: Option<Bytes>) {
         for member in to {
+            // Not simulated: another role; only a leader sends heartbeats.
             let Role::Leader(leader) = &self.role else { return };
             let Some(progress) = leader.progress.get(*member) else { continue };
             // Cap the commit index: beyond its acked index, the peer's log may differ from the leader's.
@@ -222,6 +228,7 @@ impl Raft {
     /// Commits the entries that are durable on a quorum, counting the leader's disk like any other. Only an entry of
     /// the current term is committed by counting replicas; earlier entries commit with it (Raft paper §5.4.2).
     fn advance_commit(&mut self) {
+        // Not simulated: another role; only `flush_leader` calls this.
         let Role::Leader(leader) = &self.role else { return };
         if self.commit == self.log.last_index() {
             return;
@@ -263,6 +270,7 @@ impl Raft {
     /// Sends each peer its missing entries, or a snapshot if they were compacted. All entries since the last turn are
     /// batched into one message, unless the size limit splits it.
     fn replicate(&mut self) {
+        // Not simulated: another role; only `flush_leader` calls this.
         let Role::Leader(leader) = &mut self.role else { return };
         let (term, from, outbox_start) = (self.ballot.term, self.id.0, self.outbox.len());
         let accepts_bound = self.binds_proposals.then_some(true);

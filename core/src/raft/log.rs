@@ -132,6 +132,7 @@ impl Log {
 
     fn slot(&self, index: u64) -> Option<&Slot> {
         let offset = index.checked_sub(self.base_index + 1)?;
+        // Not simulated: an offset beyond `usize`, which is impossible on a 64-bit target.
         self.slots.get(usize::try_from(offset).ok()?)
     }
 
@@ -184,6 +185,7 @@ impl Log {
             self.evicted.iter_mut().for_each(|evicted| evicted.push(entry.index, entry.term));
         }
         // Release the excess capacity left over from startup or from retaining entries for a peer that was down.
+        // Not simulated: a log that grows beyond 4 * `RETAINED_CAPACITY` slots and then shrinks to a quarter.
         if self.slots.capacity() > 4 * self.slots.len().max(RETAINED_CAPACITY) {
             self.slots.shrink_to(2 * self.slots.len());
         }

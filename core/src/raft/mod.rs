@@ -370,6 +370,7 @@ impl Raft {
             T::MsgTransferLeader => self.handle_transfer_request(now, from),
             T::MsgTimeoutNow => self.handle_timeout_now(now),
             // `handle_message` has already dispatched or rejected these message types.
+            // Not simulated: this arm, which only makes the match exhaustive.
             T::MsgProp
             | T::MsgBoundProp
             | T::MsgReadIndex

@@ -43,6 +43,7 @@ impl ReadRounds {
     }
 
     fn start_round(&mut self, index: u64, bugs: SeededBugs) -> u64 {
+        // Not simulated: joining an open round, which only the seeded bug `ReadIndexCtxReuse` does.
         if seeded!(true, bugs, ReadIndexCtxReuse = self.rounds.is_empty()) {
             self.last_round += 1;
             self.rounds.push_back(ReadRound { number: self.last_round, index, requesters: Vec::new() });
@@ -106,6 +107,7 @@ impl Raft {
     /// Starts a ReadIndex round for queued reads, and responds to the reads that a quorum has confirmed. Reads wait
     /// until an entry of this term is committed, because the leader's commit index may be stale before that.
     pub(super) fn flush_reads(&mut self) {
+        // Not simulated: another role, here and below; only `flush_leader` calls this.
         let Role::Leader(leader) = &mut self.role else { return };
         if seeded!(self.commit < leader.first_index, self.bugs, ReadIndexBeforeTermCommit = false) {
             return;

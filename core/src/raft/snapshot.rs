@@ -40,6 +40,7 @@ impl Raft {
 
     /// Lets the peers that wait for a snapshot try the newest at their next response, before another is made for them.
     pub fn retry_snapshots(&mut self) {
+        // Not simulated: this function; only the replay of a recording of layout 8 calls it.
         if let Role::Leader(leader) = &mut self.role {
             leader.progress.iter_mut().for_each(|(_, progress)| progress.needs_snapshot = false);
         }
@@ -58,6 +59,7 @@ impl Raft {
 
     /// Sends the active peers that wait for a snapshot one that is available only now.
     pub fn offer_snapshot(&mut self, offered: &SnapshotMetadata) {
+        // Not simulated: a call on a non-leader. The lookup below cannot fail, as `progress` supplied the peers.
         let Role::Leader(leader) = &self.role else { return };
         let waiting = leader.progress.iter().filter(|(peer, progress)| {
             progress.needs_snapshot
@@ -143,6 +145,7 @@ impl Raft {
         let is_old = metadata.term > self.ballot.term || !self.needs_snapshot(metadata);
         // A leader never needs a snapshot, because it has every committed entry.
         if is_old || self.is_leader() || self.may_restore(metadata).is_err() {
+            // Not simulated: an obsolete snapshot at a member that traces its steps.
             self.trace(|| TracePoint::SnapshotRestored(Box::new(metadata.clone())));
             // Ack even an unneeded snapshot, because the leader waits for a response.
             self.schedule_ack(self.commit, self.commit);

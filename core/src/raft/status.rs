@@ -71,6 +71,7 @@ impl Raft {
 
     /// Whether this member is the leader and `peer` has responded within the last two quorum check intervals.
     pub fn is_peer_active(&self, peer: MemberId) -> bool {
+        // Not simulated: another role; `clearable_alarms` asks only on the leader.
         let Role::Leader(leader) = &self.role else { return false };
         leader.progress.get(peer).is_some_and(Progress::is_recently_active)
     }

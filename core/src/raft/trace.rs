@@ -93,6 +93,7 @@ impl Raft {
             unchanged_upto,
             entries: self.log.slice(unchanged_upto + 1, u64::MAX, u64::MAX),
         };
+        // Not simulated: disabled tracing; `trace` has checked that it is enabled.
         if let Some(steps) = &mut self.traced_steps {
             steps.push(Step { point, state_after });
         }

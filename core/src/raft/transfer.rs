@@ -34,6 +34,7 @@ impl Raft {
         }
         self.abort_transfer();
         let last = self.log.last_index();
+        // Not simulated: another role; it has returned `NotLeader` above.
         if let Role::Leader(leader) = &mut self.role {
             let deadline = now
                 + seeded!(self.settings.election_timeout, self.bugs, TransferNeverAborts = Span(u64::MAX));
@@ -52,6 +53,7 @@ impl Raft {
     /// Sends `MsgTimeoutNow` once the transfer target has the whole log and so can win an election.
     pub(super) fn finish_transfer_when_ready(&mut self) {
         let last = self.log.last_index();
+        // Not simulated: another role; both callers run only on the leader.
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.transfer else { return };
         let is_ready = leader.progress.get(transfer.to).is_some_and(|progress| progress.matched == last);

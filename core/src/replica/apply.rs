@@ -184,6 +184,7 @@ impl Replica {
                 effects.push(self.peers_effect());
             }
             ApplyEvent::MemberPublished(id) => {
+                // Not simulated: an unknown member; `publish_member` emits this event only for a known member.
                 if let Some(member) = self.state.members.get(id) {
                     effects.note(Note::MemberApplied { member: id, name: member.name.clone() });
                 }
@@ -248,6 +249,7 @@ fn header_of(reply: &mut Reply) -> Option<&mut ResponseHeader> {
         Reply::LeaseGrant(response) => &mut response.header,
         Reply::LeaseRevoke(response) => &mut response.header,
         Reply::Alarm(response) => &mut response.header,
+        // Not simulated: `KeepAlive` and `TimeToLive`; applying an entry yields neither response.
         Reply::KeepAlive(response) => &mut response.header,
         Reply::TimeToLive(response) => &mut response.header,
         Reply::AuthEnable(response) => &mut response.header,

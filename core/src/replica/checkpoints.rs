@@ -133,6 +133,7 @@ impl Checkpoints {
 
     /// Schedules a rewrite from memory if the unreadable checkpoint at `index` is the newest.
     pub fn on_unreadable(&mut self, index: u64, retry_at: Moment) {
+        // Not simulated: this function; only the replay of a recording before layout 9 calls it.
         if index == self.newest_index() {
             self.is_newest_unreadable = true;
             if matches!(self.phase, Phase::Idle) {
@@ -262,6 +263,7 @@ impl Replica {
         };
         assert_eq!(index, requested_index, "the checkpoint that was asked for is done");
         let newest = self.checkpoints.newest_index();
+        // Not simulated: an unreadable checkpoint (only before layout 9), and the panic for an unrequested checkpoint.
         let is_rewrite = index == newest && self.checkpoints.is_newest_unreadable;
         if index <= newest && !is_rewrite {
             // A leader's snapshot has replaced the state meanwhile. The next `Forget` removes this checkpoint.
@@ -304,6 +306,7 @@ impl Replica {
         self.checkpoints.storage_version.on_checkpoint_recorded();
         if !self.config.has_live_backend {
             self.raft.register_snapshot(SnapshotMetadata { conf_state, index, term });
+            // Not simulated: a replay of layout 8, a rewrite at the same index, and the panic for an unexpected record.
             if self.config.decides_as_layout_8 {
                 self.raft.retry_snapshots();
             }

@@ -77,6 +77,7 @@ impl Compactor {
 
     /// The revision to compact to, given the current `revision`. `None` if no compaction is due.
     fn target_revision(&self, now: Moment, revision: i64) -> Option<i64> {
+        // Not simulated: no retention or no sample; the caller has checked the retention and taken a sample.
         match self.retention? {
             Retention::Period(period) => {
                 let (since, seen) = *self.revision_samples.front()?;
@@ -106,6 +107,7 @@ impl Replica {
         if !self.raft.is_leader() || self.compactor.in_flight.is_some() {
             return;
         }
+        // Not simulated: no retention; `next_check_at` is then `None`, which returns above.
         let Some(retention) = self.compactor.retention else { return };
         let Some(target_revision) = self.compactor.target_revision(now, revision) else { return };
         let target_revision = seeded!(target_revision, self.config.bugs, CompactsTooMuch = revision);
@@ -126,6 +128,7 @@ impl Replica {
 
     /// Records the outcome of an automatic compaction. A failure is retried at the next check.
     pub(super) fn auto_compaction_ended(&mut self, now: Moment, outcome: Outcome) {
+        // Not simulated: no attempt in flight, or no retention; only a proposed compaction ends, and it has both.
         let Some(CompactionAttempt { revision, started_at }) = self.compactor.in_flight.take() else {
             return;
         };

@@ -28,6 +28,7 @@ pub fn make_sole_member(
 ) -> usize {
     let after_checkpoint = entries.iter().filter(|entry| entry.index > log_position.index);
     for entry in after_checkpoint.filter(|entry| entry.r#type == EntryType::EntryConfChange as i32) {
+        // Not simulated: a membership change in the WAL that cannot be decoded.
         if let Ok(change) = ConfChange::decode(entry.data.clone().unwrap_or_default()) {
             // Ignore errors: a change that is rejected here was also rejected at apply time.
             members.apply_conf_change(entry.index, &change).ok();

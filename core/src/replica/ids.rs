@@ -22,6 +22,7 @@ impl IdGenerator {
         loop {
             self.next = (self.next + 1) & COUNTER_MASK;
             let id = self.member_prefix | self.next;
+            // Not simulated: an ID of 0, which needs both the member's prefix and the counter to be 0.
             if id != 0 {
                 return id;
             }

@@ -91,6 +91,7 @@ impl Replica {
         for index in self.applied + 1..=index {
             // The partly applied entry may already be evicted from the log.
             let paused = self.paused_entry.as_ref().filter(|paused| paused.index == index);
+            // Not simulated: an unapplied entry up to the read index that is not in the in-memory log.
             let Some(entry) = paused.or_else(|| self.raft.entry(index)) else { return };
             revoked.extend(entry.data.as_deref().and_then(revoked_lease));
         }
@@ -144,6 +145,7 @@ impl Replica {
 
     /// Proposes to checkpoint the remaining TTL of long leases. Failed proposals are retried later.
     pub(super) fn checkpoint_leases(&mut self, now: Moment) {
+        // Not simulated: no deadlines; the caller has seen that a lease deadline is due.
         let Some(deadlines) = &mut self.lease_deadlines else { return };
         let mut checkpoints = deadlines.checkpoints(now);
         checkpoints.retain(|checkpoint| {

@@ -118,6 +118,7 @@ impl Replica {
             match self.propose_to_raft(EntryType::EntryConfChange, data.clone()) {
                 Ok(()) => {}
                 Err(ClientError::NoLeader) => return self.reconfig.changes.requeue(id, data),
+                // Not simulated: Raft dropping a membership change that was queued until there was a leader.
                 Err(error) => {
                     if let Some(ticket) = self.reconfig.changes.resolve(id) {
                         self.reply(ticket, Err(error));

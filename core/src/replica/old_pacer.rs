@@ -104,6 +104,7 @@ impl LegacyPacer {
 
 impl Replica {
     pub(super) fn run_legacy_background_work(&mut self, now: Moment, written: WriteStats) {
+        // Not simulated: no legacy pacer; the caller has checked for it.
         let Some(mut pacer) = self.legacy_pacer.take() else { return };
         if self.is_state_replaced {
             pacer.hot_bytes_growth = GrowthSampler::default();
@@ -185,6 +186,7 @@ impl Replica {
         let CheckpointBacklog { bytes, entries, log_bytes } = self.growth_since_checkpoint();
         let (spill_file_count, is_relocating) =
             (self.memory.spill_file_count, self.state.store.checkpoint_relocation.is_some());
+        // Not simulated: no legacy pacer; that case returns above.
         let (Some(pacer), config) = (&mut self.legacy_pacer, &self.config) else { return false };
         let can_start = entries > config.snapshot_count && (!is_relocating || is_before_layout_3(config));
         let is_urgent = bytes < config.limits.backend.small_bytes as u64
@@ -209,6 +211,7 @@ impl Replica {
     pub(super) fn legacy_pacer_deadline(&mut self, now: Moment) -> Option<Moment> {
         self.legacy_pacer.as_ref()?;
         let is_relocating = self.is_relocating();
+        // Not simulated: no legacy pacer; that case returns above.
         let pacer = self.legacy_pacer.as_mut()?;
         pacer.hot_bytes = self.memory.hot_bytes;
         if self.checkpoints.is_writing() {

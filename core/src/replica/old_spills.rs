@@ -56,6 +56,7 @@ impl MemoryState {
 
     /// Resets the memory accounting after a leader's snapshot has replaced the state.
     pub fn on_snapshot_restored(&mut self) {
+        // Not simulated: a leader's snapshot that replaces the state during a spill.
         if let SpillPhase::Writing { is_outdated, .. } = &mut self.spill {
             *is_outdated = true;
         }
@@ -66,6 +67,7 @@ impl MemoryState {
     pub fn retry_deadline(&self) -> Option<Moment> {
         match self.spill {
             SpillPhase::Idle | SpillPhase::Writing { .. } => None,
+            // Not simulated: the backoff after a failed spill.
             SpillPhase::Backoff { until } => Some(until),
         }
     }
@@ -118,6 +120,7 @@ impl Replica {
         }
         let store = &mut self.state.store;
         let left = if store.spill_relocation.is_some() {
+            // Not simulated: a checkpoint's relocation that has no visits left while a spill's relocation runs.
             store.checkpoint_relocation.take_if(|left| *left == 0 && written.records > 0);
             &mut store.spill_relocation
         } else {
@@ -136,6 +139,7 @@ impl Replica {
     pub(super) fn spill_if_due(&mut self, now: Moment, effects: &mut Effects) {
         match self.memory.spill {
             SpillPhase::Idle => {}
+            // Not simulated: the backoff after a failed spill.
             SpillPhase::Backoff { until } if until <= now => self.memory.spill = SpillPhase::Idle,
             SpillPhase::Backoff { .. } | SpillPhase::Writing { .. } => return,
         }
@@ -153,6 +157,7 @@ impl Replica {
             panic!("only a spill that was asked for can end")
         };
         self.memory.has_spill_failed = cold.is_none() && self.memory.is_governed;
+        // Not simulated: a failed, outdated or unrequested spill, and any spill under the governor (layouts 6 to 8).
         match cold {
             _ if is_outdated => {}
             Some(cold) => {

@@ -107,6 +107,7 @@ impl Proposals {
     }
 
     pub fn unsent(&self) -> impl Iterator<Item = Waiter> {
+        // Not simulated: a queued request whose waiter is already gone.
         self.unsent.iter().filter_map(|(id, _)| Some(self.waiting.get(id)?.waiter))
     }
 
@@ -141,6 +142,7 @@ impl Proposals {
     }
 
     fn mark_unsent(&mut self, id: u64) {
+        // Not simulated: a request that is queued without a registered waiter.
         if let Some(waiting) = self.waiting.get_mut(&id) {
             waiting.is_unsent = true;
         }
@@ -168,11 +170,13 @@ impl Proposals {
     }
 
     pub fn next_throttled(&mut self) -> Option<(u64, Bytes)> {
+        // Not simulated: an empty queue; the caller checks `can_propose_throttled` first.
         self.next_throttled_bytes()?;
         self.pop_throttled()
     }
 
     fn pop_throttled(&mut self) -> Option<(u64, Bytes)> {
+        // Not simulated: an empty queue; both callers have seen its front.
         let (id, data) = self.throttled.pop_front()?;
         self.throttled_bytes -= data.len() as u64;
         Some((id, data))
@@ -201,6 +205,7 @@ impl Proposals {
 
     /// For `SeededBug::TimedOutRequestStays`: like `pop_expired`, but a client's proposed request stays registered.
     pub fn pop_expired_keeping_waiter(&mut self, cutoff: Moment) -> Option<PendingProposal> {
+        // Not simulated: this function; only the seeded bug calls it.
         let id = self.next_expired(cutoff)?;
         match self.waiting.get(&id)? {
             kept @ PendingProposal { waiter: Waiter::Client(_), is_unsent: false, .. } => Some(kept.clone()),
@@ -234,6 +239,7 @@ impl Saved for Bound {
         to.write_request(&self.data);
     }
     fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
+        // Not simulated: loading a state that was saved while a proposal was bound to a term.
         Ok(Bound { term: Saved::load(from)?, data: Saved::load(from)? })
     }
 }

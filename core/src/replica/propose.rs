@@ -165,6 +165,7 @@ impl Replica {
             Ok(()) => self.proposals.bind(id, self.raft.proposal_term(), data.clone()),
             Err(ClientError::NoLeader) => return false,
             Err(error) => {
+                // Not simulated: a dropped request without a waiter; the queues skip such requests.
                 if let Some(waiter) = self.proposals.resolve(id) {
                     self.fail_waiter(now, waiter, error);
                 }
@@ -235,6 +236,7 @@ impl Replica {
     fn unused_lease_id(&mut self) -> i64 {
         loop {
             let id = (self.lease_ids.next() & (u64::MAX >> 1)) as i64;
+            // Not simulated: a generated ID that is 0 or belongs to an existing lease.
             if id != 0 && !self.state.leases.exists(id) {
                 return id;
             }

@@ -31,6 +31,7 @@ impl Replica {
     }
 
     fn request_read_index(&mut self, ctx: u64) {
+        // Not simulated: a linearizable read during bootstrap.
         if !self.is_bootstrapping {
             // Without a leader the request is repeated later, until the reads time out.
             self.raft.read_index(ctx).ok();

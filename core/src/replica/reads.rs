@@ -89,6 +89,7 @@ impl Reads {
     }
 
     pub fn retry(&mut self, ctx: u64, now: Moment) {
+        // Not simulated: no round in flight; `retry_read_round` has checked for it.
         if let Some(round) = &mut self.round {
             round.contexts.push(ctx);
             round.requested_at = now;
@@ -174,6 +175,7 @@ impl Reads {
 
     /// For `SeededBug::ReadVsLeaderChange`: wrongly adds newly arrived reads to the round in flight.
     pub fn merge_queued_into_round(&mut self) {
+        // Not simulated: this function; only the seeded bug calls it.
         if let Some(round) = &mut self.round {
             round.readers.append(&mut self.queued);
         }

@@ -87,6 +87,7 @@ impl Saved for Replica {
             Ok(Reply::Compaction(response)) => (*bound, *ticket, *response),
             // A repeated compaction waits too. It is saved as a response without a header.
             Err(ClientError::Compacted) => (*bound, *ticket, CompactionResponse { header: None }),
+            // Not simulated: any other outcome; only a successful or repeated compaction waits.
             _ => unreachable!("only compactions that were applied wait for their records to go"),
         });
         to.write_field("compactions", &compaction_waiters.collect::<Vec<_>>());
@@ -135,6 +136,7 @@ impl Saved for Replica {
                 .into_iter()
                 .map(|(bound, ticket, response)| match response.header {
                     Some(_) => (bound, ticket, Ok(Reply::Compaction(response))),
+                    // Not simulated: a state that was saved while a repeated compaction waited.
                     None => (bound, ticket, Err(ClientError::Compacted)),
                 })
                 .collect(),

@@ -97,6 +97,7 @@ impl Replica {
         restored: Option<Box<RestoredState>>,
     ) {
         let phase = core::mem::take(&mut self.snapshot_install.phase);
+        // Not simulated: another phase; the driver stages only the checkpoint that the replica asked for.
         let Phase::Staging { draft: expected_draft, from, snapshot } = phase else {
             panic!("only a checkpoint that was wanted can be staged")
         };
@@ -124,6 +125,7 @@ impl Replica {
         if self.config.has_live_backend && shipment != SnapshotSendResult::Failed {
             self.raft.unregister_snapshot(index);
         } else if shipment == SnapshotSendResult::Unreadable {
+            // Not simulated: an unreadable checkpoint in the replay of a recording before layout 9.
             self.raft.unregister_snapshot(index);
             self.checkpoints.on_unreadable(index, now + self.config.election_timeout);
         }
@@ -160,6 +162,7 @@ impl Replica {
         self.proposals.unbind_all();
         self.checkpoints.storage_version = StorageVersion::from_checkpoint(&self.state);
         effects.push(self.peers_effect());
+        // Not simulated: a snapshot that removes this member, and the panic for a log reset without a staged state.
         if self.state.members.is_removed(self.config.me.id) {
             self.on_self_removed(None);
         }
@@ -184,6 +187,7 @@ impl Saved for SnapshotInstall {
     fn save(&self, to: &mut Writer<'_>) {
         self.phase.save(to);
         let decision = |effect: &Effect| match effect {
+            // Not simulated: saving while any effect but `DropCheckpoint` is pending.
             Effect::StageCheckpoint { draft, snapshot } => Some((*draft, Some(snapshot.clone()))),
             Effect::DropCheckpoint { draft } => Some((*draft, None)),
             _ => None,
@@ -193,6 +197,7 @@ impl Saved for SnapshotInstall {
     fn load(from: &mut Reader<'_>) -> Result<Self, SavedStateError> {
         let phase = Saved::load(from)?;
         let decisions: Vec<(u64, Option<Box<SnapshotMetadata>>)> = Saved::load(from)?;
+        // Not simulated: loading a state that was saved with pending effects.
         let effect = |(draft, snapshot)| match snapshot {
             Some(snapshot) => Effect::StageCheckpoint { draft, snapshot },
             None => Effect::DropCheckpoint { draft },

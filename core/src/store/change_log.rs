@@ -150,6 +150,7 @@ impl<'a> Iterator for Changes<'a> {
                 }
                 passed => self.skipped -= passed.map_or(0, |(_, len)| len),
             }
+            // Not simulated: running out of slices; `self.len` counts only records that the slices hold.
             let (ByRevision(first), len) = self.slices.next()?;
             self.slice = Some((first, len.weight()));
         }

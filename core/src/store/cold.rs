@@ -138,6 +138,7 @@ pub struct BlockPacker {
 
 impl fmt::Debug for BlockPacker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Not simulated: debug output, which only failure messages use.
         write!(f, "Packer({} blocks)", self.blocks.len())
     }
 }
@@ -211,6 +212,7 @@ impl BlockPacker {
             self.blocks.push((self.headers.finish(pool), RowOffsets::new(&self.row_offsets)));
             self.row_offsets.clear();
         }
+        // Not simulated: a pool that fills up, which takes `POOL_BLOCKS` blocks in one packer.
         if self.keys.block_count() == POOL_BLOCKS {
             self.make_key_tables();
         }
@@ -272,6 +274,7 @@ impl ColdRecords {
     /// Seeded bugs only: disables row checksums. The rows of records that fail `is_retained` are wrongly assigned to
     /// the following records.
     pub(super) fn disable_checksums(&mut self, is_retained: impl Fn((i64, i64)) -> bool) {
+        // Not simulated: this function; only seeded bugs call it.
         for block in self.blocks.iter_mut().map(Arc::make_mut) {
             block.skips_checksums = true;
             let mut offsets = Vec::from_iter((0..block.len()).map(|index| block.row_offset(index)));

@@ -55,6 +55,7 @@ impl Store {
 
     /// For `SeededBug::CompactionForgottenAtRestart`: drops unfinished compactions, so their records are not removed.
     pub(crate) fn forget_compactions(&mut self) {
+        // Not simulated: this function; only the seeded bug calls it.
         Arc::make_mut(&mut self.keyspace.compactions).pending.clear();
     }
 

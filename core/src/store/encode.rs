@@ -81,6 +81,7 @@ impl<'a> EncodedKv<'a> {
         }
         let value_at = numbers.len;
         numbers.push_field(6, meta.lease);
+        // Not simulated: an empty key; a put with an empty key is rejected.
         let key_len = if key.is_empty() { 0 } else { field_len(key.len()) };
         let len = key_len + numbers.len + value.len();
         EncodedKv { value, envelope: ValueEnvelope::Fields { key, numbers, value_at }, len }
@@ -98,6 +99,7 @@ impl<'a> EncodedKv<'a> {
         varint::append(self.len as u64, into);
         let (before, after) = match &self.envelope {
             ValueEnvelope::Fields { key, numbers, value_at } => {
+                // Not simulated: an empty key; a put with an empty key is rejected.
                 if !key.is_empty() {
                     into.push(1 << 3 | LENGTH_DELIMITED);
                     varint::append(key.len() as u64, into);

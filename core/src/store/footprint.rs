@@ -208,6 +208,7 @@ impl HeapUsage {
     /// unknown, so every put in either branch of a transaction counts as a new key.
     pub fn with_entries<'a>(self, entries: impl Iterator<Item = &'a Entry>) -> HeapUsage {
         let (mut footprint, mut puts, mut leases) = (Footprint::default(), 0, 0);
+        // Not simulated: WAL entries after a state that exceeds the memory budget at startup.
         for request in
             entries.flat_map(|entry| InternalRaftRequest::decode(entry.data.clone().unwrap_or_default()))
         {

@@ -130,6 +130,7 @@ impl Keyspace {
 
     /// Runs a [`KeyspaceHasher`] to completion. It scans every record, so do not call it in the core's event loop.
     pub fn hash_kv(&self, revision: i64) -> Result<KeyspaceHash, ClientError> {
+        // Not simulated: a compacted or future revision.
         let hash = KeyspaceHasher::new(self.clone(), revision)?.step(usize::MAX);
         Ok(hash.expect("the budget covers every change"))
     }

@@ -112,6 +112,7 @@ impl PoolSavings {
     pub fn add_cold_record(&mut self, shared_key_checksum: Option<u32>) {
         self.repeats += u64::from(shared_key_checksum.is_some_and(|it| !self.checksums.insert(it)));
         self.records += 1;
+        // Not simulated: enough cold records to fill a pool.
         if self.records == POOL_BLOCKS * HEADERS_PER_BLOCK {
             *self = PoolSavings { in_full_pools: self.bytes(), ..PoolSavings::default() };
         }

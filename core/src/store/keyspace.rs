@@ -65,6 +65,7 @@ impl Default for Keyspace {
 
 impl fmt::Debug for Keyspace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Not simulated: debug output, which only failure messages use.
         f.debug_struct("Keyspace")
             .field("revision", &self.revision)
             .field("compacted", &self.compact_revision)
@@ -212,6 +213,7 @@ impl Keyspace {
             // Vary the offset within each stride: a fixed offset could hit an invisible version of every key.
             let weight = stride.min(len - nth * stride);
             let position = nth * stride + fibonacci_hash(nth) % weight;
+            // Not simulated: a position beyond the versions; every position is below `len`.
             let (entry, _) = versions.nth(position - consumed)?;
             consumed = position + 1;
             let is_in_entry =
@@ -350,6 +352,7 @@ impl<'a> RangeIter<'a> {
     pub fn next_key(&mut self) -> Option<(Option<RecordRef<'a>>, usize)> {
         let pair = match &mut self.0 {
             RangeScan::SingleKey(record) => record.take()?,
+            // Not simulated: a run instead of a record, in either direction; only superseded versions are folded.
             RangeScan::Newest(versions) => Cow::Borrowed(versions.next()?.0.record()?),
             RangeScan::Backwards(versions) => Cow::Borrowed(versions.next_back()?.0.record()?),
             RangeScan::PastRevision(past) => return past.next_key(),

@@ -360,6 +360,7 @@ impl Record {
     /// Wraps `value` in a `Bytes` without copying. `value` must have just been returned by [`Record::value`].
     pub(crate) fn share_value(&self, value: &[u8]) -> Bytes {
         match &self.0 {
+            // Not simulated: an inline record; `to_kv` slices it directly, and responses copy small values.
             RecordStorage::Inline(_) => self.shared_header().slice_ref(value),
             RecordStorage::LargeRecord(large) => large.value.clone(),
             RecordStorage::Cold { .. } => Bytes::from_owner(ValueOwner(self.clone())),
@@ -493,6 +494,7 @@ impl Eq for Record {}
 
 impl fmt::Debug for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Not simulated: debug output, which only failure messages use.
         let (main, sub) = self.revision();
         let key = self.key().escape_ascii();
         if self.is_tombstone() {

@@ -28,6 +28,7 @@ impl Store {
         let mut replaced = Vec::new();
         while let Some(first) = records.peek().map(Record::revision) {
             let stored = keyspace.change_log.since(first);
+            // Not simulated: cold records that are newer than every record left in the change log.
             if stored.len() == 0 {
                 return records.for_each(drop);
             }

@@ -39,6 +39,7 @@ impl SharedKeys {
         // Only the change log has the cold record of a folded version, or of a small value that stayed on the heap.
         let cold = match earlier.record().filter(|record| record.is_cold()) {
             Some(cold) => Some(Cow::Borrowed(cold)),
+            // Not simulated: a run without an earlier revision; `entry_at` found a run that begins earlier.
             None => meter::unmetered(|| keyspace.change_log.get(earlier.revision_upto((main, sub - 1))?)),
         };
         match cold.as_deref().and_then(Record::shared_key).or(earlier.shared_key()) {
@@ -69,6 +70,7 @@ impl SeenKeys {
         // Mix the bits, because a CRC is linear and keys are often consecutive.
         let hash = u64::from(checksum).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let word_index = ((hash >> 32) * self.0.len() as u64) >> 32;
+        // Not simulated: the empty default filter; `for_file` allocates at least one word.
         let Some(word) = self.0.get_mut(word_index as usize) else { return false };
         let bits = 1 << (hash >> 20 & 63) | 1 << (hash >> 26 & 63);
         core::mem::replace(word, *word | bits) & bits == bits

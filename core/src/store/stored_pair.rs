@@ -47,6 +47,7 @@ impl<'a> StoredKeyValue<'a> {
 fn take_bytes_field<'a>(rest: &mut &'a [u8], tag: u8) -> Option<&'a [u8]> {
     let Some(field) = rest.strip_prefix(&[tag << 3 | 2]) else { return Some(&[]) };
     *rest = field;
+    // Not simulated: a length beyond `usize`, which is impossible on a 64-bit target.
     let len = usize::try_from(take_canonical_varint(rest)?).ok()?;
     let (bytes, after) = rest.split_at_checked(len)?;
     *rest = after;

@@ -94,6 +94,7 @@ impl VersionRun {
                 rest = core::mem::take(&mut latest);
             }
             main += varint::take(&mut rest)? as i64;
+            // Not simulated: a main revision without its sub revision; they are encoded in pairs.
             Some((main, varint::take(&mut rest)? as i64))
         })
     }
@@ -109,6 +110,7 @@ impl Keyspace {
     /// The newest record of `entry` at or before revision `upto`, which must not precede the entry's first revision.
     #[inline]
     pub(super) fn record_upto<'a>(&'a self, entry: &'a ByKey, upto: (i64, i64)) -> Option<RecordRef<'a>> {
+        // Not simulated: a run that begins after `upto`; the callers pass an entry at or before it.
         entry.record().map(Cow::Borrowed).or_else(|| self.change_log.get(entry.revision_upto(upto)?))
     }
 

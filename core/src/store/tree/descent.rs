@@ -94,6 +94,7 @@ impl<K: Key, V> Node<K, V> {
                 Node::Branch(branch) => {
                     let at = branch.guess_child(bytes);
                     is_rightmost &= at + 1 == branch.children.len();
+                    // Not simulated: a tree with more levels than a `Path` can hold.
                     (node, path, depth) = (&branch.children[at].node, path.with_child(depth, at)?, depth + 1);
                 }
                 Node::Leaf(leaf) => {
@@ -130,6 +131,7 @@ impl<K: Key, V> Node<K, V> {
         let searches = &mut searches[..count];
         while matches!(searches.first(), Some((Node::Branch(_), _))) {
             for (node, bytes) in searches.iter_mut() {
+                // Not simulated: a leaf here, or a branch after the loop; all leaves are equally deep.
                 if let Node::Branch(branch) = node {
                     *node = &branch.children[branch.guess_child(bytes)].node;
                 }

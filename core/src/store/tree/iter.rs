@@ -30,12 +30,14 @@ pub struct Iter<'a, K: Key, V> {
 
 impl<K: Key, V> Clone for Iter<'_, K, V> {
     fn clone(&self) -> Self {
+        // Not simulated: cloning a tree iterator.
         Iter { ..*self }
     }
 }
 
 impl<'a, K: Key, V> Iter<'a, K, V> {
     pub(super) fn over_all(root: &'a Node<K, V>, next: usize, end: usize) -> Self {
+        // Not simulated: `find_last`, which only a backward iteration over all entries calls.
         Iter {
             root,
             select_by_rank: Node::select_item,

@@ -74,6 +74,7 @@ impl<K: Key, V> Tree<K, V> {
     }
 
     pub fn is_empty(&self) -> bool {
+        // Not simulated: this function, the companion of `len`; the tree's unit tests call it.
         self.entry_counts.total == 0
     }
 
@@ -265,6 +266,7 @@ impl<K: Key, V: Counted + Clone> Tree<K, V> {
         K: Borrow<Q>,
     {
         self.get(key)?;
+        // Not simulated: a missing entry; `get` has just found the key.
         let (result, change) = Node::edit(&mut self.root, &|k: &K| k.borrow() <= key, change)?;
         self.entry_counts = self.entry_counts.plus(change);
         Some(result)

@@ -341,6 +341,7 @@ impl<K: Key, V> Node<K, V> {
     pub fn only_child(&self) -> Option<Arc<Node<K, V>>> {
         match self {
             Node::Branch(branch) => match &branch.children[..] {
+                // Not simulated: a branch without children; a root is replaced as soon as it has only one child.
                 [] => Some(Arc::new(Node::empty())),
                 [child] => Some(child.node.clone()),
                 _ => None,
@@ -363,6 +364,7 @@ fn descend<'a, K: Key, V>(
         }
         *rank -= child_len;
     }
+    // Not simulated: a rank beyond the branch's entries; the callers stay below its count.
     unreachable!("a rank is below the measure of the node it is looked up in")
 }
 
@@ -401,6 +403,7 @@ impl<K: Key, V: Counted + Clone> Node<K, V> {
     ) -> Option<(R, EntryCounts)> {
         match Arc::make_mut(this) {
             Node::Leaf(leaf) => {
+                // Not simulated: no entry up to the probe, here or in a child; the caller has found the key.
                 let at = leaf.partition_point(upto).checked_sub(1)?;
                 let value = &mut leaf.values[at];
                 let before = EntryCounts::for_value(value);
@@ -454,6 +457,7 @@ impl<K: Key, V: Counted + Clone> Node<K, V> {
                 let at = end.saturating_sub(count_max);
                 let counts =
                     leaf.values[at..end].iter().map(EntryCounts::for_value).reduce(EntryCounts::plus)?;
+                // Not simulated: an empty range of keys or values; `reduce` has already returned for it.
                 let key = remove_range(&mut leaf.keys, at..end)?;
                 let value = remove_range(&mut leaf.values, at..end)?;
                 remove_range(&mut leaf.abbreviated_keys, at..end);
@@ -582,6 +586,7 @@ impl<K: Key, V: Counted + Clone> Branch<K, V> {
                 a.set_separators(separators);
                 split
             }
+            // Not simulated: a leaf beside a branch; all leaves are equally deep.
             (Node::Leaf(_), Node::Branch(_)) | (Node::Branch(_), Node::Leaf(_)) => {
                 unreachable!("all leaves are equally deep")
             }

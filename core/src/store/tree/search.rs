@@ -18,10 +18,14 @@ pub trait Key: Ord + Clone {
     }
 
     /// Prefetches the allocation that the key points to, by reading its reference count.
-    fn prefetch_refcount(&self) {}
+    fn prefetch_refcount(&self) {
+        // Not simulated: this default; paths are prefetched only for key types that override it.
+    }
 
     /// Prefetches the start of the key's bytes.
-    fn prefetch_bytes(&self) {}
+    fn prefetch_bytes(&self) {
+        // Not simulated: this default; paths are prefetched only for key types that override it.
+    }
 
     /// Prefetches the key's slot in its node, without following any pointer.
     fn prefetch_slot(&self) {}

@@ -45,6 +45,7 @@ impl<K: Key, V> Node<K, V> {
             prefetch(child.node.fanout());
         }
         for child in leaves {
+            // Not simulated: a branch among `leaves`, here and below; all leaves are equally deep.
             if let Node::Leaf(leaf) = &*child.node {
                 prefetch(leaf.values.get(..1).map(find_first));
             }
