@@ -101,6 +101,7 @@ impl<R: Runtime> Node<R> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(ClientError::PasswordTooLong);
         }
+        // Not simulated: a refused turn; the queue for bcrypt has no length limit.
         let _turn = self.wait_for_password_turn().await?;
         let hash = self.inner.rt.hash_password(password, self.inner.credentials.bcrypt_cost).await;
         Ok(base64::encode(hash.as_bytes()))
@@ -123,6 +124,7 @@ impl<R: Runtime> Node<R> {
                 InternalAuthenticateRequest { name: name.clone(), password: String::new(), simple_token };
             let authenticate = Some(Box::new(login));
             let request = InternalRaftRequest { authenticate, ..Default::default() };
+            // Not simulated: a login whose proposal fails after the password check.
             let mut response = expect_reply!(self.propose_internal(request).await, Authenticate)?;
             // If auth has changed meanwhile, the password may no longer be valid: check it again.
             if seeded!(
@@ -149,6 +151,7 @@ impl<R: Runtime> Node<R> {
             None => false,
             Some(user) if user.has_no_password() => return Err(ClientError::NoPasswordUser),
             Some(user) => {
+                // Not simulated: a refused turn; the queue for bcrypt has no length limit.
                 let _turn = self.wait_for_password_turn().await?;
                 self.inner.rt.check_password(password.to_string(), user.password_hash().clone()).await
             }

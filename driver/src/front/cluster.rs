@@ -112,6 +112,7 @@ impl<R: Runtime> Node<R> {
         while rt.now() < deadline {
             let leadership = self.inner.latest_state.leadership();
             let outcome = match leadership.leader {
+                // Not simulated: this member becomes leader and promotes; a retry before it has applied the promotion.
                 Some(leader) if leader == self.config().me.id => {
                     self.promote_locally(id).await.map(|members| members.to_vec())
                 }

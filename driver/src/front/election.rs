@@ -189,6 +189,7 @@ impl<R: Runtime> LeaderStream<R> {
     }
 
     async fn await_leader(&mut self, mut replies: WatchReplies) -> Result<ObserveState, ClientError> {
+        // Not simulated: a compaction cancels the watch while the election has no leader.
         let Some((header, events)) = events(&mut replies).await? else {
             return Ok(ObserveState::NotWatching);
         };

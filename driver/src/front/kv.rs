@@ -202,6 +202,7 @@ impl<R: Runtime> Node<R> {
             }
         }
         if request.success.is_empty() && request.failure.is_empty() {
+            // Not simulated: an accounted transaction with comparisons but no operations.
             request.compare.iter().for_each(|compare| self.note_key(&compare.key));
         }
     }

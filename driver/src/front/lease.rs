@@ -20,6 +20,7 @@ impl<R: Runtime> Node<R> {
         self.check_quota(quota::LEASE_GRANT_COST).await?;
         self.require_authenticated().await?;
         let request = InternalRaftRequest { lease_grant: Some(request), ..Default::default() };
+        // Not simulated: a grant that fails after the checks above.
         let response: LeaseGrantResponse = expect_reply!(self.write(request).await, LeaseGrant)?;
         self.caller.call().iter().for_each(|call| call.own_lease(response.id));
         Ok(response)
@@ -55,6 +56,7 @@ impl<R: Runtime> Node<R> {
         self.require_authenticated().await?;
         if request.keys {
             // Check permissions before calling the leader, so that an error does not reveal whether the lease exists.
+            // Not simulated: a token that becomes invalid after the check above.
             let (principal, update) = self.principal().await?;
             if let Some(lease) = update.view.leases.get(request.id) {
                 update.view.auth.permit_lease_read(&principal, lease)?;
@@ -110,6 +112,7 @@ impl<R: Runtime> Node<R> {
                     node.collect_yielding(all.iter(), |(id, _)| LeaseStatus { id: *id }).await
                 }
                 Err(error) => return Err(error),
+                // Not simulated: another kind of reply; the core responds with the leases or an error.
                 Ok(other) => unreachable!("a list of leases was answered with {other:?}"),
             };
             Ok(LeaseLeasesResponse { header: node.header(&update), leases })
@@ -171,6 +174,7 @@ impl<R: Runtime> Node<R> {
         // Request only the TTL: the core would copy the keys on the consensus thread.
         let reply =
             self.inner.pending_requests.request(|ticket| Input::TimeToLive { ticket, lease, keys: false });
+        // Not simulated: an error from the core or the pool; a lease that is revoked before its keys are read.
         let mut response: LeaseTimeToLiveResponse = expect_reply!(reply.await, TimeToLive)?;
         if response.ttl == -1 && response.granted_ttl == 0 {
             return Ok(None);

@@ -5,6 +5,7 @@ use detcd_proto::detcdpb::{TerminateRequest, TerminateResponse, TopRequest, TopR
 
 impl<R: Runtime> Node<R> {
     pub async fn top(&self, request: TopRequest) -> Result<TopResponse, ClientError> {
+        // Not simulated: a caller without admin permission.
         self.require_admin().await?;
         self.forget_ended_leases();
         let window = Span::millis(request.window_ms.min(u32::MAX.into()));
@@ -14,6 +15,7 @@ impl<R: Runtime> Node<R> {
 
     /// Ends a call or a connection. A write that was already proposed may still take effect.
     pub async fn terminate(&self, request: TerminateRequest) -> Result<TerminateResponse, ClientError> {
+        // Not simulated: a caller without admin permission.
         self.require_admin().await?;
         let client = self.load().terminate(&request);
         if let Some(client) = &client {

@@ -261,6 +261,7 @@ impl<R: Runtime> LocalClient<R> {
 pub async fn events(replies: &mut WatchReplies) -> Result<Option<(ResponseHeader, Vec<Event>)>, ClientError> {
     let reply = replies.next().await.map_err(wrap_inner_error)?;
     match reply.canceled {
+        // Not simulated: a watch that is canceled for another reason than a compaction.
         true if reply.compact_revision == 0 => Err(wrap_inner_error(ClientError::WatchCanceled)),
         true => Ok(None),
         false => Ok(Some((reply.header.unwrap_or_default(), reply.events))),
@@ -314,6 +315,7 @@ fn range_op(request: RangeRequest) -> RequestOp {
 
 /// The first key-value pair of the range response at index `at` of a transaction's responses.
 fn first_kv_of_range(responses: &[ResponseOp], at: usize) -> Option<KeyValue> {
+    // Not simulated: a missing or non-range response; the callers put a range at this index.
     match responses.get(at)?.response.as_ref()? {
         response_op::Response::ResponseRange(range) => range.kvs.first().cloned(),
         _ => None,

@@ -110,6 +110,7 @@ impl<R: Runtime> Node<R> {
         self.cluster_version().ok_or(ClientError::ClusterVersionUnavailable)?;
         let read_index_result = self.wait_for_read_index().await;
         let update = self.latest();
+        // Not simulated: a missing cluster version at this point.
         // This cannot fail after the check above: the cluster version is never unset.
         let current = self.cluster_version().ok_or(ClientError::ClusterVersionUnavailable)?;
         let is_downgrading = update.view.downgrade.is_some();
@@ -168,6 +169,7 @@ impl<R: Runtime> Node<R> {
         // Offload the constructor too: for a past revision, it counts the keys.
         let mut hasher = self.offload(async move { query::HashKvJob::new(&view, revision) }).await??;
         let changes = self.config().limits.pool.hash_step;
+        // Not simulated: the pool refuses or drops this job after it ran the constructor.
         let mut response = run_in_time_slices(self, move || hasher.step(changes)).await?;
         self.inner.meters.hash_kv_duration.observe(self.inner.rt.now() - started_at);
         response.header = self.header(update);
@@ -209,6 +211,7 @@ fn downgrade_info(view: &View) -> DowngradeInfo {
 fn alarm_text(alarm: &AlarmMember) -> String {
     let member = (alarm.member_id != 0).then(|| format!("memberID:{}", alarm.member_id));
     let kind = match AlarmType::try_from(alarm.alarm) {
+        // Not simulated: an alarm of type `None`; the state machine stores no such alarm.
         Ok(AlarmType::None) => None,
         Ok(kind) => Some(format!("alarm:{}", kind.as_str_name())),
         Err(_) => Some(format!("alarm:{}", alarm.alarm)),

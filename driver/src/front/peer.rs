@@ -10,6 +10,7 @@ impl<R: Runtime> Node<R> {
     pub async fn serve_peer_call(&self, call: PeerCall) -> Result<PeerResponse, CallFailed> {
         match call {
             PeerCall::Promote { id, token } => {
+                // Not simulated: a forwarded promotion with a token; a single forwarded renewal without a result.
                 let caller = token.map(|token| Caller::with_token(&token)).unwrap_or_default();
                 match self.with_caller(caller).promote_locally(id).await {
                     Ok(members) => Ok(PeerResponse::Promoted(members.to_vec())),

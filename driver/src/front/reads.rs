@@ -111,6 +111,7 @@ impl<R: Runtime> Node<R> {
             ReadPlacement::BriefPoolJob | ReadPlacement::LongPoolJob => {
                 ReadBudget::pooled(limits, cache, report.1.clone())
             }
+            // Not simulated: this placement; only a seeded bug chooses it.
             ReadPlacement::InlineWithoutYield => ReadBudget::unlimited(),
         }));
         if matches!(placement, ReadPlacement::Inline | ReadPlacement::InlineWithoutYield) {

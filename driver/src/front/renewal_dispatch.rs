@@ -139,6 +139,7 @@ impl<'a, R: Runtime> Dispatcher<'a, R> {
                 timer.set(at.map(|at| rt.sleep_until(at)));
             }
             let is_due = timer.as_mut().as_pin_mut().is_some_and(|timer| timer.poll(cx).is_ready());
+            // Not simulated: a timer that expires during this poll, in which the simulated clock stands still.
             if is_due {
                 timer_at = None;
                 timer.set(None);
@@ -257,6 +258,7 @@ async fn renew_locally<R: Runtime>(node: &Node<R>, renewal: Renewal) -> RenewalO
         .await
     {
         Ok(Reply::KeepAlive(response)) => Some(response.ttl),
+        // Not simulated: another kind of reply; the core responds to a renewal with `KeepAlive` or an error.
         Ok(other) => unreachable!("a renewal was answered with {other:?}"),
         Err(_) => None,
     };

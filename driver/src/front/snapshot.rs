@@ -97,6 +97,7 @@ impl<R: Runtime> SnapshotResponses<R> {
                 .with("total-bytes", self.total_bytes)
                 .with("took-ms", took.as_millis()),
         );
+        // Not simulated: a missing digest; the first line of this function has checked it.
         let checksum = self.digest.take()?.finalize();
         piece(Bytes::copy_from_slice(&checksum), 0, &self.version)
     }

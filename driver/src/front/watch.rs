@@ -180,6 +180,7 @@ impl WatchReplies {
     pub fn take_part(&mut self) -> Option<ResponsePart> {
         match self.current.take_if(|current| matches!(current, CurrentReply::Part(_)))? {
             CurrentReply::Part(part) => Some(part),
+            // Not simulated: these variants; `take_if` takes only a part.
             CurrentReply::Control(_) | CurrentReply::SharedEvents(_) => None,
         }
     }
@@ -216,6 +217,7 @@ impl WatchReplies {
                 return Ok(WatchResponse::decode(Bytes::from(std::mem::take(partial_response)))
                     .expect("it was encoded here"));
             }
+            // Not simulated: a stream that ends between two parts of a response.
             poll_fn(|cx| self.poll_ready(cx)).await?;
         }
         let is_control = |current: &mut CurrentReply| matches!(current, CurrentReply::Control(_));
@@ -267,6 +269,7 @@ impl WatchReplies {
                     self.deferred_reply = Some(reply);
                     return Poll::Pending;
                 };
+                // Not simulated: an encoding job that is dropped before it has a result.
                 let events = events.ok_or(ClientError::Stopped)?;
                 self.header.set(reply.revision, self.term());
                 CurrentReply::SharedEvents(SharedEvents {
@@ -301,6 +304,7 @@ impl WatchReplies {
                 response.encode(into).expect("a vector grows");
                 (Bytes::new(), true)
             }
+            // Not simulated: a part; callers remove it with `take_part` first.
             CurrentReply::Part(_) => unreachable!("parts are taken first"),
             CurrentReply::SharedEvents(shared) => {
                 let end = shared.encode(&self.config, &self.header, into, shared_min);

@@ -147,6 +147,7 @@ impl CallGuard {
     pub fn end(&self) {
         let CallState { session, method, is_limited, counters, started_at, .. } = &*self.call.0;
         let mut state = lock(&session.state);
+        // Not simulated: a second `end` of the same call.
         if self.has_ended.load(Relaxed) {
             return;
         }
@@ -178,6 +179,7 @@ impl CallGuard {
 
 impl Drop for CallGuard {
     fn drop(&mut self) {
+        // Not simulated: a call that was ended before its guard is dropped.
         if !*self.has_ended.get_mut() {
             self.end();
         }
@@ -192,6 +194,7 @@ impl Drop for CallState {
                 .iter()
                 .for_each(|demand| demand.remove(cost::HEAVY_READ));
         }
+        // Not simulated: a call that is dropped while it still counts watchers.
         if let watchers @ 1.. = *self.counters.watchers.get_mut() {
             lock(&self.session.client.limiter).watchers -= watchers;
         }
@@ -205,6 +208,7 @@ impl Call {
 
     pub fn count_sent(&self, bytes: u64) {
         self.count_bytes(&self.0.counters.bytes_out, bytes);
+        // Not simulated: sent bytes of a heavy read.
         if self.is_heavy_read() {
             self.0.session.load.unpaced_bytes.fetch_add(bytes, Relaxed);
         }
@@ -220,6 +224,7 @@ impl Call {
 
     /// The bytes that the member holds until the client reads them.
     pub fn set_unread_bytes(&self, bytes: u64) {
+        // Not simulated: only the gRPC and HTTP layers report unread bytes.
         self.0.counters.unread_bytes.store(bytes, Relaxed);
     }
 
@@ -401,6 +406,7 @@ impl Call {
 
 impl fmt::Debug for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Not simulated: debug output.
         write!(f, "{} {:x}/{}", self.0.method.name, self.0.session.id, self.0.id)
     }
 }

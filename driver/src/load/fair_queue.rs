@@ -137,6 +137,7 @@ impl FairQueue {
         let is_late = |(_, waiter): &(&u64, &Waiter)| queue.ticks - waiter.since_tick > ticks_max;
         let late = queue.waiters.iter().take_while(is_late);
         let mut wakers = Vec::new();
+        // Not simulated: a claim that waits for more than `ticks_max` ticks and is shed.
         for id in late.map(|(id, _)| *id).collect::<Vec<_>>() {
             wakers.extend(queue.dequeue(id));
             queue.decided.insert(id, ClaimState::Shed);
@@ -207,6 +208,7 @@ impl Claim {
             }
             self.state = queue.decided.remove(&id).expect("a claim waits until it is decided");
         }
+        // Not simulated: a claim that was shed.
         Poll::Ready(matches!(self.state, ClaimState::Granted { .. }))
     }
 }

@@ -14,6 +14,7 @@ pub struct LeaseSample {
 impl LeaseOwners {
     pub fn add(&mut self, id: i64, owner: Source, samples_max: usize) {
         self.0.push(LeaseSample { id, owner, count: 1 });
+        // Not simulated: more than `samples_max` samples.
         if self.0.len() > samples_max {
             self.thin_out();
         }
@@ -21,6 +22,7 @@ impl LeaseOwners {
 
     /// Merges pairs in the lighter half of the samples. A merged sample keeps the names that both have.
     fn thin_out(&mut self) {
+        // Not simulated: more lease samples than `add` keeps.
         self.0.sort_by_key(|sample| std::cmp::Reverse(sample.count));
         let mut light = self.0.split_off(self.0.len() / 2);
         light.sort_by(|a, b| {

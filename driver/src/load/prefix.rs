@@ -21,6 +21,7 @@ impl Prefix {
         let (mut len, mut depth, mut depth_max) = (0, 0, 2);
         for (at, byte) in key.iter().enumerate().skip(1) {
             match byte {
+                // Not simulated: a key with a dot in its first two directories.
                 b'.' if depth == 1 => depth_max = 3,
                 b'/' => (len, depth) = (at + 1, depth + 1),
                 _ => {}
@@ -38,6 +39,7 @@ impl Prefix {
 
     fn from_start(key: &[u8], len: usize) -> Prefix {
         let mut prefix = Prefix::EMPTY;
+        // Not simulated: a `len` beyond the key or the buffer; callers stay within both.
         if let (Some(to), Some(from)) = (prefix.bytes.get_mut(..len), key.get(..len)) {
             to.copy_from_slice(from);
             prefix.len = len as u8;

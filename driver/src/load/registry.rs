@@ -159,6 +159,7 @@ impl Load {
         if *sessions > 0 {
             return;
         }
+        // Not simulated: so many clients without a session that only clients with named limits are kept.
         let has_room = clients.without_session < 16 * self.config.limits.load.flows
             || clients.limits.by_name.contains_key(&*client.name.name);
         if client.limits_calls.load(Relaxed) && has_room {
@@ -209,6 +210,7 @@ impl Load {
 
     /// Whether it is the memory limit that makes writes wait.
     pub fn do_writes_wait_for_memory(&self) -> bool {
+        // Not simulated: a refused write while the memory limit bounds the writes in flight.
         writes_cost_max(&self.config) == writes_memory_max(&self.config) && !self.is_sharing(Resource::Writes)
     }
 

@@ -56,6 +56,7 @@ impl Connection {
 
     /// Whether the transport should serve this connection in short time slices, for the sake of other connections.
     pub fn should_yield(&self) -> bool {
+        // Not simulated: only the HTTP executor calls this function.
         Resource::ALL.iter().any(|resource| self.load.is_sharing(*resource))
     }
 
@@ -150,6 +151,7 @@ impl Session {
                 return state.flows.push((method, prefix, *usage));
             }
             // Enough work has been done to pay for the shared lock, and for making room in the ledger.
+            // Not simulated: a full table of flows whose cost pays for a flush.
             if usage.cost + state.flows.iter().map(|(.., sum)| sum.cost).sum::<u64>() > 4 * cost::HEAVY_READ {
                 self.flush(state);
             } else {

@@ -67,6 +67,7 @@ impl Load {
         let sessions = Vec::from_iter(lock(&self.sessions).values().cloned());
         let mut visits = 0;
         for session in sessions {
+            // Not simulated: a session that is dropped during the harvest.
             let Some(session) = session.upgrade() else { continue };
             visit_session(&session);
             for first_slot in (0..).step_by(VISITS_PER_SLICE) {

@@ -257,6 +257,7 @@ impl Committer {
 
     fn begin(&mut self, now: Moment, replica: &mut Replica, is_checkpoint: bool) -> Commit {
         let (mut view, mut position) = (replica.view(), replica.log_position());
+        // Not simulated: this closure; only seeded bugs call it.
         let mut swap = |view: &View, position: &LogPosition| {
             self.previous.replace(Box::new((view.clone(), position.clone())))
         };

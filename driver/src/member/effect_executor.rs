@@ -52,6 +52,7 @@ impl<R: Runtime> EffectExecutor<R> {
                 .wal_reads
                 .get_or_insert_with(|| wal_reader::spawn(rt, node.inbox.clone()))
                 .push_completion(read),
+            // Not simulated: these effects, which never reach the executor, and a return from `halt`.
             Effect::WriteCheckpoint { .. } | Effect::Spill { .. } => {
                 unreachable!("checkpoints go to the committer, and only replays spill")
             }

@@ -209,6 +209,7 @@ impl<R: Runtime> Governor<R> {
         let is_far_ahead =
             is_draining && backend.uncommitted_bytes > 128 * self.config.limits.backend.read_bytes as u64;
         let Some(budget) = self.config.memory else {
+            // Not simulated: writers far ahead of the commits on a member without a memory budget.
             return if is_far_ahead { 0 } else { u64::MAX };
         };
         let heap = demand.heap;

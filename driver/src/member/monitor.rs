@@ -100,6 +100,7 @@ pub async fn monitor_disk<R: Runtime>(node: Node<R>) {
 }
 
 pub async fn monitor_memory<R: Runtime>(node: Node<R>) {
+    // Not simulated: a missing memory budget; this task is spawned only with a budget.
     let (Some(budget), mut is_tight) = (node.config().memory, false) else { return };
     let (NodeInner { rt, budgets, meters, stopping, .. }, mut quiet_intervals) = (&*node.inner, 0);
     loop {

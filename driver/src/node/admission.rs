@@ -78,6 +78,7 @@ impl<R: Runtime> Node<R> {
             }
             InternalRaftRequest { lease_revoke: Some(revoke), .. } => {
                 let permit = auth.permit_lease_change(principal, leases, revoke.id);
+                // Not simulated: the seeded bug's branch.
                 detcd_core::seeded!(permit, self.config().bugs, LeaseRevokeUnchecked = Ok(()))
             }
             _ => Ok(()),
@@ -153,6 +154,7 @@ impl<R: Runtime> Node<R> {
             permit.claim = load.light_writes.claim(bid, 0);
         }
         if permit.claim.is_none() {
+            // Not simulated: a write that is refused for memory here, or is shed while it waits.
             let refusal = || match load.do_writes_wait_for_memory() {
                 true => self.count_memory_refusal(ClientError::MemoryBusy),
                 false => call.map_or(ClientError::TooManyRequests, Call::shed),
@@ -246,11 +248,13 @@ impl<R: Runtime> Node<R> {
         // A waiting read must not pin an old view. The box keeps the futures of requests small.
         drop(update);
         let charge = Box::pin(self.wait_for_unread_budget(connection, bytes)).await?;
+        // Not simulated: a token that becomes invalid while the read waits for the budget.
         Ok((authorize(self.principal().await?)?, Some(charge)))
     }
 
     async fn wait_for_unread_budget(&self, connection: u64, bytes: u64) -> Result<Charge, ClientError> {
         self.caller.call().into_iter().for_each(Call::mark_heavy_read);
+        // Not simulated: no memory for the waiting call; a shutdown during the wait.
         let _waiting = self.admit_incoming_request(CALL_OVERHEAD_BYTES)?;
         let charge = self.unread_budget().semaphore.acquire(connection, bytes);
         let charge = with_timeout(&self.inner.rt, self.config().request_timeout(), charge);
@@ -265,6 +269,7 @@ impl<R: Runtime> Node<R> {
 
     /// Waits until [`Node::is_outgrown`].
     pub async fn outgrown(&self) {
+        // Not simulated: only the HTTP server waits for this latch.
         let latch = lock(&self.inner.budgets.outgrown).clone();
         latch.wait().await;
     }

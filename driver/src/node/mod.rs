@@ -170,6 +170,7 @@ impl<R: Runtime> Node<R> {
     /// The result of the last [`Node::request_sizes`], once the core and all watch hubs have reported.
     pub fn collection_sizes(&self) -> Option<CollectionSizes> {
         let mut sizes = self.inner.size_probe.sizes()?;
+        // Not simulated: the core has reported its sizes, but a watch hub has not.
         sizes.extend(self.inner.watch_hubs.sizes()?);
         sizes.insert("pending_requests".into(), self.inner.pending_requests.in_flight());
         Some(sizes)
@@ -253,6 +254,7 @@ impl<R: Runtime> Node<R> {
     async fn transfer_leadership_at_stop(&self) {
         let (rt, update, me) = (&self.inner.rt, self.latest(), self.inner.config.me.id);
         let has_other_voters = update.view.members.iter().any(|member| !member.is_learner && member.id != me);
+        // Not simulated: a removed member that stops while it still leads other voters.
         if update.raft_status.leader != Some(me) {
             rt.announce(Line::new("skipped leadership transfer; local server is not leader"));
         } else if !has_other_voters {
@@ -349,6 +351,7 @@ impl<R: Runtime> Node<R> {
         ]);
         match outcome.inspect_err(|error| self.inner.meters.record_failed_read(error))? {
             Reply::ReadPoint => Ok(()),
+            // Not simulated: another kind of reply; the core responds with `ReadPoint` or an error.
             other => unreachable!("a read point was answered with {other:?}"),
         }
     }

@@ -147,6 +147,7 @@ impl<R: Runtime> Node<R> {
     }
 
     async fn wait_for_slot(&self, slots: &FairQueue, waiting_max: usize) -> Result<Claim, ClientError> {
+        // Not simulated: an accounted call that finds the queue full.
         let refusal = || self.caller.call().map_or(ClientError::TooManyRequests, |call| call.shed());
         let mut claim = slots.claim(self.job_bid(), waiting_max).ok_or_else(refusal)?;
         poll_fn(|cx| claim.poll(cx)).await;
@@ -168,6 +169,7 @@ impl<R: Runtime> Node<R> {
             *turn = bid.and_then(|bid| self.inner.pool.slice_turns.claim(bid, usize::MAX));
         }
         if let Some(turn) = turn {
+            // Not simulated: a heavy read that has to wait for its turn.
             ready!(turn.poll(cx));
         }
         let (turn, started_at) = (turn.take(), self.inner.rt.now());
@@ -186,6 +188,7 @@ impl<R: Runtime> Node<R> {
         if self.inner.pool.has_few_cpus
             && self.load().unpaced_bytes.fetch_update(Relaxed, Relaxed, pay).is_ok()
         {
+            // Not simulated: this pause; no simulated heavy read counts its sent bytes.
             let rt = self.inner.rt.clone();
             self.inner.rt.spawn_worker("read-pause", async move {
                 rt.sleep_until(rt.now() + slice.times(2)).await;
@@ -197,6 +200,7 @@ impl<R: Runtime> Node<R> {
     /// Waits for a turn to run bcrypt, so that one client's logins do not delay all others.
     pub(crate) async fn wait_for_password_turn(&self) -> Result<Option<Claim>, ClientError> {
         let Some(call) = self.caller.call() else { return Ok(None) };
+        // Not simulated: a refusal; this queue has no length limit.
         let claim = self.wait_for_slot(&self.inner.pool.password_slots, usize::MAX).await?;
         call.charge(cost::bcrypt(self.inner.credentials.bcrypt_cost));
         Ok(Some(claim))

@@ -55,6 +55,7 @@ pub struct Renewal {
 
 impl RenewalStream {
     fn slot(&mut self, renewal: Renewal) -> Option<&mut ResponseSlot> {
+        // Not simulated: a renewal whose slot was already removed; an offset that overflows `usize`.
         self.slots.get_mut(usize::try_from(renewal.sequence.checked_sub(self.first_sequence)?).ok()?)
     }
 }
@@ -82,6 +83,7 @@ impl Renewals {
     /// removed.
     pub fn push(&self, stream_id: u64, responses: impl IntoIterator<Item = LeaseKeepAliveResponse>) -> bool {
         let mut table = self.lock();
+        // Not simulated: renewals that arrive after their stream was removed.
         let Some(stream) = table.streams.get_mut(&stream_id) else { return false };
         // Wake the receiver for the first outstanding renewal, so that it starts its timeout.
         let receiver_waker = stream.receiver_waker.take_if(|_| stream.slots.is_empty());
@@ -143,6 +145,7 @@ impl Renewals {
     /// Stores the result of a renewal. A TTL of 0 means that the lease does not exist.
     pub fn complete(&self, renewal: Renewal, ttl: i64) {
         let receiver_waker = self.lock().streams.get_mut(&renewal.stream).and_then(|stream| {
+            // Not simulated: a result for a renewal whose slot was already removed.
             let slot = stream.slot(renewal)?;
             (slot.response.ttl, slot.is_complete) = (ttl, true);
             stream.receiver_waker.take_if(|_| renewal.sequence == stream.first_sequence)

@@ -106,6 +106,7 @@ impl Histogram {
     pub fn observe_many(&self, time: Span, times: u64) {
         let at = (0..self.bound_count).position(|at| time.0 <= self.bound(at).0).unwrap_or(self.bound_count);
         let new = || iter::repeat_with(AtomicU64::default).take(self.bound_count + 1).collect();
+        // Not simulated: a missing bucket; `at` is at most `bound_count`, the last bucket's index.
         if let Some(bucket) = self.buckets.get_or_init(new).get(at) {
             bucket.fetch_add(times, Ordering::Relaxed);
         }
@@ -288,6 +289,7 @@ impl Meters {
     ) -> Option<Span> {
         let counts = |tally: &ApplyCounters| tally.applied.iter().flatten().sum::<u64>();
         let entries = counts(after).saturating_sub(counts(before));
+        // Not simulated: zero entries; the caller has checked that the counters changed.
         let time_per_entry = took.0.checked_div(entries).map(Span)?;
         for ((meter, before), after) in self.apply_durations.iter().zip(&before.applied).zip(&after.applied) {
             // Skip unchanged operations: a batch has only a few kinds of requests.
@@ -362,6 +364,7 @@ impl Meters {
                     ClientError::ProposalDropped | ClientError::DeadlineExceeded | ClientError::Stopped
                 )
         });
+        // Not simulated: a proposal whose operation has no duration histogram.
         if let Some(meter) = operation.and_then(|operation| self.request_durations.get(operation)) {
             meter.for_outcome(!has_failed).observe(took);
         }

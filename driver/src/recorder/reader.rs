@@ -166,6 +166,7 @@ impl RecordCursor {
                 KIND_OUTPUTS => {
                     let (wake, mut checksums) = (Option::load(&mut from)?, Vec::new());
                     while !from.is_at_end() {
+                        // Not simulated: a failure of `read_byte`; the loop's condition leaves at least one byte.
                         checksums.push((from.read_byte()?, from.read_fixed32()?));
                     }
                     Record::Outputs { wake, checksums }
@@ -185,6 +186,7 @@ impl RecordCursor {
 /// truncated or fails its checksum.
 fn split_record(bytes: &Bytes) -> Option<(u8, Bytes, Bytes)> {
     let (len, crc) = bytes.get(..RECORD_HEADER_BYTES)?.split_at(4);
+    // Not simulated: a failed conversion or addition; a 4-byte length cannot overflow on a 64-bit target.
     let len = usize::try_from(u32::from_le_bytes(len.try_into().ok()?)).ok()?;
     let end = RECORD_HEADER_BYTES.checked_add(len)?;
     let record = bytes.get(RECORD_HEADER_BYTES..end)?;

@@ -64,6 +64,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static);
     /// Like `spawn`, on the consensus thread, which runs only the core and the peer links.
     fn spawn_consensus(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        // Not simulated: this default; the simulator's runtime overrides it.
         self.spawn(name, task);
     }
     /// Spawns the task that runs the core's turns. The WAL writer's thread may poll it too, but never makes it wait for
@@ -91,13 +92,19 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     fn net(&self) -> &Self::Net;
     fn log(&self, level: Level, line: Line);
     /// Logs a line that etcd also prints and that scripts wait for. Simulated runs do not record it.
-    fn announce(&self, _line: Line) {}
+    fn announce(&self, _line: Line) {
+        // Not simulated: this default; the simulator's runtime overrides it.
+    }
     /// Records when each phase of the current request ended. Called on the task that serves the request, for logs and
     /// traces only.
-    fn note_steps(&self, _ended: &[(RequestStep, Moment)]) {}
+    fn note_steps(&self, _ended: &[(RequestStep, Moment)]) {
+        // Not simulated: this default; the simulator's runtime overrides it.
+    }
     /// Records how many keyspace records the current request has visited, for logs and traces only. Also called when
     /// the request is dropped.
-    fn note_records_visited(&self, _records: usize) {}
+    fn note_records_visited(&self, _records: usize) {
+        // Not simulated: this default; the simulator's runtime overrides it.
+    }
     /// Whether these bytes of an mmapped file are known to be in the page cache. Never waits for the disk.
     fn is_resident(_mapped: &[u8]) -> bool {
         false
@@ -108,6 +115,7 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     }
     /// The bytes of this process's memory that the kernel cannot reclaim, if known.
     fn memory_used(&self) -> Option<u64> {
+        // Not simulated: this default; the simulator's runtime overrides it.
         None
     }
     /// Simulator only: what checks the core's turns. With a checker, watch hubs check their own turns too.
@@ -116,10 +124,12 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     }
     /// Where to record the core's turns; `None` disables recording. Called once, at startup.
     fn recording(&self) -> Option<RecordingOptions> {
+        // Not simulated: this default; the simulator's runtime overrides it.
         None
     }
     /// Where to archive this member's entries; `None` disables archiving. Called once, at startup.
     fn archiving(&self) -> Option<ArchiveTarget> {
+        // Not simulated: this default; the simulator's runtime overrides it.
         None
     }
     /// Terminates the process because the member cannot continue safely, for example after a failed fsync. Never
@@ -192,6 +202,7 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + Send;
     /// The disk usage of a directory and of its file system. A missing directory counts as empty.
     fn usage(&self, _dir: &str) -> io::Result<DirUsage> {
+        // Not simulated: this default; the simulator's disk overrides it.
         Err(io::ErrorKind::Unsupported.into())
     }
 }
@@ -233,10 +244,12 @@ pub trait File: Send + 'static {
     ///
     /// Errors: `Unsupported` if mmap is unavailable or the file is better copied.
     fn mmap(&mut self) -> impl Future<Output = io::Result<Bytes>> + Send {
+        // Not simulated: this default; the simulator's files override it.
         async { Err(io::ErrorKind::Unsupported.into()) }
     }
     /// Like [`File::mmap`], but without the kernel's readahead.
     fn mmap_for_random_reads(&mut self) -> impl Future<Output = io::Result<Bytes>> + Send {
+        // Not simulated: this default; the simulator's files override it.
         async { Err(io::ErrorKind::Unsupported.into()) }
     }
 }

@@ -96,6 +96,7 @@ impl LatestState {
                 return Poll::Ready(());
             }
             lock(&self.0.wakers).push(cx.waker().clone());
+            // Not simulated: an update between the two checks, which needs a second thread.
             // An update may have been published since the check above.
             if condition(&self.latest()) { Poll::Ready(()) } else { Poll::Pending }
         })

@@ -103,6 +103,7 @@ impl PendingRequests {
         let error = match pushed {
             Ok(()) => return response.await,
             Err(PushError::Full) => ClientError::TooManyRequests,
+            // Not simulated: a request that gets a ticket but finds the inbox closed.
             Err(PushError::Closed) => ClientError::Stopped,
         };
         (Err(error), Timing::default())
@@ -141,6 +142,7 @@ impl PendingRequests {
         slot.timing.response_turn = turn;
         match std::mem::replace(&mut slot.state, SlotState::Done(outcome)) {
             SlotState::Waiting(waker) => ReplyDelivery::Delivered(waker),
+            // Not simulated: these states; `find` returns only waiting slots.
             SlotState::Free | SlotState::Done(_) => unreachable!("one reply for one ticket"),
         }
     }
@@ -206,6 +208,7 @@ impl Slots {
     }
 
     fn find(&mut self, ticket: Ticket) -> Option<&mut Slot> {
+        // Not simulated: a ticket that was never issued, or whose slot already has its outcome.
         let slot = self.slots.get_mut(ticket.0 as u32 as usize)?;
         (slot.generation == (ticket.0 >> 32) as u32 && matches!(slot.state, SlotState::Waiting(_)))
             .then_some(slot)
@@ -241,6 +244,7 @@ impl Future for ResponseFuture {
             SlotState::Waiting(Some(waker)) => waker.clone_from(cx.waker()),
             SlotState::Waiting(none) => *none = Some(cx.waker().clone()),
             SlotState::Done(_) | SlotState::Free => {
+                // Not simulated: a free slot; the future is not polled after it has completed.
                 let SlotState::Done(outcome) = std::mem::replace(&mut slot.state, SlotState::Free) else {
                     unreachable!("not polled again after its answer");
                 };

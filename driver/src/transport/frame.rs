@@ -176,6 +176,7 @@ impl Decoder {
                 self.len_min = cursor.offset;
                 return Ok(None);
             }
+            // Not simulated: a failed conversion to `usize`, which is impossible on a 64-bit target.
             let length = usize::try_from(cursor.offset).map_err(|_| FrameError::TooLong(cursor.offset))?;
             self.len_min = 1;
             let frame = self.bytes.split_to(length).freeze();
@@ -246,6 +247,7 @@ impl Cursor<'_> {
     }
 
     fn read_u64(&mut self) -> Option<u64> {
+        // Not simulated: `None` from any `?`; the offset fits a 64-bit `usize`, and `skip` checks the length.
         let start = usize::try_from(self.offset).ok()?;
         if !self.skip(8) {
             return None;
@@ -270,6 +272,7 @@ fn scan_frame(stream: Stream, cursor: &mut Cursor<'_>) -> Result<bool, FrameErro
         return cursor.skip_length_prefixed();
     }
     let kind = cursor.bytes.first().copied();
+    // Not simulated: an empty buffer; the decoder scans only when it has at least one byte.
     if !cursor.skip(1) {
         return Ok(false);
     }

@@ -59,6 +59,7 @@ impl Reader {
     }
 
     pub fn open<W: Wire>(&mut self, local: &mut LinkContext<W>) {
+        // Not simulated: a missing connection; the caller has found this reader by its connection's ID.
         let Some(Connection { id, url, decoder, .. }) = &mut self.connection else { return };
         *decoder = Some(Decoder::new(self.stream, id.peer, local.me));
         self.last_failure.clear();
@@ -97,6 +98,7 @@ impl Reader {
 
     /// Closes the connection and returns it.
     pub fn fail<W: Wire>(&mut self, local: &mut LinkContext<W>, reason: &str) -> Option<Connection> {
+        // Not simulated: a missing connection; the caller has found this reader by its connection's ID.
         let connection = self.connection.take()?;
         local.wire.close(connection.id);
         if self.last_failure != reason {

@@ -30,6 +30,7 @@ impl DeferredEncoding for SharedEncoding {
         match &mut *lock(&self.0) {
             State::Finished(bytes) => Poll::Ready(bytes.clone()),
             State::Running(wakers) => {
+                // Not simulated: a stream that polls a running encoding twice in a row.
                 // Check only the last waker: searching all would be quadratic in the number of streams, while a
                 // duplicate costs one poll.
                 if wakers.last().is_none_or(|last| !last.will_wake(cx.waker())) {
@@ -51,6 +52,7 @@ impl Drop for EncodeJob {
     fn drop(&mut self) {
         let Some(encoding) = self.encoding.upgrade() else { return };
         let previous = mem::replace(&mut *lock(&encoding.0), State::Finished(self.result.take()));
+        // Not simulated: an encoding that has already finished; only this drop finishes it.
         if let State::Running(wakers) = previous {
             wakers.into_iter().for_each(Waker::wake);
         }
@@ -75,6 +77,7 @@ struct StreamedEvents(UnencodedEvents);
 
 impl DeferredEncoding for StreamedEvents {
     fn poll_encoded(&self, _: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        // Not simulated: any call; streams check `events_to_stream` first.
         unreachable!("streamed events have no whole encoding")
     }
 

@@ -129,6 +129,7 @@ impl WatchHubs {
     pub fn sizes(&self) -> Option<CollectionSizes> {
         let mut sum = CollectionSizes::new();
         for hub in &self.hubs {
+            // Not simulated: a hub that has not reported yet.
             for (name, len) in hub.size_probe.sizes()? {
                 *sum.entry(name).or_default() += len;
             }
@@ -199,6 +200,7 @@ impl HubStream {
         call.charge(cost::CALL);
         // Each stream waits with a single request, so the number of streams bounds the queue.
         let slot = self.hub.request_slots.claim(Bid::one_slot(call.share_key()), usize::MAX);
+        // Not simulated: a refused claim; this queue has no length limit.
         let mut slot = slot.ok_or_else(|| call.shed())?;
         poll_fn(|cx| slot.poll(cx)).await;
         // The inbox drops a refused message under its lock, where releasing the slot must not wake other streams.
@@ -305,6 +307,7 @@ impl<R: Runtime> ResponseSink for Outboxes<R> {
 
     fn try_send_events(&mut self, stream: StreamId, reply: SharedReply) -> Result<(), SharedReply> {
         let Outboxes { open, unread, last_charged, limits, readers, unpaid_encoding, .. } = self;
+        // Not simulated: events for a stream that is already closed.
         let Some(hub_stream) = open.get(&stream) else { return Ok(()) };
         let events = &reply.events;
         if let Some((len, bytes)) =
@@ -345,6 +348,7 @@ impl<R: Runtime> ResponseSink for Outboxes<R> {
     }
 
     fn close_stream(&mut self, stream: StreamId, end: StreamCloseReason) {
+        // Not simulated: a stream that is already closed.
         if let Some(hub_stream) = self.open.remove(&stream) {
             hub_stream.owner.iter().for_each(StreamOwner::close);
             hub_stream.outbox.end(end);

@@ -36,6 +36,7 @@ pub async fn check<R: Runtime>(node: &Node<R>, mut open: Vec<MemberId>) {
             let compared = compare_with_peers(node, &update).await;
             // Each comparison scans the keyspace, and some peers never give a hash.
             (due, pause) = (rt.now() + pause, pause.times(2));
+            // Not simulated: a failure to hash this member's keyspace, or to raise an alarm.
             let Ok((states, revisions)) = compared else { continue };
             let verdict = find_corrupt(node.config().me.id, &states);
             let differs = !matches!(verdict, CorruptionVerdict::Equal | CorruptionVerdict::NoMismatchYet);

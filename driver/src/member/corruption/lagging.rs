@@ -19,6 +19,7 @@ pub async fn classify_lagging_peer<R: Runtime>(
     is_caught_up: bool,
     revisions: &mut Revisions,
 ) -> PeerState {
+    // Not simulated: a lagging peer that does not return its newest hash.
     let Some((revision, theirs)) = fetch_newest_hash(node, peer, revisions).await else {
         return PeerState::Unknown;
     };

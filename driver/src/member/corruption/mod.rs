@@ -259,6 +259,7 @@ async fn fetch_hash<R: Runtime>(
     revision: i64,
     revisions: &mut Revisions,
 ) -> Result<HashKvResponse, CallFailed> {
+    // Not simulated: a peer that responds to `HashKv` with another kind of response.
     let PeerResponse::HashKv(theirs) = node.inner.rt.net().call(peer, PeerCall::HashKv { revision }).await?
     else {
         return Err(CallFailed::Refused);

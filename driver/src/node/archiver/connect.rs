@@ -98,6 +98,7 @@ impl<R: Runtime> Uploader<'_, R> {
         }
         let (index, revision) = (state.log_position.index, state.view.keyspace.revision());
         let point = Point { index, revision, time: self.next_copy_time(survey.floor(None)) };
+        // Not simulated: a chain that is newer than this uploader's unfinished chain.
         // A first copy that keeps failing must not leave a chain behind at each attempt.
         let is_newest = |(chain, _): &(ChainName, Owner)| {
             survey.chains.iter().all(|other| other.name <= *chain || other.copies.is_empty())

@@ -68,6 +68,7 @@ pub enum UploadBacklog {
 impl EntryRing {
     /// The ring position of the entry after `index`. Equals `slots.len()` if `index` is the last applied entry.
     fn position_after(&self, index: u64) -> Option<usize> {
+        // Not simulated: a failed conversion to `usize`, which is impossible on a 64-bit target.
         self.slots.len().checked_sub(usize::try_from(self.applied_index.checked_sub(index)?).ok()?)
     }
 
@@ -202,6 +203,7 @@ impl ArchiveFeed {
     pub fn mark_lost(&self, now: Moment) {
         let mut ring = self.ring();
         ring.archived_index = 0;
+        // Not simulated: an audit that fails after this member has stopped being the uploader.
         if ring.is_uploader {
             ring.lagging_since.get_or_insert(now);
         }

@@ -89,6 +89,7 @@ pub(crate) fn start<R: Runtime>(node: &Node<R>) {
 impl<R: Runtime> Node<R> {
     /// The archiver's status and metrics. `None` if archiving is disabled.
     pub fn archive_status(&self) -> Option<(ArchiveStatus, &ArchiveMeters)> {
+        // Not simulated: a status request with archiving disabled.
         let archiver = self.inner.archiver.as_ref()?;
         Some((archiver.feed.status(self.inner.rt.now()), &archiver.meters))
     }

@@ -107,6 +107,7 @@ impl<'a, R: Runtime> Upkeep<'a, R> {
 
     /// Never returns.
     pub async fn run(&self) {
+        // Not simulated: a return; the joined tasks never all finish.
         futures_util::future::join3(self.repeat_probes(), self.repeat_audits(), self.repeat_retention())
             .await;
     }
@@ -170,6 +171,7 @@ impl<'a, R: Runtime> Upkeep<'a, R> {
             takeover::survey(self.store, self.node.config().cluster_id, Some(self.writer())).await.ok()?;
         let tail =
             survey.tails.iter().find(|tail| tail.link.proves(self.archiver.feed.link_at(tail.last.index)))?;
+        // Not simulated: a tail whose chain is missing from the same survey.
         if survey.chain(tail.chain)?.claims().any(|claim| claim.writer == self.writer()) {
             return Some(());
         }
@@ -213,6 +215,7 @@ impl<'a, R: Runtime> Upkeep<'a, R> {
                 report.fault = Some(Fault::Forked);
             }
         }
+        // Not simulated: an error of the object store while either marker is written.
         let mark = |point, marker| put_marker(self.store, chain, point, marker);
         if report.fault == Some(Fault::Forked) {
             mark(Marker::FORKED_AT, Marker::Forked).await.map_err(|error| error.to_string())?;

@@ -307,6 +307,7 @@ impl<R: Runtime> Uploader<'_, R> {
     }
 
     async fn upload_part(&mut self, session: &mut UploadSession) -> Result<(), SessionEnded> {
+        // Not simulated: a call without a copy in progress, or with no part left to upload.
         let (name, bytes) = session.copy_in_progress.as_mut().and_then(Iterator::next).ok_or(SessionEnded)?;
         let Some(copy) = session.copy_in_progress.take_if(|copy| copy.is_done()).map(|copy| copy.point())
         else {

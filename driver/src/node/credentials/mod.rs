@@ -201,6 +201,7 @@ impl<R: Runtime> Node<R> {
     pub fn stored_tokens(&self) -> usize {
         match &self.inner.credentials.tokens {
             TokenStore::Simple(tokens) => tokens.count(),
+            // Not simulated: a leak check on a member without simple tokens.
             TokenStore::None | TokenStore::Signed(_) => 0,
         }
     }

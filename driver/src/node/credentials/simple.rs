@@ -87,6 +87,7 @@ impl SimpleTokens {
     pub fn user(&self, token: &str, now: Moment) -> Option<String> {
         let mut live_tokens = lock(&self.live_tokens);
         let token = &live_tokens.stored_token(token)?;
+        // Not simulated: a missing token; `stored_token` has found it under the same lock.
         let owner = live_tokens.by_token.get_mut(token)?;
         if owner.expires_at <= now {
             live_tokens.by_token.remove(token);
