@@ -60,6 +60,7 @@ pub fn find_corrupt(me: MemberId, states: &[(MemberId, PeerState)]) -> Corruptio
     let (empty, rest): (Vec<_>, Vec<_>) =
         states.iter().partition(|(_, state)| *state == PeerState::LacksRestoredData);
     if !empty.is_empty() {
+        // Not simulated: a member lacks the restored data while another member is corrupt in a different way.
         let others = if let CorruptionVerdict::Corrupt(others) = find_corrupt(me, &rest) {
             others
         } else {

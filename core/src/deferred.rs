@@ -78,6 +78,7 @@ pub struct DeferredReply {
 
 impl PartialEq for DeferredReply {
     fn eq(&self, other: &DeferredReply) -> bool {
+        // Not simulated: comparing deferred replies, which no member does.
         self.clone().complete() == other.clone().complete()
     }
 }
@@ -99,6 +100,7 @@ impl DeferredReply {
             Reply::Put(put) => put.prev_kv = results.next().and_then(|mut found| found.kvs.pop()),
             Reply::DeleteRange(delete) => delete.prev_kvs = results.next().unwrap_or_default().kvs,
             Reply::Txn(txn) => results.fill_txn_response(txn),
+            // Not simulated: other replies; only puts, deletes and transactions defer reads.
             other => unreachable!("{other:?} has no reads"),
         }
         reply

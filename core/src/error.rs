@@ -26,6 +26,7 @@ pub enum Code {
     Unauthenticated = 16,
 }
 
+// Not simulated: some arms of `code`, which the gRPC layer needs, and `text` of an error without a fixed message.
 macro_rules! errors {
     ($($(#[$doc:meta])* $error:ident: $code:ident, $text:literal;)*) => {
         /// The error that a request fails with.
@@ -167,6 +168,7 @@ impl ClientError {
     pub fn message(&self) -> Cow<'static, str> {
         match self {
             ClientError::Resent(inner) => inner.message(),
+            // Not simulated: the message for an unimplemented feature.
             ClientError::NotBuilt(what) => Cow::Owned(alloc::format!("unimplemented: {what}")),
             error => Cow::Borrowed(error.text()),
         }

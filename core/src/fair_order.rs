@@ -31,6 +31,7 @@ impl FairOrder {
     /// The key of the item that [`FairOrder::pop`] would return.
     pub fn next_key(&self) -> Option<ShareKey> {
         let (client, connections) = self.0.first()?;
+        // Not simulated: a queued client without a queued connection; empty lanes are not scheduled.
         Some(ShareKey { client, connection: connections.first()?.0 })
     }
 
@@ -69,10 +70,12 @@ impl<B: Backlog> Backlog for Lanes<B> {
 impl<B: Backlog> Lanes<B> {
     fn first(&self) -> Option<(u64, &B)> {
         let (_, key) = *self.by_finish.first()?;
+        // Not simulated: a key in `by_finish` that has no lane; `reschedule` updates both together.
         Some((key, &self.lanes.get(&key)?.1))
     }
 
     fn charge(&mut self, key: u64, cost: u64, edit: impl FnOnce(&mut B)) {
+        // Not simulated: a charge for a key without queued items, and an empty schedule after the charge.
         let Some(&(start, _)) = self.lanes.get(&key) else { return };
         self.reschedule(key, Some(start + cost), edit);
         // A new lane starts behind the next lane, so a lane that leaves and returns cannot starve the other lanes.

@@ -112,6 +112,7 @@ impl Parser<'_> {
     }
 
     fn parse_object(&mut self, depth: u32) -> Option<Value> {
+        // Not simulated: a missing `{`; the caller has peeked at it.
         self.consume_token(b'{')?;
         let mut fields = Vec::new();
         if self.consume_token(b'}').is_some() {
@@ -130,6 +131,7 @@ impl Parser<'_> {
     }
 
     fn parse_array(&mut self, depth: u32) -> Option<Value> {
+        // Not simulated: a missing `[`; the caller has peeked at it.
         self.consume_token(b'[')?;
         let mut items = Vec::new();
         if self.consume_token(b']').is_some() {
@@ -222,6 +224,7 @@ fn parse_unicode_escape(bytes: &[u8]) -> Option<(char, &[u8])> {
         let digits = core::str::from_utf8(bytes.get(..4)?).ok()?;
         u32::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))
     };
+    // Not simulated: a failure after a code unit has parsed; its digits exist, and any surrogate pair is a character.
     let (high, rest) = (parse_code_unit(bytes)?, bytes.get(4..)?);
     if let 0xd800..0xdc00 = high
         && let Some(low @ 0xdc00..0xe000) = rest.strip_prefix(b"\\u").and_then(parse_code_unit)

@@ -50,6 +50,7 @@ impl Line {
 /// Formats the line for simulator transcripts, which are never parsed.
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Not simulated: a write error; formatting into a string cannot fail.
         f.write_str(&self.message)?;
         self.fields.iter().try_for_each(|(name, value)| match value {
             Value::Number(number) => write!(f, " {name}={number}"),

@@ -296,6 +296,7 @@ impl Note {
 
 impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Not simulated: formatting a note directly instead of through its `Line`.
         self.line().fmt(f)
     }
 }

@@ -22,5 +22,6 @@ pub fn take(rest: &mut &[u8]) -> Option<u64> {
             return Some(number);
         }
     }
+    // Not simulated: a varint longer than ten bytes.
     None
 }

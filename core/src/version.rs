@@ -30,6 +30,7 @@ pub fn peer_too_old_message(member: impl fmt::Display, version: impl fmt::Displa
 impl Version {
     /// Reads `X.Y.Z`; a suffix after `-` or `+` is ignored.
     pub fn parse(text: &str) -> Option<Version> {
+        // Not simulated: a `split` without a first part, here and below; even an empty string has a part.
         let text = text.split(['-', '+']).next()?;
         let mut parts = text.split('.').map(|part| part.parse().ok());
         let version = Version { major: parts.next()??, minor: parts.next()??, patch: parts.next()?? };

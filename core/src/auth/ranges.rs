@@ -62,6 +62,7 @@ impl Ranges {
 
     fn interval_containing(&self, key: &[u8]) -> Option<&Interval> {
         let next_index = self.0.partition_point(|interval| interval.start[..] <= *key);
+        // Not simulated: an index past the end; `partition_point` returns at most the length.
         let interval = self.0.get(next_index.checked_sub(1)?)?;
         interval.ends_after(key).then_some(interval)
     }
@@ -71,6 +72,7 @@ impl Ranges {
 /// contains `key`.
 pub fn furthest_end<'a>(sets: impl Iterator<Item = &'a Ranges>, key: &[u8]) -> Option<&'a Bytes> {
     let mut ends = sets.filter_map(|set| set.interval_containing(key)).map(|interval| interval.end.as_ref());
+    // Not simulated: a key that none of the sets contains; `permit_keys` has checked that a role grants it.
     let first = ends.next()??;
     ends.try_fold(first, |furthest, end| Some(furthest.max(end?)))
 }

@@ -156,6 +156,7 @@ impl Table {
     /// For `SeededBug::AuthNotReplayedEqually`: increments the auth revision as if the last change had been applied
     /// twice.
     pub fn count_last_change_again(&mut self) {
+        // Not simulated: only the seeded bug `AuthNotReplayedEqually` calls this function.
         if self.is_enabled {
             self.increment_revision();
         }
@@ -163,11 +164,13 @@ impl Table {
 
     /// For `SeededBug::DeletedRoleStaysWithUsers`: undoes the changes of users since `before`.
     pub(crate) fn revert_users_to(&mut self, before: Table) {
+        // Not simulated: only a seeded bug calls this function.
         self.users = before.users;
     }
 
     /// For `SeededBug::RevokedRangeStays`: undoes the changes of roles since `before`.
     pub(crate) fn revert_roles_to(&mut self, before: Table) {
+        // Not simulated: only a seeded bug calls this function.
         self.roles = before.roles;
     }
 
@@ -199,6 +202,7 @@ impl Table {
         password: Bytes,
         options: Option<UserAddOptions>,
     ) -> Result<(), ClientError> {
+        // Not simulated: a rejected name; `State::add_user` has made the same check.
         self.require_new_user(name)?;
         let name = Bytes::copy_from_slice(name.as_bytes());
         let options = Some(options.unwrap_or_default());
@@ -232,6 +236,7 @@ impl Table {
         let changed = self.users.edit(name.as_bytes(), |user| {
             user.0.password = if user.has_no_password() { Bytes::new() } else { password };
         });
+        // Not simulated: an unknown user; `State::change_password` has looked the user up.
         changed.ok_or(ClientError::UserNotFound)?;
         self.increment_revision();
         Ok(())

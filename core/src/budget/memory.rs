@@ -37,6 +37,7 @@ impl MemoryBudget {
     /// The memory limit that the manual's sizing table and the Helm chart recommend. It fits a full quota of 64-byte
     /// values.
     pub fn recommended_limit(quota: u64) -> u64 {
+        // Not simulated: the server needs this limit only for a start-up notice.
         quota.saturating_mul(3).saturating_add(256 << 20)
     }
 

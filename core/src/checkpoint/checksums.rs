@@ -53,6 +53,7 @@ impl Checksums {
 
     /// The checksums of the first `blocks` blocks, which must be complete.
     pub fn first_blocks(&self, blocks: usize) -> Checksums {
+        // Not simulated: only a unit test calls this function.
         Checksums {
             len: self.block_extent(blocks).0.min(self.len),
             blocks: self.blocks.iter().take(blocks).copied().collect(),
@@ -68,6 +69,7 @@ impl Checksums {
 
     /// The number of complete leading blocks that are equal in both images.
     pub fn common_blocks(&self, other: &Checksums) -> usize {
+        // Not simulated: only a unit test calls this function.
         let whole = |checksums: &Checksums| {
             usize::try_from(checksums.len / Self::BLOCK_BYTES as u64).unwrap_or(usize::MAX)
         };
@@ -93,6 +95,7 @@ impl Checksums {
         let (body, checksum) = file.split_last_chunk::<4>()?;
         let (header, blocks) = body.split_first_chunk::<HEADER_BYTES>()?;
         let rest = header.strip_prefix(MAGIC)?;
+        // Not simulated: a header too short for these three fields; its size is fixed.
         let (version, rest) = rest.split_first_chunk::<4>()?;
         let (block, len) = rest.split_first_chunk::<4>()?;
         let len = u64::from_le_bytes(len.try_into().ok()?);

@@ -153,6 +153,7 @@ impl Image {
     /// Plans the whole file in one walk over all rows.
     pub fn new(view: View, log_position: &LogPosition) -> Image {
         let mut planner = ImagePlanner::new(view, log_position);
+        // Not simulated: a second step; the first step has an unlimited budget.
         while planner.step(usize::MAX) {}
         planner.finish()
     }
@@ -183,6 +184,7 @@ impl Image {
 
     fn cursor_after(&self, cursor: Cursor) -> Cursor {
         let (tree, level, node) = match cursor {
+            // Not simulated: advancing past the end of the image.
             Cursor::End => return Cursor::End,
             Cursor::MetaPages => return Cursor::Node { tree: 0, level: 0, node: 0 },
             Cursor::Node { tree, level, node } => (tree, level, node + 1),

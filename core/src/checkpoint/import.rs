@@ -68,6 +68,7 @@ pub fn import_etcd_member(
     }
     let rest: Vec<Entry> = wal.entries.iter().filter(|entry| entry.index > index).cloned().collect();
     writer.save(&rest, Some(&hard_state));
+    // Not simulated: a writer with nothing to write; a new WAL has at least its segment header.
     let segment = writer.take_write().ok_or("nothing was written")?;
     let snap = (snap::file_name(term, index), snap::encode(&snap::message(&view, &log_position)));
     Ok(MemberFiles { view, log_position, segment, snap })
@@ -83,6 +84,7 @@ pub fn complete_etcd_state(
     let is_applied = |entry: &&Entry| entry.index <= consistent_index;
     let log_position = backend_log_position(&loaded, wal, snapshot)?;
 
+    // Not simulated: a `.snap` file without data.
     let document = snapshot.and_then(|snapshot| snap::decode_v2_store(snapshot.data.as_deref()?));
     let mut state = State::from_view(&permissive_config(&wal.metadata), loaded.view);
     for Member { id, name, client_urls, .. } in document.into_iter().flat_map(|document| document.members) {
@@ -180,6 +182,7 @@ fn backend_log_position(
                 Ok(EntryType::EntryConfChange) => {
                     ConfChange::decode(data).ok().map(|change| to_conf_change_v2(&change))
                 }
+                // Not simulated: an applied `ConfChangeV2` entry, and a conf change that does not decode.
                 Ok(EntryType::EntryConfChangeV2) => ConfChangeV2::decode(data).ok(),
                 Ok(EntryType::EntryNormal) | Err(_) => continue,
             };

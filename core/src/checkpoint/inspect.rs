@@ -72,6 +72,7 @@ impl Inspector {
 
     pub fn finish(self) -> Result<Inspection, Damage> {
         let size = self.size();
+        // Not simulated: finishing before the walk is complete.
         let InspectSink { hash, revision, has_unknown_data, builder, .. } = self.into_sink()?;
         let has_unknown_data = has_unknown_data || builder.has_unknown_data();
         let loaded = builder.finish().map_err(|reason| Damage { page: 0, reason })?;

@@ -114,6 +114,7 @@ impl Loader {
     }
 
     pub fn finish(self) -> Result<LoadedState, Damage> {
+        // Not simulated: finishing before the walk is complete.
         self.into_sink()?.finish().map_err(|reason| Damage { page: 0, reason })
     }
 }
@@ -191,6 +192,7 @@ impl<S: RowSink> PageWalker<S> {
         match self.phase {
             WalkPhase::FirstMeta | WalkPhase::SecondMeta(_) => self.read_meta_page(bytes),
             WalkPhase::Pages => self.visit_pages(bytes),
+            // Not simulated: bytes after the end of the walk, when `next_read` requests none.
             WalkPhase::Done => Ok(()),
         }
     }
@@ -238,6 +240,7 @@ impl<S: RowSink> PageWalker<S> {
                 }
                 return self.start_walk();
             }
+            // Not simulated: these phases; `feed` calls this function only for the meta pages.
             (WalkPhase::Pages | WalkPhase::Done, _) => {}
         }
         Ok(())
@@ -263,6 +266,7 @@ impl<S: RowSink> PageWalker<S> {
             return Err(Damage { page: self.high_water - 1, reason: "the file ends before it" });
         }
         let words = usize::try_from(pages.div_ceil(64));
+        // Not simulated: a bitmap length that overflows `usize`; impossible on a 64-bit target.
         self.visited =
             vec![0; words.map_err(|_| Damage { page: 0, reason: "a file too long for this machine" })?];
         self.phase = WalkPhase::Pages;
@@ -321,6 +325,7 @@ impl<S: RowSink> PageWalker<S> {
                 }
                 break;
             };
+            // Not simulated: a short header, which the filter above excludes, and sizes that overflow a 64-bit `usize`.
             let header = Header::read(rest).ok_or_else(|| damage("the file ends in it"))?;
             let node_bytes = (u64::from(header.overflow) + 1).saturating_mul(self.page_size);
             if header.id != id {
@@ -349,6 +354,7 @@ impl<S: RowSink> PageWalker<S> {
     }
 
     fn mark_visited(&mut self, page: u64) -> Option<()> {
+        // Not simulated: a page outside the bitmap; `visit_pages` has checked it against `high_water`.
         let word = self.visited.get_mut(usize::try_from(page / 64).ok()?)?;
         let bit = 1 << (page % 64);
         let is_new = *word & bit == 0;

@@ -44,6 +44,7 @@ impl PositionReader {
     pub fn finish(self) -> Result<BackendPosition, Damage> {
         // A new bbolt file has transaction ids 0 and 1 in its two meta pages.
         let is_modified = self.transaction_id() > 1;
+        // Not simulated: finishing before the walk is complete.
         let PositionSink { index, term } = self.into_sink()?;
         Ok(BackendPosition { index, term, is_modified })
     }

@@ -39,6 +39,7 @@ pub struct Header {
 
 impl Header {
     pub fn read(page: &[u8]) -> Option<Header> {
+        // Not simulated: an inline bucket that ends within its page header, after the id.
         Some(Header {
             id: u64_at(page, 0)?,
             flags: u16_at(page, 8)?,
@@ -87,6 +88,7 @@ impl Meta {
     /// Parses a meta page. Returns `None` if it is truncated, or its magic, version or checksum is wrong.
     pub fn read(page: &[u8]) -> Option<Meta> {
         let meta = page.get(PAGE_HEADER_BYTES..PAGE_HEADER_BYTES + META_BODY_BYTES)?;
+        // Not simulated: a field outside `meta`, whose length is fixed.
         let (body, checksum) = meta.split_at_checked(META_BODY_BYTES - 8)?;
         let is_valid =
             u32_at(meta, 0)? == MAGIC && u32_at(meta, 4)? == VERSION && u64_at(checksum, 0)? == fnv1a(body);
@@ -135,6 +137,7 @@ impl<'a> Elements<'a> {
         let elements = Elements { page, count: header.count.into(), is_leaf };
         // The entries' total size must fit in the page. Otherwise overlapping entries could expand a small page into a
         // lot of data.
+        // Not simulated: a short page, which `Header::read` has rejected, and a size that overflows a 64-bit `usize`.
         let mut left = page.len().checked_sub(PAGE_HEADER_BYTES).ok_or("a page that is cut off")?;
         for at in 0..elements.count {
             let (key, value) = elements.sizes(at).ok_or("more entries than fit")?;
@@ -170,6 +173,7 @@ impl<'a> Elements<'a> {
 
     fn read(&self, at: usize) -> Option<Element<'a>> {
         let element_offset = self.element_offset(at);
+        // Not simulated: an element header outside the page, which `parse` rejects, and overflows of a 64-bit `usize`.
         let (key_len, value_len) = self.sizes(at)?;
         let key_offset =
             u32_at(self.page, if self.is_leaf { element_offset + 4 } else { element_offset })? as usize;
@@ -190,6 +194,7 @@ impl<'a> Elements<'a> {
 }
 
 fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
+    // Not simulated: an offset past the end; `Header::read` has read the bytes before it.
     bytes.get(at..)?.first_chunk().map(|bytes| u16::from_le_bytes(*bytes))
 }
 
@@ -198,6 +203,7 @@ fn u32_at(bytes: &[u8], at: usize) -> Option<u32> {
 }
 
 pub fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
+    // Not simulated: an offset past the end of `bytes`.
     bytes.get(at..)?.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
 }
 

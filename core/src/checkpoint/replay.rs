@@ -79,6 +79,7 @@ pub(super) fn apply_entry(
         ApplyEvent::MembershipChanged(change) => {
             let changed = Membership::from_conf_state(&log_position.conf_state)
                 .with_change(&to_conf_change_v2(&change));
+            // Not simulated: a conf change that the state accepts and Raft's membership rejects.
             log_position.conf_state = changed.map_err(|reason| reason.to_string())?.conf_state();
         }
         _ => {}

@@ -72,6 +72,7 @@ pub fn salvage(
     let (contiguous, rest) = report.kept_entries[..applied_count].split_at(contiguous_count);
     apply_entries(&mut state, &mut log_position, contiguous.iter())?;
     // Skip membership changes after a gap: they build on each other, and a restored cluster gets new members anyway.
+    // Not simulated: an unsupported entry after a gap.
     apply_entries(&mut state, &mut log_position, rest.iter().filter(|entry| !changes_members(entry)))?;
     if let Some(last) = rest.last() {
         (log_position.index, log_position.term) = (last.index, last.term);
@@ -88,6 +89,7 @@ fn changes_members(entry: &Entry) -> bool {
             Ok(request) => {
                 request.cluster_member_attr_set.is_some() || request.v2.as_deref().is_some_and(publishes)
             }
+            // Not simulated: a v2 request after a gap, either bare or inside an `InternalRaftRequest`.
             Err(_) => Request::decode(data).is_ok_and(|request| publishes(&request)),
         }
 }

@@ -58,6 +58,7 @@ pub enum Damage {
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Not simulated: the messages for an empty and for an unreadable file.
         f.write_str(match self {
             Damage::Empty => "snap: empty snapshot",
             Damage::Crc => "snap: crc mismatch",
@@ -95,6 +96,7 @@ pub fn decode(file: &[u8]) -> Result<raftpb::Snapshot, Damage> {
     if crc32c::checksum(&data) != outer.crc {
         return Err(Damage::Crc);
     }
+    // Not simulated: data that does not decode although its CRC matches.
     let snapshot = raftpb::Snapshot::decode(data).map_err(|_| Damage::Unreadable)?;
     let metadata = &snapshot.metadata;
     if metadata.index > INDEX_MAX || metadata.term > INDEX_MAX {
@@ -114,6 +116,7 @@ pub struct V2Membership {
 
 /// Reads the v2 store in a snapshot's data.
 pub fn decode_v2_store(data: &[u8]) -> Option<V2Membership> {
+    // Not simulated: a malformed v2 store, and a store without the cluster's directory `0`.
     let json = json::parse(data)?;
     let dir = children(json.get("Root")?)?.get("0").and_then(children);
     let Some(dir) = dir else { return Some(V2Membership::default()) };
@@ -148,6 +151,7 @@ pub fn decode_v2_store(data: &[u8]) -> Option<V2Membership> {
 /// Whether the v2 store in a snapshot contains user keys.
 pub fn has_v2_keys(data: &[u8]) -> bool {
     let json = json::parse(data);
+    // Not simulated: valid JSON without a `Root` directory.
     let dir = json.as_ref().and_then(|json| children(json.get("Root")?)?.get("1").and_then(children));
     dir.and_then(Value::as_object).is_some_and(|keys| !keys.is_empty())
 }

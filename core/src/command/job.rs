@@ -98,6 +98,7 @@ impl Job {
     ) -> (Result<Reply, ClientError>, usize) {
         let mut left = usize::MAX;
         let Poll::Ready(outcome) = self.step(store, leases, &mut left) else {
+            // Not simulated: an unfinished job; the budget is unlimited.
             unreachable!("the budget covers every key")
         };
         (outcome, usize::MAX - left)
@@ -123,6 +124,7 @@ impl Job {
 }
 
 fn is_multi_change_txn(command: &Command, changes: &[Change]) -> bool {
+    // Not simulated: only the seeded bug `DupOrGhostEvent` calls this function.
     matches!(command, Command::Txn(_)) && changes.len() > 1
 }
 

@@ -26,6 +26,7 @@ impl Counted for Moment {}
 
 impl ExpiryTimes {
     pub fn count(&self) -> usize {
+        // Not simulated: no simulated caller asks for the number of leases.
         self.0.len()
     }
 
@@ -39,6 +40,7 @@ impl ExpiryTimes {
 
 impl PartialEq for ExpiryTimes {
     fn eq(&self, other: &ExpiryTimes) -> bool {
+        // Not simulated: comparing expiry times, which no member does.
         self.0.iter().eq(other.0.iter())
     }
 }

@@ -26,6 +26,7 @@ impl Schedule {
 
     /// For `SeededBug::RevokedLeaseKeepsDeadline`: cancels the lease's timer, but leaks its entry in `queued`.
     pub fn unqueue(&mut self, lease: i64) {
+        // Not simulated: only a seeded bug calls this function.
         if let Some(&at) = self.queued.get(&lease) {
             self.queue.remove(&(at, lease));
         }

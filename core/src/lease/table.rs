@@ -113,6 +113,7 @@ impl Table {
     }
 
     pub fn is_empty(&self) -> bool {
+        // Not simulated: no member calls this function; Clippy requires it beside `len`.
         self.leases.is_empty()
     }
 

@@ -200,6 +200,7 @@ fn step<T>(read: Pin<&mut (impl Future<Output = T> + ?Sized)>) -> Option<T> {
 pub fn run_to_completion<T>(read: impl Future<Output = T>) -> T {
     let mut read = pin!(read);
     loop {
+        // Not simulated: a read that yields; with an unlimited budget, the first poll completes it.
         if let Some(done) = step(read.as_mut()) {
             return done;
         }

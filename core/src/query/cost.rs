@@ -45,6 +45,7 @@ pub fn txn_fits_budget(keyspace: &Keyspace, request: &TxnRequest, visits_max: us
     [&request.success, &request.failure].into_iter().all(|branch| {
         let mut visits = branch.iter().map(|op| match &op.request {
             Some(Request::RequestRange(range)) => estimate_range_visits(keyspace, range).max(1),
+            // Not simulated: an operation other than a range; the transaction is read-only.
             _ => 1,
         });
         visits.try_fold(left, usize::checked_sub).is_some()
@@ -115,6 +116,7 @@ pub fn txn_memory(keyspace: &Keyspace, request: &TxnRequest, samples: usize) -> 
             Some(Request::RequestDeleteRange(delete)) => delete_memory(keyspace, delete, samples),
             Some(Request::RequestTxn(txn)) => txn_memory(keyspace, txn, samples),
             Some(Request::RequestPut(put)) => put_memory(keyspace, put),
+            // Not simulated: an operation without a request.
             None => 0,
         });
         costs.sum()

@@ -108,6 +108,7 @@ impl RangePieces {
     /// Reads the next piece of a range that passes [`check_divisible`] and is not `count_only`.
     pub(super) async fn read_next<A: RangeSink>(&mut self, budget: &mut ReadBudget) -> A {
         let mut piece = A::default();
+        // Not simulated: a read after the last piece; the callers stop there.
         let Some(rest) = self.remaining_range.take() else { return piece };
         let (revision, mut bytes_left) = (self.request.revision, self.piece_bytes);
         let wanted = (self.pairs_max.min(self.limit_left), self.request.keys_only);

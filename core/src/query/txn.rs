@@ -31,6 +31,7 @@ pub async fn read_txn(
     let branch = if succeeded { &request.success } else { &request.failure };
     let mut ranges = Vec::with_capacity(branch.len());
     for op in branch {
+        // Not simulated: an operation other than a range; the transaction is read-only.
         let Some(Request::RequestRange(range)) = &op.request else { panic!("the transaction is read-only") };
         check_readable_in_txn(keyspace, range.revision)?;
         ranges.push(range);

@@ -120,6 +120,7 @@ impl Saved for Input {
                 draft.save(to);
                 restored.is_some().save(to);
             }
+            // Not simulated: saving `Gone`, `Withdraw` or `Spilled`; only old recordings have `Spilled`.
             Input::Spilled { cold } => {
                 kind(17);
                 save_cold_records(*cold, to);
@@ -197,6 +198,7 @@ impl Saved for Input {
                     false => None,
                 },
             },
+            // Not simulated: loading a `Withdraw`, or a malformed `Spilled` or `Gone`.
             17 => Input::Spilled { cold: load_cold_records(from)? },
             18 => Input::MemoryTight { is_tight: Saved::load(from)? },
             19 => Input::Pace(Saved::load(from)?),

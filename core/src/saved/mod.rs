@@ -245,6 +245,7 @@ impl<'a> Reader<'a> {
 
     pub fn read_bytes(&mut self) -> Result<&'a [u8], SavedStateError> {
         let len = self.read_len()?;
+        // Not simulated: a length past the end; `read_len` has rejected it.
         let (bytes, rest) = self.rest.split_at_checked(len).ok_or(SavedStateError)?;
         self.rest = rest;
         Ok(bytes)
@@ -253,6 +254,7 @@ impl<'a> Reader<'a> {
     /// Reads the length of a list. Every item takes at least one byte, so a length beyond the remaining input is
     /// corrupt.
     fn read_len(&mut self) -> Result<usize, SavedStateError> {
+        // Not simulated: a length that overflows `usize`; impossible on a 64-bit target.
         let len = usize::try_from(self.read_varint()?).map_err(|_| SavedStateError)?;
         if len <= self.rest.len() { Ok(len) } else { Err(SavedStateError) }
     }

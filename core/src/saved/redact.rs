@@ -121,6 +121,7 @@ fn next_field(message: &[u8]) -> Option<(u32, usize, usize)> {
     let (fixed_len, len) = match tag & 7 {
         0 => varint::take(&mut rest).map(|_| (0, 0))?,
         1 => (8, 0),
+        // Not simulated: a length that overflows `usize`; impossible on a 64-bit target.
         2 => (0, usize::try_from(varint::take(&mut rest)?).ok()?),
         5 => (4, 0),
         _ => return None,

@@ -144,6 +144,7 @@ impl ApplyCounters {
         let ttl = ttl.max(0).unsigned_abs();
         self.lease_ttl_secs += ttl;
         let bucket = (0..LEASE_TTL_BUCKETS).position(|at| ttl <= 1 << at).unwrap_or(LEASE_TTL_BUCKETS);
+        // Not simulated: a missing bucket; the array has an extra bucket for the longest TTLs.
         if let Some(count) = self.lease_ttls.get_mut(bucket) {
             *count += 1;
         }

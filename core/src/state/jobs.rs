@@ -161,6 +161,7 @@ impl State {
         match (&command, &reply) {
             (Command::Delete(delete), _) => self.tally_mut().count_delete(delete),
             (Command::Txn(txn), Reply::Txn(response)) => self.tally_mut().count_txn(txn, response),
+            // Not simulated: another kind of reply; a successful transaction returns `Reply::Txn`.
             (Command::Txn(_), other) => unreachable!("a transaction ended with {other:?}"),
             (Command::Revoke(id), _) => {
                 self.tally_mut().count_lease_revoke(job_changes.len());

@@ -118,6 +118,7 @@ impl Members {
                 if self.members.iter().any(|other| other.id != id && shares_url(other, &urls)) {
                     return Err(ClientError::PeerURLExist);
                 }
+                // Not simulated: an unknown member; `position` has found it above.
                 self.get_mut(id)?.peer_urls = urls;
                 seeded!(
                     (),
@@ -168,6 +169,7 @@ impl Members {
         if !member.is_learner {
             return Err(ClientError::MemberNotLearner);
         }
+        // Not simulated: an ignored promotion, which needs the seeded bug `PromotionNotPersisted`.
         if !is_ignored {
             member.is_learner = false;
         }

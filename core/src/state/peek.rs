@@ -23,6 +23,7 @@ pub fn revoked_lease(request: &[u8]) -> Option<i64> {
     loop {
         let (number, wire_type) = decode_key(&mut rest).ok()?;
         if number == LEASE_REVOKE_FIELD {
+            // Not simulated: a request with a malformed field, here or among the skipped fields.
             return Some(InternalRaftRequest::decode(request).ok()?.lease_revoke?.id);
         }
         skip_field(wire_type, number, &mut rest, DecodeContext::default()).ok()?;
@@ -35,6 +36,7 @@ fn find_field(mut message: &[u8], number: u32) -> Option<&[u8]> {
     while !message.is_empty() {
         let (found, wire_type) = decode_key(&mut message).ok().filter(|(found, _)| *found <= number)?;
         if (found, wire_type) == (number, WireType::LengthDelimited) {
+            // Not simulated: a malformed length here, or a malformed field among the skipped fields.
             let len = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
             return message.get(..len);
         }

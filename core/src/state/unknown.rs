@@ -20,6 +20,7 @@ pub enum RequestSupport {
 /// Classifies an encoded `InternalRaftRequest` by its first field that is not metadata.
 pub fn classify_request(mut request: &[u8]) -> RequestSupport {
     while request.has_remaining() {
+        // Not simulated: a malformed key or field; the caller has decoded the whole request.
         let Ok((field, wire_type)) = decode_key(&mut request) else { break };
         match field {
             ID_FIELD | HEADER_FIELD => {}

@@ -53,6 +53,7 @@ impl State {
             return without_event(Reply::AuthStatus(AuthStatusResponse { header, enabled, auth_revision }));
         }
         if !requires_root(&request) {
+            // Not simulated: an unknown request, which `classify_request` rejects, and the seeded bugs' reverts below.
             return Err(unsupported("it asks for nothing that is known"));
         }
         seeded!(
@@ -151,6 +152,7 @@ impl State {
         } else {
             password_hash(name, password, hashed_password, origin)?
         };
+        // Not simulated: a rejected name; `require_new_user` has accepted it above.
         self.auth.add_user(&request.name, password, request.options)?;
         without_event(Reply::UserAdd(AuthUserAddResponse { header: self.header() }))
     }
@@ -166,6 +168,7 @@ impl State {
         } else {
             password_hash(&request.name, &request.password, &request.hashed_password, origin)?
         };
+        // Not simulated: an unknown user; the lookup above has found the user.
         self.auth.change_password(&request.name, password)?;
         let reply = AuthUserChangePasswordResponse { header: self.header() };
         let event = seeded!(

@@ -25,6 +25,7 @@ pub fn corrected_record(
     expected: Option<RecordType>,
 ) -> Option<CorrectedRecord> {
     let word = frame::word_at(segment, at)?;
+    // Not simulated: a failure here or of the second `length?` below; `word_at` and the first `length?` exclude them.
     let bytes = segment.get(at + WORD_BYTES..)?;
     let next = |length: usize| at + WORD_BYTES + length.next_multiple_of(WORD_BYTES);
     let length = frame::decode_length_word(word).map(|(length, _)| length);
@@ -60,6 +61,7 @@ fn verified_record(
     previous_crc: u32,
     expected: Option<RecordType>,
 ) -> Option<walpb::Record> {
+    // Not simulated: data outside `bytes`; `RecordFields::read` has checked the range.
     let data = bytes.get(fields.data.clone())?;
     let is_valid =
         frame::chain(previous_crc, data) == fields.crc && is_plausible(fields.kind, data, expected);
@@ -91,6 +93,7 @@ fn correct_body(
                 3 + difference.trailing_zeros() as usize / 7
             } else {
                 let (from_end, mask) = find_flipped_bit(data.len(), difference)?;
+                // Not simulated: an index out of bounds, here or in `flipped` below; both derive from the lengths.
                 *data.iter_mut().rev().nth(from_end)? ^= mask;
                 fields.data.end - 1 - from_end
             };

@@ -39,6 +39,7 @@ pub enum DamageReason {
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Not simulated: a write error; formatting into a string cannot fail.
         match &self.reason {
             DamageReason::CrcMismatch => f.write_str("wal: crc mismatch"),
             DamageReason::UnreadableFrame => f.write_str("wal: unreadable record"),

@@ -87,6 +87,7 @@ fn encode_length_word(length: usize) -> u64 {
 /// Decodes a length word into the record's length and the frame's stamp. Returns `None` if the word is invalid.
 pub fn decode_length_word(word: u64) -> Option<(usize, WriteStamp)> {
     let stamp = WriteStamp::from_length_word(word);
+    // Not simulated: a length that overflows `usize`; impossible on a 64-bit target.
     let length = usize::try_from(word & ((1 << 56) - 1)).ok()?;
     (length <= RECORD_BYTES_MAX && word == encode_length_word(length) | stamp.to_bits())
         .then_some((length, stamp))
@@ -127,6 +128,7 @@ pub fn seal_write(write: &mut [u8]) {
         }
         (last, at) = (at, at + 1 + body_words);
     }
+    // Not simulated: an empty write; the writer seals its buffer only after appending a frame.
     if let Some(word) = words.get_mut(last) {
         *word =
             (u64::from_le_bytes(*word) | WriteStamp { write_seq: 0, is_last: true }.to_bits()).to_le_bytes();
@@ -138,6 +140,7 @@ pub fn checksum_without_padding(mut write: &[u8]) -> u32 {
     let mut crc = 0;
     while let Some(word) = word_at(write, 0) {
         let (body_words, padding_bits) = body_size(word);
+        // Not simulated: a truncated frame; a write consists of whole frames.
         let Some((frame, rest)) = write.split_at_checked((1 + body_words) * WORD_BYTES) else { break };
         let (record, padding) = frame.split_at(frame.len() - padding_bits as usize / 8);
         crc = chain(chain(crc, record), [0; WORD_BYTES].split_at(padding.len()).0);
@@ -171,6 +174,7 @@ impl FrameHeader {
         let (length, stamp) = decode_length_word(word_at(segment, offset).filter(|word| *word != 0)?)?;
         let body = offset + WORD_BYTES;
         let RecordFields { kind, crc, data, .. } = RecordFields::read_prefix(segment.get(body..)?)?;
+        // Not simulated: an unknown record type, and a `body` past the segment's end, which `word_at` excludes.
         let header = FrameHeader {
             offset,
             kind: RecordType::from_number(kind)?,
@@ -270,6 +274,7 @@ impl RecordFields {
     #[inline]
     fn read_prefix(bytes: &[u8]) -> Option<RecordFields> {
         let mut rest = bytes;
+        // Not simulated: a type that overflows `i64`, and a data length above `RECORD_BYTES_MAX`.
         let kind = i64::try_from(take_varint_field(&mut rest, 0x08)?).ok()?;
         let crc = u32::try_from(take_varint_field(&mut rest, 0x10)?).ok()?;
         let has_data = kind != RecordType::Crc as i64;
@@ -283,6 +288,7 @@ impl RecordFields {
 /// Zero-copy fast path for decoding a Raft entry. Like [`decode_record_fast`], it accepts only etcd's field order.
 pub fn decode_entry_fast(bytes: &Bytes) -> Option<raftpb::Entry> {
     let mut rest = &bytes[..];
+    // Not simulated: a type that overflows `i32`, and a term or data field that is malformed or out of order.
     let r#type = i32::try_from(take_varint_field(&mut rest, 0x08)?).ok()?;
     let term = take_varint_field(&mut rest, 0x10)?;
     let index = take_varint_field(&mut rest, 0x18)?;
@@ -298,6 +304,7 @@ pub fn decode_entry_fast(bytes: &Bytes) -> Option<raftpb::Entry> {
 pub fn decode_hard_state_fast(bytes: &[u8]) -> Option<raftpb::HardState> {
     let mut rest = bytes;
     let term = take_varint_field(&mut rest, 0x08)?;
+    // Not simulated: a term that is not followed by a valid vote field.
     let vote = take_varint_field(&mut rest, 0x10)?;
     let commit = take_varint_field(&mut rest, 0x18)?;
     rest.is_empty().then_some(raftpb::HardState { term, vote, commit })

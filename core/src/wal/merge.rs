@@ -88,6 +88,7 @@ pub fn merge(
     // A leader never overwrites its own log, so the entries from the last term's leader are final.
     log.add_proven(&candidates, |candidate| candidate.leader_term == last_term);
     let is_newest = |key: &EntryId| candidates[key].is_newest;
+    // Not simulated: the last leader's uncommitted entries supersede an entry of the newest run.
     if log.superseded.difference(&committed.superseded).any(is_newest) {
         // Either the newest run is misplaced, or a leader that left no trace has brought back older entries (Raft paper,
         // figure 8).

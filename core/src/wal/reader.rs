@@ -241,6 +241,7 @@ impl Reader {
                 self.apply_checkpoint_mark(walpb::Snapshot::decode(&data[..]).map_err(decode)?);
                 Ok(())
             }
+            // Not simulated: a CRC record or an unknown type; `verify_and_apply_record` has handled both.
             Some(RecordType::Crc) | None => Ok(()),
         }
     }

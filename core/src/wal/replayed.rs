@@ -99,6 +99,7 @@ impl ReplayedWal {
     }
 
     fn entry(&self, index: u64) -> Option<&raftpb::Entry> {
+        // Not simulated: an offset that overflows `usize`; impossible on a 64-bit target.
         self.entries.get(usize::try_from(index.checked_sub(self.entries.first()?.index)?).ok()?)
     }
 

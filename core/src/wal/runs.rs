@@ -297,6 +297,7 @@ impl SegmentScanner<'_> {
         let is_next_frame_valid = torn_write::is_zero(self.bytes, next_offset..next_offset + WORD_BYTES)
             || FrameHeader::read(self.bytes, next_offset).is_some()
             || bit_flip::corrected_record(self.bytes, next_offset, record.crc, None).is_some();
+        // Not simulated: a corrected record without data, that is, a CRC record.
         let content = decode(record.r#type, record.data?, is_after_crc).filter(|_| is_next_frame_valid)?;
         Some(self.make_record(at, next_offset, record.crc, content))
     }
@@ -328,6 +329,7 @@ fn decode(kind: i64, data: Bytes, is_after_crc: bool) -> Option<RecordContent> {
             entry.filter(bit_flip::is_plausible_entry).map(RecordContent::Entry)
         }
         RecordType::HardState => {
+            // Not simulated: a hard state record whose data does not decode.
             let state = HardState::decode(&data[..]).ok()?;
             let is_state = bit_flip::is_plausible_hard_state(&state) && !bit_flip::has_payload(&data);
             is_state.then(|| RecordContent::HardState(state, learner_limit::decode(&data)))

@@ -53,6 +53,7 @@ impl Scan {
                 None | Some(0) => return ScanStep::SegmentEnd,
                 Some(word) => word,
             };
+            // Not simulated: a corrupt length word, record or CRC, and a chunk shorter than a length word.
             let Some((len, _)) = frame::decode_length_word(word) else { return ScanStep::Corrupt };
             let frame_bytes = WORD_BYTES + len.next_multiple_of(WORD_BYTES);
             if chunk.len() - at < frame_bytes {

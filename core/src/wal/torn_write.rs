@@ -169,6 +169,7 @@ impl TornWriteCandidate<'_> {
             }
             RecordType::HardState => !self.has_closing_hard_state,
             RecordType::Snapshot => true,
+            // Not simulated: a segment header's record after a hole.
             RecordType::Crc | RecordType::Metadata => false,
         };
         self.has_entry |= header.kind == RecordType::Entry;

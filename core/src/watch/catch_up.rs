@@ -97,6 +97,7 @@ impl Hub {
     }
 
     fn watcher(&self, (stream, id): WatcherId) -> Option<&Watcher> {
+        // Not simulated: a lookup in a closed stream.
         self.streams.get(&stream)?.watchers.get(&id)
     }
 
@@ -118,6 +119,7 @@ impl Hub {
             unencoded::events_from_history(scan.batch.changes, &self.config, budget, sink);
         }
         let stream = self.lagging_streams.select_next()?;
+        // Not simulated: a scheduled stream that is closed or has no lagging watcher.
         Some((stream, self.streams.get(&stream)?.next_lagging()?))
     }
 
@@ -229,6 +231,7 @@ impl Hub {
 
 /// The query for a watcher's next catch-up batch. `None` unless the watcher is lagging.
 fn query(watcher: &Watcher) -> Option<CatchUpQuery> {
+    // Not simulated: a watcher that is not lagging, as when a synced watcher reuses the ID of a paused scan.
     let WatcherState::Lagging { next_revision } = watcher.state else { return None };
     Some(CatchUpQuery {
         from_revision: next_revision,

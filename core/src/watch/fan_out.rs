@@ -98,6 +98,7 @@ impl EncodingCache {
             config.bugs,
             ForeignEncoding = Some(ChangeSelection { prev_kv: !options.prev_kv, ..selection.clone() })
         );
+        // Not simulated: a foreign selection, which needs the seeded bug `ForeignEncoding`.
         if let Some(foreign) = foreign.filter(|foreign| self.by_selection.contains_key(foreign)) {
             selection = foreign;
         }
@@ -158,6 +159,7 @@ impl Hub {
         sink: &mut impl ResponseSink,
     ) {
         let Some(&((stream_id, first), _)) = job.batch.last() else { return };
+        // Not simulated: a closed stream or unsynced watcher in the batch, and an empty batch, which `fan_out` refills.
         let Some(stream) = self.streams.get_mut(&stream_id) else {
             job.batch.pop();
             return budget.spend(1);

@@ -48,6 +48,7 @@ impl WatcherIndex {
 
     pub fn remove(&mut self, range: &KeyRange, watcher: WatcherId) {
         let is_empty = match self.watchers_mut(range) {
+            // Not simulated: removing a watcher whose range is not in the index.
             None => false,
             Some(WatcherSet::One(only)) => *only == watcher,
             Some(WatcherSet::Many(watchers)) => watchers.remove(&watcher) && watchers.is_empty(),

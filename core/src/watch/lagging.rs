@@ -49,6 +49,7 @@ impl LaggingStreams {
     }
 
     pub fn select_next(&mut self) -> Option<StreamId> {
+        // Not simulated: a queued key without a connection; `insert` and `remove` update both together.
         let connection = self.connections.get_mut(&self.order.next_key()?)?;
         connection.last_served = next_round_robin(&connection.streams, connection.last_served);
         connection.last_served

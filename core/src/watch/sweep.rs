@@ -131,6 +131,7 @@ impl Hub {
                 watch_ids.push(id);
             }
         })?;
+        // Not simulated: a missing stream; `visit_next_stream` has just visited it.
         let stream = self.streams.get_mut(&stream_id)?;
         // Skip a full stream: its client has events to read first, and the next sweep tries again.
         if !watch_ids.is_empty() && !stream.is_full {
@@ -149,6 +150,7 @@ impl Hub {
     ) -> Option<()> {
         budget.spend(1);
         let id = *stream.watchers.first_key_value()?.0;
+        // Not simulated: a missing watcher; its ID was just read from the stream.
         let watcher = stream.remove(id)?;
         self.unregister_watcher((stream_id, id), &watcher);
         seeded!(
