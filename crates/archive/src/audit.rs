@@ -160,6 +160,7 @@ impl Audit {
     }
 
     async fn is_listed(&self, store: &dyn Store, file: FileName) -> Result<bool, Error> {
+        // Not simulated: any call; it takes a file that is deleted between an audit's listing and its read.
         let mut chain = Chain::new(self.chain);
         chain.list_files(store, file.last.index, Some(file.last.index + 1)).await?;
         Ok(chain.files.contains(&file))
@@ -178,6 +179,7 @@ impl Audit {
             let name = self.chain.file(file);
             let packed = match store.get(&name).await {
                 // Deleted since the listing. The next full listing finds a hole, which heals without a new chain.
+                // Not simulated: a listed file that the store no longer finds.
                 Err(StoreError::NotFound) if !self.is_listed(store, file).await? => continue,
                 result => result.map_err(|error| Error::of_get(&name, error))?,
             };

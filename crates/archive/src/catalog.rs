@@ -32,6 +32,7 @@ pub(crate) async fn chains_in(store: &dyn Store, listing: &Listing) -> Result<Ve
             Name::Manifest(copy) => chain.copies.push(copy),
             Name::Part(copy) => chain.parts.push((copy, object)),
             Name::Marker(point, marker) => chain.markers.push((point, marker)),
+            // Not simulated: an entry file in this listing.
             Name::File(_) => {}
         }
     }
@@ -51,6 +52,7 @@ pub async fn all_chains(store: &dyn Store, cluster: Option<ClusterId>) -> Result
     loop {
         let page = list(store, &listing).await?;
         let last = page.iter().max().filter(|_| page.len() >= PAGE_OBJECTS);
+        // Not simulated: a listing that fills a page, and an object whose name does not parse.
         listing.after = last.map(|last| names::skip_chain(&last.name));
         for object in page {
             if let Some((chain, _)) = names::parse(&object.name) {
@@ -110,6 +112,7 @@ impl Chain {
         loop {
             listing.limit = Some(limit);
             let page = list(store, &listing).await?;
+            // Not simulated: a listing that fills a page, and so a second pass of this loop.
             listing.after = page.iter().max().filter(|_| page.len() >= limit).map(|last| last.name.clone());
             self.add_files(page);
             let past = self.files.iter().rev().take_while(|file| !is_wanted(file.last)).count();
@@ -139,6 +142,7 @@ impl Chain {
         };
         let mut ranges = stream::iter(0..bounds.len()).map(range).buffered(CONCURRENT_LISTINGS);
         while let Some(objects) = ranges.next().await {
+            // Not simulated: a store error of these listings.
             self.add_files(objects?);
         }
         Ok(())

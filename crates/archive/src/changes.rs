@@ -46,6 +46,7 @@ pub async fn changes(
     visit: &mut (dyn FnMut(Found<'_>) -> ControlFlow<()> + Send),
 ) -> Result<Coverage, Error> {
     let mut chains = all_chains(store, request.cluster).await?;
+    // Not simulated: a request for one chain, and errors of `narrow` and `Coverage::of`.
     if let Some(id) = request.chain {
         chains = vec![chains.into_iter().find(|chain| chain.name.id == id).ok_or(Error::NoSuchChain(id))?];
     }

@@ -54,6 +54,7 @@ impl Coverage {
                 if junior.name.cluster != chain.name.cluster || junior.name.id.time > alive_until {
                     break;
                 }
+                // Not simulated: a store error while comparing the two chains.
                 if !junior.copies.is_empty() && fork::are_rivals(store, chain, junior).await? {
                     doubts.push(Doubt::rivals([chain, junior]));
                 }

@@ -77,6 +77,7 @@ impl fmt::Display for Error {
             items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
         }
         match self {
+            // Not simulated: the messages of `WrongKey` and `NoCopy`.
             Error::Io(why) | Error::WrongKey(why) | Error::Broken { why, .. } => f.write_str(why),
             Error::Empty => f.write_str("the archive has no full copy"),
             Error::NoCopy => f.write_str("the archive has no full copy, although it has other objects"),

@@ -44,6 +44,7 @@ pub(crate) async fn first(store: &dyn Store, chain: &Chain, before: u64) -> Resu
         later_first = later_first.min(file.first);
     }
     while let Some(end) = overlaps.pop() {
+        // Not simulated: an error while finding or reading the fork's two anchor files.
         let Some(anchors) = at(store, chain, end).await? else { continue };
         let one = EntryFile::get(store, chain.name, anchors[0]).await?;
         let other = EntryFile::get(store, chain.name, anchors[1]).await?;
@@ -66,6 +67,7 @@ impl Fork {
             if name != anchor && !name.contains(next) {
                 continue;
             }
+            // Not simulated: a damaged or missing file after a fork, and store errors of the two reads.
             let Some(file) = unless_broken(EntryFile::get(store, chain.name, name).await)? else {
                 // The file may belong to this branch, so the replay has to report it.
                 branch.files.push(name);
@@ -96,6 +98,7 @@ pub(crate) async fn are_rivals(store: &dyn Store, senior: &Chain, junior: &Chain
     let index = senior.end().index.min(junior.end().index);
     let mut links = [Link::default(); 2];
     for (link, chain) in links.iter_mut().zip([senior, junior]) {
+        // Not simulated: a store error while reading a link.
         *link = unless_broken(link_at(store, chain, index).await)?.unwrap_or_default();
     }
     // A deposed leader's last upload may overlap the next chain of the same owner.
@@ -107,6 +110,7 @@ pub(crate) async fn are_rivals(store: &dyn Store, senior: &Chain, junior: &Chain
 
 async fn link_at(store: &dyn Store, chain: &Chain, index: u64) -> Result<Link, Error> {
     let mut nearby = Chain::new(chain.name);
+    // Not simulated: an error of this listing, or of reading the entry file.
     nearby.list_files_while(store, index, |_| false).await?;
     if let Some(&name) = nearby.files.iter().find(|file| file.contains(index)) {
         return Ok(EntryFile::get(store, chain.name, name).await?.link_at(index));

@@ -27,6 +27,7 @@ fn unpack_into(packed: &[u8], out: &mut impl Write) -> Result<(), String> {
     let mut decoder = GzDecoder::new(packed).take(UNPACKED_BYTES_MAX);
     io::copy(&mut decoder, out).map_err(|error| error.to_string())?;
     if decoder.limit() == 0 {
+        // Not simulated: an object that decompresses to 2 GiB or more.
         return Err("it is too long".to_owned());
     }
     Ok(())

@@ -33,6 +33,7 @@ impl Entry {
     }
 
     fn parse(name: &str) -> Option<Entry> {
+        // Not simulated: a name with a wrong number of fields, or with a field that is not a number.
         let [_, release, founded_at, cluster, order] = Vec::from_iter(name.split(['/', '-']))[..] else {
             return None;
         };
@@ -51,6 +52,7 @@ pub struct Lineages(BTreeSet<Entry>);
 
 impl Lineages {
     pub async fn list(store: &dyn Store) -> Result<Lineages, Error> {
+        // Not simulated: a store error of this listing.
         let objects = store.list(&Listing::all(FOLDER)).await.map_err(Error::of_list)?;
         Ok(Lineages(objects.iter().filter_map(|object| Entry::parse(&object.name)).collect()))
     }
@@ -74,6 +76,7 @@ impl Lineages {
         store: &dyn Store,
         release: u32,
     ) -> Result<Option<(ClusterId, Point)>, Error> {
+        // Not simulated: a store error of either listing.
         let mut chains = chains(store, None).await?;
         chains.retain(|chain| {
             !chain.copies.is_empty() && self.entry(chain.name.cluster).is_none_or(|it| it.release == release)
@@ -108,6 +111,7 @@ pub async fn narrow(store: &dyn Store, chains: &mut Vec<Chain>, target: Target) 
         let points = former.copies.iter().chain(former.files.iter().map(|file| &file.last));
         let before = points.filter(|point| point.time <= takeover).max().or(former.copies.first());
         if before.is_some_and(|before| before.revision < former.end().revision) {
+            // Not simulated: a former cluster that kept writing; above, a target before all copies, and store errors.
             return Err(Error::SeveralClusters(vec![former.name.cluster, live.cluster]));
         }
     }

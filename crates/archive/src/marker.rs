@@ -55,6 +55,7 @@ impl Marker {
         };
         let numbers: Option<Vec<u64>> =
             fields.split('-').map(|field| u64::from_str_radix(field, 16).ok()).collect();
+        // Not simulated: a claim with a malformed or oversized field, or a wrong number of fields.
         let [owner, member, directory, keep, audit_period] = numbers?[..] else { return None };
         let writer = Writer { member: MemberId(member), directory: directory.try_into().ok()? };
         Some(Marker::Claim(Claim { owner: Owner(owner.try_into().ok()?), writer, keep, audit_period }))

@@ -79,6 +79,7 @@ pub fn directory(top: &str, cluster: Option<ClusterId>) -> Listing {
 
 /// A name that sorts after all entry files of this object's chain; the name itself for a foreign object.
 pub fn skip_chain(name: &str) -> String {
+    // Not simulated: any call; it takes a listing of entry files that fills a page.
     parse(name)
         .map_or_else(|| name.to_owned(), |(chain, _)| format!("{LOG}/{}/{}/z", chain.cluster, chain.id))
 }

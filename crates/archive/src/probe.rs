@@ -31,6 +31,7 @@ pub async fn probe(
     let listed = store.list(&Listing { limit: Some(LEFTOVERS_MAX), ..Listing::all(directory) }).await;
     let deleted = store.delete(&name).await;
     if read.map_err(failed("read"))? != content {
+        // Not simulated: a store that returns a changed probe.
         return Err(Failure::Unusable("read", "the object has other bytes than were written".to_owned()));
     }
     for leftover in listed.map_err(failed("list"))? {

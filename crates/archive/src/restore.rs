@@ -150,6 +150,7 @@ pub async fn restore(
         }
         chains.retain(|chain| chain.copies.is_empty() && chain.name.id.time <= time);
         for mut other in chains {
+            // Not simulated: a store error of this listing.
             other.list_files(store, 0, None).await?;
             let doubt =
                 Doubt::no_copy(&other, state.end.time).filter(|_| other.reached().time > state.end.time);
@@ -163,6 +164,7 @@ pub async fn restore(
 
 /// The chain that [`restore`] would read, with its files up to the target.
 pub async fn chain_of(store: &dyn Store, request: &Request) -> Result<Chain, Error> {
+    // Not simulated: any call; only the command-line tool uses this function.
     let mut chains = all_chains(store, None).await?;
     keep_requested(store, &mut chains, request).await?;
     choose(store, &chains, request, &mut Vec::new()).await
@@ -213,6 +215,7 @@ async fn choose(
     for senior in
         others.iter().filter(|other| other.name < best.name && other.name.cluster == best.name.cluster)
     {
+        // Not simulated: a store error while comparing two chains, here and in the next loop.
         if fork::are_rivals(store, senior, &best).await? {
             notices.push(Notice::Doubt(Doubt::rivals([senior, &best])));
         }
@@ -274,6 +277,7 @@ async fn restore_chain(
         result = restore_intact(store, branch, fork.index, request, scratch).await;
         match reached(&result) {
             Some(index) if index < fork.index => {}
+            // Not simulated: a branch whose restore reaches no index; above, errors of `find_fork` and `branch`.
             None if !matches!(result, Err(Error::Outside)) => break,
             _ => return Err(forked),
         }
@@ -297,6 +301,7 @@ async fn find_fork(store: &dyn Store, chain: &mut Chain, request: &Request) -> R
         if newer.is_some() {
             chain.list_files(store, copy.index, newer).await?;
         }
+        // Not simulated: an error of this search, or of the listing above.
         found = fork::first(store, chain, newer.unwrap_or(u64::MAX)).await?.or(found);
         let is_old = request.branch.is_none() && copy.time + FORK_LIFETIME_MS < end.time;
         if found.as_ref().map_or(is_old, |fork| copy.index < fork.index) {
@@ -334,6 +339,7 @@ async fn restore_intact(
             }
         }
     }
+    // Not simulated: no full copy that fits the request; with one, the loop returns.
     Err(Error::Outside)
 }
 

@@ -73,6 +73,7 @@ pub async fn expired(
         // The owner may have raised its period in a later chain. A chain without claims may be any owner's.
         let claimed = periods.iter().filter(|(other, _)| chain.owner().is_none() || *other == chain.owner());
         let policy = Policy { keep: claimed.map(|(_, keep)| *keep).fold(policy.keep, u64::max), ..policy };
+        // Not simulated: a store error while checking whether a chain is abandoned.
         removals.extend(abandoned(store, chain, policy.oldest_kept(&times, now)).await?);
     }
     Ok(removals)
@@ -85,6 +86,7 @@ pub async fn expired_before(
     now: u64,
     policy: Policy,
 ) -> Result<Vec<Removal>, Error> {
+    // Not simulated: any call; only `crates/pods` uses this function. A unit test in `lineage.rs` runs it.
     let (lineages, mut removals) = (Lineages::list(store).await?, Vec::new());
     let former =
         lineages.of_release(current.release).filter(|it| **it < current && it.cluster != current.cluster);
@@ -116,6 +118,7 @@ pub async fn expired_of_owner(
         // An uploader whose clock is behind gives old times to new copies. They must not expire the copies before them.
         let base = chain.copies.iter().copied().take_while(|copy| copy.time <= limit).last();
         if ends_before(store, &mut chain, limit).await? {
+            // Not simulated: a store error while listing the expired chain's files.
             removals.push(Removal::of_chain(store, chain).await?);
         } else if let Some(base) = base {
             chain.list_files(store, 0, Some(base.index + 1)).await?;
@@ -173,6 +176,7 @@ pub struct Removal {
 
 impl Removal {
     pub async fn of_chain(store: &dyn Store, mut chain: Chain) -> Result<Removal, Error> {
+        // Not simulated: a store error of this listing.
         chain.list_files(store, 0, None).await?;
         Ok(Removal::new(&chain, None))
     }
@@ -236,6 +240,7 @@ impl Removal {
                 (self.deleted, self.refusals_in_a_row, self.is_thinned) = (self.deleted + 1, 0, true);
                 // The locked objects end among the skipped objects, so go back.
                 self.left -= self.skipped.len() as u64;
+                // Not simulated: a deletion that succeeds right after objects were skipped.
                 self.skipped.drain(..).for_each(|name| queue.push_front(name));
             }
             Err(error) => {

@@ -79,6 +79,7 @@ impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             StoreError::NotFound => f.write_str("no such object"),
+            // Not simulated: the messages of `WrongKey` and `Corrupt`.
             StoreError::Failed(why)
             | StoreError::NoKey(why)
             | StoreError::WrongKey(why)

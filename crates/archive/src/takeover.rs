@@ -49,6 +49,7 @@ pub async fn survey(store: &dyn Store, cluster: ClusterId, me: Option<Writer>) -
     for (rank, chain) in chains.iter_mut().enumerate() {
         let Some(&copy) = chain.copies.last().filter(|_| examined < CHAINS_EXAMINED) else { break };
         let is_excluded = chain.owner().is_some_and(|owner| foreign_owners.contains(&owner));
+        // Not simulated: an excluded chain beyond `CHAINS_EXAMINED`, and a store error at an excluded chain's tail.
         if is_excluded && rank >= CHAINS_EXAMINED {
             continue;
         }

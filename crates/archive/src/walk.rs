@@ -134,6 +134,7 @@ impl<'a> Walk<'a> {
         {
             let (Some((&name, rest)), Some(packed)) = (self.unread.split_first(), self.fetched.next().await)
             else {
+                // Not simulated: no next file; `unread` is not empty here, and `fetched` has an item per file.
                 break;
             };
             self.unread = rest;

@@ -125,6 +125,7 @@ fn lock_backend(fs: Files, data_dir: &Path) -> Result<Option<Box<dyn OpenFile>>,
     };
     match file.try_lock() {
         Ok(()) => {}
+        // Not simulated: another process that holds the lock.
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
             return Err(format!("{} is in use by another process", path.display()));
         }

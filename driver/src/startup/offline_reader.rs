@@ -26,6 +26,7 @@ use std::{
 impl Files<'_> {
     pub fn read(self, path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
         let file = self.open(path.as_ref(), OpenMode::Read)?;
+        // Not simulated: a length that overflows `usize`, which is impossible on 64-bit targets.
         let mut bytes = vec![0; usize::try_from(file.stat()?.len).map_err(io::Error::other)?];
         let len = file.read_at(&mut bytes, 0)?;
         bytes.truncate(len);
@@ -40,6 +41,7 @@ impl Files<'_> {
     /// Checks the SHA-256 that follows the last whole sector of a snapshot.
     pub fn check_digest(self, path: &Path) -> Result<(), String> {
         let ((file, len), mut expected) = (self.open_with_len(path)?, [0; 32]);
+        // Not simulated: a missing or wrong hash, and I/O errors.
         if len % 512 != expected.len() as u64 {
             return Err("snapshot missing hash but --skip-hash-check=false".to_owned());
         }
@@ -64,6 +66,7 @@ impl Files<'_> {
         }
         let file = Box::new(ReadOnlyPages(self.open_with_len(path)?.0));
         let opened = Backend::open(file, None, &mut PositionSink::default(), SeededBugs::NONE).now_or_never();
+        // Not simulated: a backend that fails this verification, or that cannot be opened a second time.
         opened.expect("no read waits").map(drop).map_err(|error| {
             format!("{error}: the file is damaged, or was copied while its member wrote to it")
         })
@@ -119,6 +122,7 @@ impl Files<'_> {
             walk = walk.with_image(image.into(), true);
         }
         // The walk alone would also trust a meta page with a wrong stamp.
+        // Not simulated: a file without a valid meta page.
         if let Ok(last) = self.last_commit(path)? {
             walk = walk.at_meta_page(last.fields).map_err(|damage| damage.to_string())?;
         }
@@ -133,6 +137,7 @@ impl Files<'_> {
 
     /// The log position of a backend file, without reading its keys.
     pub fn read_log_position(self, path: &Path) -> Result<BackendPosition, String> {
+        // Not simulated: a file without a valid meta page.
         let (last, mut file) = (self.last_commit(path)??, ReadOnlyPages(self.open_with_len(path)?.0));
         let position = read_position(&mut file, last).now_or_never().expect("no read waits");
         position
@@ -148,6 +153,7 @@ impl Files<'_> {
     /// Whether a backend file is the redundant copy of the state that an earlier release wrote at a clean shutdown. The content is
     /// not verified. If etcd has run since, it has committed a transaction, so leftover checksums do not count.
     pub fn is_shutdown_copy(self, backend: &Path) -> bool {
+        // Not simulated: a backend with a matching checksum file, as an earlier release left it at shutdown.
         self.check_blocks(backend, &Files::checksums_path(backend), 0).is_ok()
             && !self.read_log_position(backend).is_ok_and(|located| located.is_modified)
     }
@@ -173,6 +179,7 @@ impl Files<'_> {
         let bytes = self.read(checksums).map_err(|error| format_path_error("read", checksums, &error))?;
         let checksums =
             Checksums::decode(&bytes).ok_or_else(|| format!("{} is damaged", checksums.display()))?;
+        // Not simulated: an I/O error of this open.
         let (file, len) = self.open_with_len(path)?;
         if len != checksums.image_len() {
             return Err(format!("{} does not have the expected length", path.display()));
@@ -251,14 +258,17 @@ impl PageFile for ReadOnlyPages {
     }
 
     fn write_at(&mut self, _: u64, _: Bytes) -> BoxFuture<'_, io::Result<()>> {
+        // Not simulated: any call; the offline reader never writes.
         self.sync()
     }
 
     fn truncate(&mut self, _: u64) -> BoxFuture<'_, io::Result<()>> {
+        // Not simulated: any call; the offline reader never truncates.
         self.sync()
     }
 
     fn sync(&mut self) -> BoxFuture<'_, io::Result<()>> {
+        // Not simulated: any call; the offline reader never commits.
         ready(Err(io::ErrorKind::ReadOnlyFilesystem.into())).boxed()
     }
 }

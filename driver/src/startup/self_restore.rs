@@ -83,6 +83,7 @@ pub async fn restore_if_empty(
     let Restored { view, log_position, point, highest_revision, .. } = state;
     let revision_bump = restored::REVISION_BUMP.saturating_add(highest_revision - point.revision);
     let (loaded, me) = (LoadedState { view, log_position, storage_version: None }, members[0].id);
+    // Not simulated: a revision that overflows; above, an I/O error while looking for the default WAL.
     let member = new_cluster(loaded, members, me, Some(revision_bump))
         .ok_or_else(|| failed("the revision would overflow".into()))?;
     let revision = member.view.keyspace.revision();
@@ -136,6 +137,7 @@ async fn restore_newest(
                 Line::new("skipping a newer chain whose first full copy is unfinished")
                     .with_text("chain", chain)
             }
+            // Not simulated: overlapping chains, a damaged object and the ignored notices; above, a wrong key.
             Notice::Doubt(Doubt::Rivals([(senior, _), (junior, _)])) => {
                 Line::new("skipping an overlapping chain; one of the two chains is a clone's")
                     .with_text("chain", if *senior == state.chain.id { junior } else { senior })
@@ -173,6 +175,7 @@ async fn require_unused(
                 "it has cluster {other}, and these peer URLs and this token make cluster {cluster}"
             ));
         }
+        // Not simulated: a store error of this listing.
         chain.list_files(&*archive.store, 0, None).await.map_err(|error| error.to_string())?;
         // A new member may have died during the first full copy of its empty keyspace.
         if !chain.is_unfinished() || chain.reached().revision > 1 {

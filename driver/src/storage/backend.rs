@@ -151,6 +151,7 @@ impl<F: File> LiveBackend<F> {
         let file = Box::new(PacedFile::new(file, &config.limits));
         let (pause, pages) = (file.pause.clone(), Backend::open(file, mapped, &mut sink, config.bugs).await?);
         let (mut stored, excess) = (sink.stored, sink.state.keyspace.usage_over_limit());
+        // Not simulated: intact pages whose rows do not form a valid state.
         let state = sink.state.finish().map_err(|reason| damaged(Damage { page: 0, reason }))?;
         let View { keyspace, leases, .. } = &state.view;
         (stored.revision, stored.leases) = (keyspace.revision(), lease_rows(leases));
@@ -258,6 +259,7 @@ impl<F: File> LiveBackend<F> {
         if self.is_shrinking
             && let Some(upkeep_bytes @ 1..) = upkeep_bytes
         {
+            // Not simulated: an I/O error or a damaged page while shrinking.
             transaction.shrink(upkeep_bytes.max(shrink_bytes)).await?;
             self.is_shrinking = transaction.written_bytes() > written_bytes;
         }

@@ -139,6 +139,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
                 }
             }
             if wal_files.from > 0 {
+                // Not simulated: an I/O error or corruption in this replay.
                 wal_files.replay_whole(self.rt, wal, self.config).await?;
             }
         }
@@ -153,6 +154,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         wal: &mut ReplayedWal,
         wal_files: &mut WalFiles<'_, FileOf<R>>,
     ) -> Result<(), Fault> {
+        // Not simulated: an I/O error or corruption in this replay.
         wal_files.replay_whole(self.rt, wal, self.config).await?;
         let index = if candidate.is_image {
             candidate.index
@@ -183,6 +185,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         }
         let LoadedState { view, log_position, .. } = &opened.state;
         let start = CheckpointPosition { index: log_position.index, term: log_position.term };
+        // Not simulated: an image whose index differs from its name; above, a failure to complete the state.
         if candidate.is_image && start.index != candidate.index {
             return Err(damaged(format!("it is of index {} and term {}", start.index, start.term)));
         }
@@ -199,6 +202,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         let (disk, path) = (self.rt.disk(), candidate.checksums_path());
         // etcd keeps none, not even for a snapshot from this server, and its commits outdate those of `db`.
         let is_foreign = |it: &Candidate| it.origin == Some(Origin::Foreign);
+        // Not simulated: files that etcd wrote, unreadable or damaged checksums, and an image without checksums.
         if is_foreign(&candidate) && !candidate.is_image
             || !self.has(&path) && self.candidates.iter().any(is_foreign)
         {
@@ -229,6 +233,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         wal: &ReplayedWal,
     ) -> io::Result<LoadedState> {
         let mark = wal.snapshots.iter().rfind(|mark| mark.index == candidate.index);
+        // Not simulated: a file that etcd committed to last, or that has no term.
         if let Some(mark) = mark.filter(|_| candidate.is_image && candidate.origin == Some(Origin::Foreign)) {
             (state.log_position.index, state.log_position.term) = (mark.index, mark.term);
         }
@@ -274,12 +279,14 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
 
             // The mark must not outlive a commit that is only in the page cache.
             self.sync(&opened.backend.path).await.map_err(io_fault("syncing", &opened.backend.path))?;
+            // Not simulated: a failure while recording the lost tail in the WAL.
             wal_files.skip_to(self.rt, wal, log_position.clone(), self.config).await?;
         }
         Ok(())
     }
 
     async fn sync(&self, path: &str) -> io::Result<()> {
+        // Not simulated: an I/O error of this open.
         self.rt.disk().open(path).await?.sync().await?;
         self.rt.disk().sync_dir(files::SNAP_DIR).await
     }
@@ -393,6 +400,7 @@ impl<'a, R: Runtime> SnapDir<'a, R> {
         if has_checksums && is_own {
             remove(self.rt, &checksums).await?;
         } else if has_checksums && candidate.is_image {
+            // Not simulated: this rename after a full disk, etcd's file with checksums, and a failed `.snap` write.
             disk.rename(&checksums, &files::backend_checksums_path())
                 .await
                 .map_err(io_fault("renaming", &checksums))?;

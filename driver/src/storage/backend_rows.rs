@@ -80,6 +80,7 @@ impl StoredRows {
                 Bucket::Lease => lease_edits(&self.leases, &view.leases, &mut leases),
                 _ => {
                     let mut edits = encode(contents.rows(bucket, 0).map(|(_, row)| row), usize::MAX);
+                    // Not simulated: an edit without a value; `encode` gives each edit a value.
                     new.extend(edits.iter().cloned().filter_map(|edit| Some((edit.key, edit.value?))));
                     edits.retain(|edit| old.and_then(|old| old.get(&edit.key)) != edit.value.as_ref());
                     let gone = old.into_iter().flat_map(BTreeMap::keys).filter(|key| !new.contains_key(*key));

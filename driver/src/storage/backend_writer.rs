@@ -155,6 +155,7 @@ impl<R: Runtime> BackendWriter<R> {
                             }
                         );
                     let (done, (committed, is_saved)) = (done(), self.commit(*commit).await);
+                    // Not simulated: a backend replaced under the member; below, a cancelled staging with no file.
                     if self.is_replaced && !stopping.is_open() {
                         return self.rt.halt(Fault(replaced().to_string())).await;
                     }
@@ -214,6 +215,7 @@ impl<R: Runtime> BackendWriter<R> {
         self.meters.snap_db_fsync.observe(took);
         let saved = match written {
             Ok(_) if self.current.is_some() => self.save_snap(&commit.view, &commit.position).await,
+            // Not simulated: damage that the relocation finds just after a checkpoint's commit.
             Ok(_) => Err(damaged("member/snap/db is damaged")),
             Err(error) => Err(error),
         };
@@ -263,6 +265,7 @@ impl<R: Runtime> BackendWriter<R> {
     }
 
     pub async fn relocate(&mut self, keyspace: &Keyspace, follow_up: FollowUp) -> Option<Committed> {
+        // Not simulated: a relocation without a current backend.
         let current = self.current.as_mut()?;
         let indexed =
             self.latest.as_ref().map_or_else(|| keyspace.clone(), |it| it.latest().view.keyspace.clone());
@@ -303,6 +306,7 @@ impl<R: Runtime> BackendWriter<R> {
         if self.predecessor.is_some()
             && disk.usage(files::SNAP_DIR).is_ok_and(|usage| usage.free < state_bytes(view))
         {
+            // Not simulated: too little free space to rewrite the backend.
             return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left to write the file anew"));
         }
         // Small values may be in the previous file, which they would keep alive.
@@ -333,6 +337,7 @@ impl<R: Runtime> BackendWriter<R> {
             false => match disk.open_read_only(&name).await {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => false,
                 // Earlier releases leave an empty file.
+                // Not simulated: another file that has taken the backend's name.
                 opened => is_named || opened?.len().await? > 0,
             },
         };
@@ -385,6 +390,7 @@ impl<R: Runtime> BackendWriter<R> {
                 return Err(io::Error::other(budget.over_limit_message(heap)));
             }
             // This adds the checksums, and changes no row.
+            // Not simulated: an I/O error while committing a snapshot that exceeds the memory limit.
             Some(_) => drop(backend.pages.begin(|_| false).await?.commit().await?),
             // A snapshot from etcd may lack the matching log position or membership.
             None => drop(backend.commit(&view, position, Upkeep::default(), &self.config).await?),
@@ -460,6 +466,7 @@ pub fn state_bytes(view: &View) -> u64 {
 }
 
 fn replaced() -> io::Error {
+    // Not simulated: a backend that is replaced while the member runs.
     io::Error::other(
         "member/snap/db was replaced while the member ran, and is left alone; the next start reads it",
     )

@@ -69,6 +69,7 @@ pub fn encode_snap(view: &View, position: &LogPosition) -> Bytes {
 }
 
 pub async fn read(disk: &impl Disk, path: &str) -> io::Result<Bytes> {
+    // Not simulated: an I/O error of this open.
     disk.open_read_only(path).await?.read_at(0, usize::MAX).await
 }
 
@@ -76,6 +77,7 @@ pub async fn read(disk: &impl Disk, path: &str) -> io::Result<Bytes> {
 pub async fn write_atomically(disk: &impl Disk, path: &str, bytes: Bytes) -> io::Result<()> {
     let mut file = disk.open(&temp_path(path)).await?;
     file.truncate(0).await?;
+    // Not simulated: empty content; the callers write only encoded `.snap` files.
     if !bytes.is_empty() {
         file.append(bytes).await?;
     }

@@ -55,6 +55,7 @@ impl<F: File> WalFiles<'_, F> {
         LogPosition { index, term, conf_state }: LogPosition,
         config: &Config,
     ) -> Result<(), Fault> {
+        // Not simulated: an I/O error of this truncation, or of the append and the fsyncs below.
         self.truncate_tail(rt, wal.tail).await?;
         let mut writer = wal::Writer::resume(wal, config.segment_bytes);
         writer.mark_installed_snapshot(&walpb::Snapshot { index, term, conf_state: Some(conf_state) });
@@ -82,6 +83,7 @@ impl<F: File> WalFiles<'_, F> {
     ) -> Result<(), Fault> {
         let reader = Reader::new(config.bugs);
         self.from = 0;
+        // Not simulated: an I/O error or corruption in this replay.
         (*wal, self.open, self.end) = read_wal(rt.disk(), self.segments, reader).await?;
         Ok(())
     }
@@ -108,6 +110,7 @@ pub async fn read_wal<D: Disk>(
             return Err(recovery_errors::corrupt_wal_error(&reason, reader, &bytes, last));
         }
         if segment == last {
+            // Not simulated: a WAL that fails only this final check. The loop never ends without a return.
             let wal = reader.finish().map_err(|damage| Fault(damage.to_string()))?;
             return Ok((wal, OpenSegment { segment, file, length }, bytes));
         }

@@ -53,6 +53,7 @@ async fn run<R: Runtime>(rt: R, work: Mailbox<WalRead>, inbox: Mailbox<Input>) {
                     bookmarks.truncate(BOOKMARKS_MAX);
                     scan.into_entries()
                 }
+                // Not simulated: an I/O error, corruption or a missing entry while the WAL is read back.
                 Err(error) => {
                     let line =
                         Line::new("cannot read entries from the WAL; the peer gets a snapshot instead");
@@ -84,6 +85,7 @@ async fn feed(
             match if chunk.len() < needed { ScanStep::Corrupt } else { scan.feed(&mut cursor, &chunk) } {
                 ScanStep::Needs(bytes) => needed = bytes,
                 ScanStep::SegmentEnd => break,
+                // Not simulated: a corrupt or truncated segment, I/O errors, and an entry that no segment has.
                 ScanStep::Corrupt => {
                     return Err(io::Error::other(format!("{segment} is corrupt at byte {}", cursor.offset)));
                 }

@@ -42,6 +42,7 @@ impl KnownIncarnations {
                 let known =
                     KnownIncarnations { own_incarnation: Incarnation::INHERITED, peers: BTreeMap::new() };
                 // The file also tells later starts that this directory needs no import.
+                // Not simulated: a full disk or another I/O error of this save.
                 return match known.save(rt.disk(), me).await {
                     Err(error) if !wal_writer::is_disk_full(&error) => Err(fault(error)),
                     _ => Ok(known),
@@ -93,6 +94,7 @@ impl KnownIncarnations {
         let (body, checksum) = bytes.split_last_chunk()?;
         let mut rest =
             body.strip_prefix(MAGIC).filter(|_| crc32c::checksum(body) == u32::from_le_bytes(*checksum))?;
+        // Not simulated: a valid checksum on another member's file, or on a body that ends too early.
         rest.try_get_u64_le().ok().filter(|id| *id == me.0)?;
         let mut next = || rest.try_get_u32_le().ok();
         let own_incarnation = Incarnation(next()?);

@@ -83,6 +83,7 @@ impl Forks {
         };
         if !differs {
             self.by_peer.remove(&peer);
+            // Not simulated: a disputed mark that matches this member's own entry.
             self.echoes.extend(own.filter(|_| theirs.is_disputed).map(|own| (peer, own)));
             return None;
         }

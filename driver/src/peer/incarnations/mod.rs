@@ -209,6 +209,7 @@ impl<R: Runtime> Incarnations<R> {
     /// Records and reports that `peer` has acknowledged entries that this leader never had.
     pub fn record_peer_ahead(&self, peer: MemberId) {
         let is_new = self.guard().record_peer_ahead(peer);
+        // Not simulated: a peer that already has a recorded conflict.
         if is_new {
             self.report_conflict(peer, IncarnationConflict::PeerIsAhead);
         }
@@ -244,6 +245,7 @@ impl<R: Runtime> Incarnations<R> {
                 replace(me.id, me.peer_urls.join(","))
             );
             let rt = self.rt.clone();
+            // Not simulated: the end of this task; a simulated `halt` never returns.
             return self.rt.spawn("halt", async move { rt.halt(Fault(reason)).await });
         } else {
             let advice = format!(
@@ -296,6 +298,7 @@ impl<R: Runtime> Incarnations<R> {
     /// Saves the incarnations of peers as they become known. May block on the disk.
     pub async fn save_on_change(self: Arc<Self>, stopping: Latch) {
         let saving = async {
+            // Not simulated: the end of this loop; `save_wakeup` is never closed.
             while self.save_wakeup.recv_batch(&mut Vec::new(), 1).await {
                 let known = {
                     let mut guard = self.guard();
@@ -320,6 +323,7 @@ fn describe_peer(members: &[Member], id: MemberId) -> (String, String) {
             let urls = peer_urls.join(",");
             (format!("member {id} ({})", if name.is_empty() { &urls } else { name }), urls)
         }
+        // Not simulated: a conflict with a peer that is not in the member list.
         None => (format!("member {id}"), "URL".to_string()),
     }
 }

@@ -51,6 +51,7 @@ impl<R: Runtime> SnapshotInstaller<R> {
     }
 
     async fn install(&self, transfer_id: u64, snapshot: SnapshotMetadata) {
+        // Not simulated: a transfer without a received snapshot, and a stop while the snapshot is staged.
         let Some(received) = self.received_snapshots.take(transfer_id) else {
             return self
                 .inbox
@@ -108,6 +109,7 @@ impl<R: Runtime> SnapshotInstaller<R> {
     /// Deletes a snapshot that the core does not need. The peer gets the same ack as for an installed snapshot.
     async fn discard(&self, transfer_id: u64) {
         self.budgets.is_snapshot_refused.store(false, Relaxed);
+        // Not simulated: a transfer without a received snapshot.
         if let Some(received) = self.received_snapshots.take(transfer_id) {
             self.remove_temp_file(transfer_id).await;
             received.ack.send(Ok(()));

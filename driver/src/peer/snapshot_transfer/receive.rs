@@ -117,6 +117,7 @@ impl InboundStreams {
                 }
                 latest.in_flight.as_ref().filter(|(in_flight_id, _)| *in_flight_id == id)?.1.open();
             }
+            // Not simulated: an aborted stream that is still in flight after `ABORT_TIMEOUT`.
             if rt.now() >= deadline {
                 return None;
             }
@@ -173,6 +174,7 @@ impl<R: Runtime> Receiver<R> {
         meter.inflight.sub(1);
         let failed = match saved {
             // The member is stopping. The next start removes the file.
+            // Not simulated: a graceful stop while a snapshot is being received.
             None => return,
             Some(Ok(())) => {
                 self.inbound_streams.mark_ended(number);

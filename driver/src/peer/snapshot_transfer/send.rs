@@ -176,6 +176,7 @@ impl<R: Runtime> Sender<R> {
         if skipped == held.image_prefix() {
             (source, skipped)
         } else {
+            // Not simulated: a prefix on the peer that differs from this image.
             (Source::new(&view, position), ImagePrefix::default())
         }
     }
@@ -234,6 +235,7 @@ impl<R: Runtime> Sender<R> {
             match with_timeout(&self.rt, self.limits.snapshots.piece_timeout, pipe_writer.push(chunk)).await {
                 Some(Ok(())) => {}
                 // The stream broke. Its own future reports the reason.
+                // Not simulated: a push to a pipe whose reader is gone.
                 Some(Err(_)) => return std::future::pending().await,
                 None => return "the peer takes nothing".to_string(),
             }

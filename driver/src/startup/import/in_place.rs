@@ -93,6 +93,7 @@ fn is_written_by_etcd(fs: Files, member: &Path) -> Result<bool, String> {
     };
     match fs.origin(&backend)? {
         Some(Origin::Own) => return Ok(false),
+        // Not simulated: a backend that is an unmodified image, or that has no valid meta page.
         Some(Origin::Image) | None if has_run(fs, member) || is_restored() => return Ok(false),
         _ => {}
     }
@@ -148,6 +149,7 @@ async fn import(fs: Files<'_>, host: &dyn Host, data_dir: &Path, member: &Path) 
     if source.needs_conversion
         || keeps_wal && fs.replay_wal(&old_wal_dir, 0)?.entries.iter().any(super::is_v2_write)
     {
+        // Not simulated: a conversion in an unmovable directory; below, no conversion after detcd has run here.
         can_move.map_err(elsewhere)?;
     } else if has_run(fs, member) {
         return Ok(());
@@ -243,6 +245,7 @@ fn remove_staging_dir(fs: Files, data_dir: &Path, work: &Path) -> Result<(), Str
         let Ok(elsewhere) = fs.read_link(&work.join("member").join(name)) else { continue };
         // In a copied data directory, the symlink may point to the original's unfinished import, which must be kept.
         let own = owned_dir(fs, data_dir, &format!("member/{name}"))?;
+        // Not simulated: a symlink to a directory that this one does not own; I/O errors of resolving and listing.
         if own.is_some() && elsewhere.parent() == own.as_deref() {
             fs.remove_all(&elsewhere)?;
             // The directory must not outlive its symlink.
@@ -298,6 +301,7 @@ fn make_absolute(fs: Files, link: &Path) -> Result<(), String> {
     if !fs.read_link(link).is_ok_and(|target| target.is_relative()) {
         return Ok(());
     }
+    // Not simulated: a relative symlink that cannot be resolved.
     replace_symlink(
         fs,
         link,

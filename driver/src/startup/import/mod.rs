@@ -87,6 +87,7 @@ fn read_parts(
 pub fn last_state(fs: Files, snap_dir: &Path, wal_dir: &Path) -> Result<(LoadedState, Metadata), String> {
     let (loaded, wal, newest) = read_parts(fs, snap_dir, wal_dir)?;
     let rest = &wal.entries[wal.entries.partition_point(|entry| entry.index <= loaded.log_position.index)..];
+    // Not simulated: WAL entries after the loaded state, and a state that cannot be completed.
     if rest.first().is_some_and(|entry| entry.index > loaded.log_position.index + 1) {
         return Err(format!("the WAL in {} does not continue the backend", wal_dir.display()));
     }
@@ -198,6 +199,7 @@ fn newest_state(fs: Files, snap_dir: &Path, replayed: &ReplayedWal) -> Result<Lo
         let (path, checksums) =
             (snap_dir.join(snap::image_name(index)), snap_dir.join(snap::checksums_name(index)));
         // Only detcd's checkpoints have checksums.
+        // Not simulated: an I/O error while reading the checkpoint's origin.
         let verified = if fs.exists(&checksums) && fs.origin(&path)? != Some(detcd_backend::Origin::Own) {
             fs.verify_checksums(&path, &checksums)
         } else {

@@ -33,6 +33,7 @@ pub enum Location {
 pub fn resolve_member_dir(fs: Files, data_dir: &Path, name: &str) -> Result<Option<ResolvedDir>, String> {
     let Some(dir) = try_canonicalize(fs, &data_dir.join(name))? else { return Ok(None) };
     let location = location(fs, data_dir, name, &dir);
+    // Not simulated: an I/O error while resolving the path in the copy.
     if let Location::Foreign(ForeignOwner { relative_path: Some(inner), .. }) = &location
         && let Some(copy) = try_canonicalize(fs, &data_dir.join(inner))?
         && relative_to_data_dir(fs, data_dir, &copy).is_some()
@@ -95,6 +96,7 @@ pub fn try_canonicalize(fs: Files, path: &Path) -> Result<Option<PathBuf>, Strin
 }
 
 fn relative_target(fs: Files, data_dir: &Path, link: &Path, dir: &Path) -> Option<PathBuf> {
+    // Not simulated: a link without a parent directory.
     let from = fs.canonicalize(link.parent()?).ok()?;
     let depth = relative_to_data_dir(fs, data_dir, &from)?.components().count();
     Some(iter::repeat_n("..", depth).collect::<PathBuf>().join(relative_to_data_dir(fs, data_dir, dir)?))

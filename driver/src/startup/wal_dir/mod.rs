@@ -125,6 +125,7 @@ pub(super) fn claim_external_dirs(fs: Files, data_dir: &Path) -> Result<(), Stri
 
 /// The directory that `member/wal` or `member/snap` resolves to, unless another data directory owns it.
 pub(super) fn owned_dir(fs: Files, data_dir: &Path, name: &str) -> Result<Option<PathBuf>, String> {
+    // Not simulated: an I/O error while resolving the directory.
     let found = resolve_member_dir(fs, data_dir, name)?
         .filter(|found| !matches!(found.location, Location::Foreign(_)));
     Ok(found.map(|found| found.dir))
@@ -355,6 +356,7 @@ fn swap_wals(
     // The steps below rely on renames that a killed process may not have fsynced.
     fs.fsync_dir(dedicated_dir)?;
     if !fs.exists(&new) {
+        // Not simulated: I/O errors of this check, of listing `data_dir` or moving a stray file; no imported WAL.
         if fs.exists(&old) || fs.has_wal(dedicated_dir)? {
             fs.create_dir_all(&old)?;
             move_wal(fs, dedicated_dir, &old)?;

@@ -166,6 +166,7 @@ fn is_unused_copy(fs: Files, data_dir: &Path, wal: &Path) -> Option<bool> {
     }
     for name in names {
         let metadata = fs.lstat(&snap_dir.join(&name)).ok()?;
+        // Not simulated: a file that lacks a birth time while `member` has one, and a failed stat of `snap_dir`.
         born = born.max(metadata.birth_time?);
         changed = changed.max(metadata.ctime);
         has_image |= snap::parse_image_name(&name).is_some() || is_own && snap::parse_name(&name).is_some();
