@@ -16,6 +16,7 @@ mod descent;
 mod invariants;
 mod iter;
 mod lists;
+mod modify;
 mod node;
 mod search;
 mod siblings;
