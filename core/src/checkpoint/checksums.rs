@@ -51,30 +51,11 @@ impl Checksums {
         bytes.len() == self.block_extent(block).1 && self.blocks.get(block) == Some(&crc32c::checksum(bytes))
     }
 
-    /// The checksums of the first `blocks` blocks, which must be complete.
-    pub fn first_blocks(&self, blocks: usize) -> Checksums {
-        // Not simulated: only a unit test calls this function.
-        Checksums {
-            len: self.block_extent(blocks).0.min(self.len),
-            blocks: self.blocks.iter().take(blocks).copied().collect(),
-        }
-    }
-
     /// Identifies the image, or the prefix of it, that these checksums cover.
     pub fn image_prefix(&self) -> ImagePrefix {
         let checksums =
             self.blocks.iter().fold(0, |digest, checksum| crc32c::chain(digest, &checksum.to_le_bytes()));
         ImagePrefix { bytes: self.len, digest: checksums }
-    }
-
-    /// The number of complete leading blocks that are equal in both images.
-    pub fn common_blocks(&self, other: &Checksums) -> usize {
-        // Not simulated: only a unit test calls this function.
-        let whole = |checksums: &Checksums| {
-            usize::try_from(checksums.len / Self::BLOCK_BYTES as u64).unwrap_or(usize::MAX)
-        };
-        let pairs = self.blocks.iter().zip(&other.blocks).take(whole(self).min(whole(other)));
-        pairs.take_while(|(ours, theirs)| ours == theirs).count()
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -208,19 +189,13 @@ mod tests {
         assert!(rewound.rewind_to(Checksums::BLOCK_BYTES as u64));
         rewound.feed(&bytes[Checksums::BLOCK_BYTES..]);
         assert_eq!(rewound.clone().finish(), checksums);
-        assert_eq!(checksums.common_blocks(&checksums), 2, "the last is not whole");
         rewound.rewind_to(Checksums::BLOCK_BYTES as u64);
-        let first = checksums.first_blocks(1);
-        assert_eq!(rewound.clone().finish(), first);
+        let first = rewound.finish();
+        assert_eq!(first.blocks, checksums.blocks[..1]);
         assert_eq!(first.image_prefix().bytes, Checksums::BLOCK_BYTES as u64);
         assert!(first.image_prefix().digest != checksums.image_prefix().digest);
-        rewound.feed(&[0; Checksums::BLOCK_BYTES]);
-        assert_eq!(
-            (checksums.common_blocks(&rewound.clone().finish()), rewound.finish().common_blocks(&checksums)),
-            (1, 1)
-        );
         let empty = Checksummer::default().finish();
-        assert_eq!((empty.image_prefix(), checksums.first_blocks(0).image_prefix()), Default::default());
+        assert_eq!(empty.image_prefix(), ImagePrefix::default());
         for checksums in [checksums, empty] {
             let mut file = checksums.encode();
             assert_eq!(Checksums::decode(&file), Some(checksums));

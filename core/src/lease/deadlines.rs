@@ -25,11 +25,6 @@ pub struct ExpiryTimes(Tree<i64, Moment>);
 impl Counted for Moment {}
 
 impl ExpiryTimes {
-    pub fn count(&self) -> usize {
-        // Not simulated: no simulated caller asks for the number of leases.
-        self.0.len()
-    }
-
     /// The ids of all leases, in the order in which they expire.
     pub fn ids_by_expiry(&self) -> Vec<i64> {
         let mut ends: Vec<(Moment, i64)> = self.0.iter().map(|(lease, end)| (*end, *lease)).collect();

@@ -11,7 +11,7 @@ use alloc::{
     vec::Vec,
 };
 
-// Not in `Limits`: a scenario exceeds the real value.
+// Not in `Limits`: it follows from the width of an index.
 /// The number of blocks that may have one pool. A `u16` numbers all their keys.
 pub(super) const POOL_BLOCKS: usize = (1 << u16::BITS) / HEADERS_PER_BLOCK;
 pub(super) const POINTER_BYTES: u8 = size_of::<SharedKey>() as u8;

@@ -77,10 +77,7 @@ pub async fn read(disk: &impl Disk, path: &str) -> io::Result<Bytes> {
 pub async fn write_atomically(disk: &impl Disk, path: &str, bytes: Bytes) -> io::Result<()> {
     let mut file = disk.open(&temp_path(path)).await?;
     file.truncate(0).await?;
-    // Not simulated: empty content; the callers write only encoded `.snap` files.
-    if !bytes.is_empty() {
-        file.append(bytes).await?;
-    }
+    file.append(bytes).await?;
     file.sync().await?;
     drop(file);
     disk.rename(&temp_path(path), path).await
