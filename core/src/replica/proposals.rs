@@ -310,6 +310,34 @@ mod tests {
         assert_eq!(proposals.len(), 0);
     }
 
+    fn reloaded<T: Saved>(value: &T) -> T {
+        let mut writer = Writer::new(crate::saved::ValueMode::Plain);
+        value.save(&mut writer);
+        let bytes = writer.finish();
+        let mut reader = Reader::new(&bytes);
+        let loaded = T::load(&mut reader).unwrap();
+        assert!(reader.is_at_end());
+        loaded
+    }
+
+    #[test]
+    fn a_recording_keeps_the_inputs_and_the_state_of_a_failover() {
+        use crate::{Input, MemberId};
+        assert!(matches!(reloaded(&Input::Gone { peer: MemberId(7) }), Input::Gone { peer: MemberId(7) }));
+        let left = BTreeSet::from([Ticket(1), Ticket(300)]);
+        let withdrawal = reloaded(&Input::Withdraw { tickets: left.clone() });
+        assert!(matches!(withdrawal, Input::Withdraw { tickets } if tickets == left));
+
+        let mut proposals = Proposals::default();
+        proposals.register_waiter(1, Waiter::Client(Ticket(1)), Moment(1));
+        proposals.bind(1, Some(5), "put".into());
+        let mut proposals = reloaded(&proposals);
+        proposals.requeue_lost(5);
+        assert_eq!(proposals.next_unsent(), None);
+        proposals.requeue_lost(6);
+        assert_eq!(proposals.next_unsent(), Some((1, "put".into())));
+    }
+
     #[test]
     fn a_throttled_request_counts_as_unsent_only_without_a_leader() {
         let mut proposals = Proposals::default();
