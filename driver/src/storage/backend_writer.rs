@@ -35,6 +35,9 @@ use std::{
 pub const COMMIT_FAILED: &str = "failed to commit to member/snap/db; the WAL has the changes";
 const RELOCATION_FAILED: &str = "failed to read values from member/snap/db; they stay on the heap";
 
+// Not in `Limits`: the unit in which file systems allocate space.
+const FILE_BLOCK_BYTES: u64 = 4096;
+
 pub type FileOf<R> = <<R as Runtime>::Disk as Disk>::File;
 
 pub enum BackendCommand {
@@ -397,7 +400,11 @@ impl<R: Runtime> BackendWriter<R> {
         }
         backend.path = files::image_path(position.index);
         disk.rename(path, &backend.path).await?;
-        if let Err(error) = self.save_snap(&view, position).await {
+        let saved = match self.save_snap(&view, position).await {
+            Ok(()) => self.require_room_for_wal(position).await,
+            failed => failed,
+        };
+        if let Err(error) = saved {
             self.remove(&backend.path).await;
             return Err(error);
         }
@@ -413,6 +420,18 @@ impl<R: Runtime> BackendWriter<R> {
                 })),
             },
         })
+    }
+
+    /// The old backend goes only once the WAL has recorded the snapshot. So a snapshot that has taken the WAL's last
+    /// block could never replace it, and the member could not even vote.
+    async fn require_room_for_wal(&mut self, position: &LogPosition) -> io::Result<()> {
+        let is_full = |dir| self.rt.disk().usage(dir).is_ok_and(|usage| usage.free < FILE_BLOCK_BYTES);
+        // Not simulated: so tight a fit, except by rare seeds; a saved failure and a scripted test have it.
+        if is_full(files::SNAP_DIR) && is_full(wal_writer::WAL_DIR) {
+            self.remove(&files::snap(position.term, position.index)).await;
+            return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left to record it in the WAL"));
+        }
+        Ok(())
     }
 
     async fn purge_checkpoints(&mut self, below: u64) {

@@ -40,6 +40,26 @@ fn a_failed_installation_leaves_no_files() {
 }
 
 #[test]
+fn a_snapshot_that_leaves_no_room_for_the_wal_is_refused() {
+    simulate(async |cluster| {
+        let config = &with_lagging_member(cluster, Limits::default()).await[2];
+        let files = || Files(cluster.files(config.me.id));
+        cluster.change_disk(config.me.id, |knobs| knobs.sync = Latency::new(100_000, 0, 0, 0));
+        let node = cluster.start(config).await.unwrap();
+        cluster.until(async || !files().images().is_empty()).await;
+        let snap = files().images()[0].replace(&format!("{SNAP_DIR}/"), "-").replace(".db", "");
+        let has_snap = || files().0.iter().any(|(name, bytes)| name.ends_with(&snap) && !bytes.is_empty());
+        cluster.until(async || has_snap()).await;
+        cluster.set_disk_size(2, files().0.values().map(|bytes| bytes.len() as u64).sum());
+        until_logged(cluster, "no space left to record it in the WAL").await;
+        assert!(!has_snap() && !node.is_disk_full());
+        cluster.set_disk_size(2, 1 << 30);
+        node.ready().await;
+        assert_eq!(cluster.get(&node, "later199").await, Ok(Some("x".repeat(200))));
+    });
+}
+
+#[test]
 fn an_aborted_snapshot_stream_releases_its_sender() {
     simulate(async |cluster| {
         let configs =
