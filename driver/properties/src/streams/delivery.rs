@@ -241,8 +241,10 @@ impl Rig<'_> {
         let changes = self.history.events.len() - first;
         let one_copy = bytes + (changes * size_of::<Change>()) as u64;
         let is_exact = was_synced && updates == 1 && changes <= self.limits.watch.fan_out_changes;
+        // Beyond the budget, each stream pays for its small reply, so that no connection waits for another.
+        let unshared = if self.is_exhausted() { small * self.clients.len() as u64 } else { 0 };
         ensure!(
-            !is_exact || growth <= one_copy * self.limits.watch.hubs as u64,
+            !is_exact || growth <= one_copy * self.limits.watch.hubs as u64 + unshared,
             "streams do not share a charge"
         );
         Ok(())

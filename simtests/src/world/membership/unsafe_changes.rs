@@ -37,6 +37,8 @@ impl Operator {
     async fn ask_without(&mut self, voters: &[(MemberId, Slot)], healthy: usize, command: Command) -> Answer {
         let (cluster, asked, missing) = (self.cluster(), voters[0].1, &voters[healthy..]);
         let crashes = self.client.rng.coin();
+        let is_calm = || cluster.handle().enter(|world| world.is_calm);
+        let was_calm = is_calm();
         for &(_, slot) in missing {
             if crashes {
                 self.take_down(slot);
@@ -52,7 +54,8 @@ impl Operator {
         for &(_, slot) in missing {
             if crashes {
                 self.bring_up(slot);
-            } else {
+            } else if is_calm() == was_calm {
+                // Otherwise the end of the storm has mended this cut, and any other belongs to a lasting fault.
                 cluster.handle().enter(|world| {
                     world.mend(asked, slot);
                     world.mend(slot, asked);
