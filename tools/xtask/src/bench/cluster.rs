@@ -328,13 +328,8 @@ pub fn memory_of(process: u32) -> Result<(f64, f64), String> {
 pub fn http(stop: &Stop, address: &str, method: &str, path: &str, body: &str) -> Result<String, String> {
     let begun = Instant::now();
     let exchange = || -> std::io::Result<String> {
-        let mut stream = TcpStream::connect(address)?;
+        let mut stream = send(address, method, path, body)?;
         stream.set_read_timeout(Some(STOP_INTERVAL))?;
-        let length = body.len();
-        write!(
-            stream,
-            "{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n{body}"
-        )?;
         let mut response = Vec::new();
         while let Err(error) = stream.read_to_end(&mut response) {
             let is_slow = matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut);
@@ -349,6 +344,15 @@ pub fn http(stop: &Stop, address: &str, method: &str, path: &str, body: &str) ->
         Some((head, body)) if matches!(head.split(' ').nth(1), Some("200" | "201")) => Ok(body.to_owned()),
         _ => Err(format!("{path}: {}", response.trim())),
     }
+}
+
+/// Sends an HTTP request on a new connection, which the server closes after its response.
+pub fn send(address: &str, method: &str, path: &str, body: &str) -> std::io::Result<TcpStream> {
+    let (mut stream, length) = (TcpStream::connect(address)?, body.len());
+    let request =
+        format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n{body}");
+    stream.write_all(request.as_bytes())?;
+    Ok(stream)
 }
 
 fn read(path: &str) -> Result<String, String> {

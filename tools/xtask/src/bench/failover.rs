@@ -1,8 +1,7 @@
 //! Errors and latencies at two followers when the leader is killed, goes silent, or is stopped.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::{self, ErrorKind, Read as _};
 use std::path::Path;
 use std::sync::OnceLock;
 use std::thread;
@@ -11,7 +10,8 @@ use std::time::{Duration, Instant};
 use detcd_test_cluster::{Server, Signal, unused_address};
 use mio::{Events, Interest, Poll, Token};
 
-use super::cluster::Cluster;
+use super::Stop;
+use super::cluster::{Cluster, send};
 use super::groups::Bench;
 use super::table::Values;
 
@@ -87,7 +87,7 @@ impl Bench {
         };
         let (election, calls) = thread::scope(|scope| {
             let election = scope.spawn(|| (elect(), ended_at.set(Instant::now())).0);
-            let calls = run_calls(&followers, &ended_at);
+            let calls = run_calls(stop, &followers, &ended_at);
             (election.join().expect("it does not panic"), calls)
         });
         let (election, calls) = (election?, calls.map_err(|error| format!("a follower's client: {error}"))?);
@@ -104,17 +104,27 @@ impl Bench {
 /// Calls the followers in turn, until [`MARGIN`] after `ended_at`. Returns each call's success and latency.
 ///
 /// One thread makes all calls: a thread for each would take more CPU time after the election than the members do.
-fn run_calls(followers: &[String], ended_at: &OnceLock<Instant>) -> io::Result<Vec<(bool, Duration)>> {
+fn run_calls(
+    stop: &Stop,
+    followers: &[String],
+    ended_at: &OnceLock<Instant>,
+) -> io::Result<Vec<(bool, Duration)>> {
     let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(1024));
     let (mut pending, mut results, mut next_at) = (BTreeMap::new(), Vec::new(), Instant::now());
     let has_ended = |margin| ended_at.get().is_some_and(|at| at.elapsed() >= margin);
     while !has_ended(if pending.is_empty() { MARGIN } else { ELECTION_MAX }) {
+        stop.check().map_err(io::Error::other)?;
         if next_at <= Instant::now() {
             next_at += INTERVAL;
             if !has_ended(MARGIN) {
                 let (number, begun) = (pending.len() + results.len(), Instant::now());
                 let ((path, body, field), address) = (CALLS[number % CALLS.len()], &followers[number % 2]);
-                let mut stream = send(address, path, body)?;
+                let Ok(stream) = send(address, "POST", path, body) else {
+                    results.push((false, begun.elapsed()));
+                    continue;
+                };
+                stream.set_nonblocking(true)?;
+                let mut stream = mio::net::TcpStream::from_std(stream);
                 poll.registry().register(&mut stream, Token(number), Interest::READABLE)?;
                 pending.insert(Token(number), (stream, String::new(), field, begun));
             }
@@ -133,15 +143,6 @@ fn run_calls(followers: &[String], ended_at: &OnceLock<Instant>) -> io::Result<V
     }
     results.extend(pending.into_values().map(|(.., begun)| (false, begun.elapsed())));
     Ok(results)
-}
-
-fn send(address: &str, path: &str, body: &str) -> io::Result<mio::net::TcpStream> {
-    let request =
-        format!("POST {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-    let mut stream = TcpStream::connect(address)?;
-    stream.write_all(request.as_bytes())?;
-    stream.set_nonblocking(true)?;
-    Ok(mio::net::TcpStream::from_std(stream))
 }
 
 /// Puts a proxy at the member's advertised peer URL.

@@ -19,12 +19,12 @@ pub fn limits(tree: &Tree, report: Report) {
         let (mut reason_line, mut expected) = (0, 0);
         for ((text, code), line) in source.text.lines().zip(source.shipped.lines()).chain([("", "")]).zip(1..)
         {
-            let reason = text.trim_start().strip_prefix(REASON);
+            let reason = text.trim().strip_prefix(REASON).and_then(count);
             if reason.is_some() || text.is_empty() {
                 if expected > 0 {
                     report(&source.path, reason_line, "a constant of this reason is gone".to_owned());
                 }
-                (reason_line, expected) = (line, reason.map_or(0, |reason| count(reason).unwrap_or(1)));
+                (reason_line, expected) = (line, reason.unwrap_or(0));
             }
             match constant(code) {
                 Some(name) if expected == 0 => report(
@@ -39,8 +39,12 @@ pub fn limits(tree: &Tree, report: Report) {
     }
 }
 
+/// The number of constants that a reason covers, from its text after [`REASON`].
 fn count(reason: &str) -> Option<usize> {
-    reason.strip_prefix(" (")?.split_once(" constants)")?.0.parse().ok()
+    match reason.split_once(": ")?.0 {
+        "" => Some(1),
+        count => count.strip_prefix(" (")?.strip_suffix(" constants)")?.parse().ok(),
+    }
 }
 
 /// The name of the numeric constant that this line declares.

@@ -273,6 +273,7 @@ fn a_constant_that_bounds_something_is_found() {
         let constants = "const A: u32 = 1;\nconst B: u32 = 2;\n\nconst C: u32 = 3;";
         check("limits", "core/src/a.rs", &format!("// Not in `Limits`{count}: units.\n{constants}"), faults);
     }
+    check("limits", "core/src/a.rs", "// Not in `Limits`: \nconst A: u32 = 1;", &[2]);
 }
 
 #[test]
