@@ -26,8 +26,8 @@ mod torn_write;
 mod writer;
 
 pub use damage::Damage;
-pub use frame::WriteStamp;
 pub(crate) use frame::checksum_without_padding;
+pub use frame::{BLOCK_BYTES, WriteStamp};
 pub use learner_limit::LearnerLimit;
 pub use merge::SupersededEntries;
 pub use reader::{Reader, read_owner};

@@ -68,7 +68,7 @@ struct DiskState {
     plan: DiskPlan,
     capacity: u64,
     wal_bytes_written: u64,
-    free: u64,
+    snapshot_room: u64,
 }
 
 /// Even compacted records stay on the heap until a commit has them.
@@ -276,7 +276,7 @@ impl<R: Runtime> Governor<R> {
             plan,
             capacity: usage.capacity,
             wal_bytes_written: sample.wal_bytes_written,
-            free: usage.free,
+            snapshot_room: usage.free + sample.temporary_bytes(),
         });
         // A running commit takes its share before the next one begins.
         self.budgets.disk_free.store(usage.free.saturating_sub(backend.uncommitted_bytes / 4 * 5), Relaxed);
@@ -335,7 +335,7 @@ impl<R: Runtime> Governor<R> {
             fill,
             memory_needed,
             disk_capacity: self.disk.map_or(u64::MAX, |disk| disk.capacity),
-            disk_free: self.disk.map_or(u64::MAX, |disk| disk.free),
+            snapshot_room: self.disk.map_or(u64::MAX, |disk| disk.snapshot_room),
             is_disk_stuck: self.disk.is_some_and(|disk| disk.plan.is_stuck),
         }
     }

@@ -12,7 +12,7 @@ use crate::{
 use detcd_core::{
     DiskBudget, Line, Span,
     budget::DiskUsage,
-    checkpoint::snap::BACKEND_FILE,
+    checkpoint::snap::{BACKEND_FILE, BROKEN_SUFFIX},
     wal::{SegmentName, obsolete_segments},
 };
 use std::sync::atomic::Ordering::Relaxed;
@@ -37,6 +37,8 @@ impl DiskSample {
         segments.sort();
         let segment_bytes = |subset: &[SegmentName]| {
             total_file_bytes(wal, |name| {
+                // The copy of a torn segment is purged with it.
+                let name = name.strip_suffix(BROKEN_SUFFIX).unwrap_or(name);
                 SegmentName::parse(name).is_some_and(|name| subset.binary_search(&name).is_ok())
             })
         };
@@ -56,6 +58,11 @@ impl DiskSample {
         usage.backend = total_file_bytes(snap, |name| name == BACKEND_FILE);
         let wal = if usage.wal_free.is_none() { usage.wal } else { 0 };
         DiskUsage { capacity: usage.free + usage.backend + transient + usage.unlinked_bytes + wal, ..usage }
+    }
+
+    /// The size of unfinished files, such as the rest of a broken transfer. The next snapshot resumes or replaces that.
+    pub fn temporary_bytes(&self) -> u64 {
+        total_file_bytes(&self.snap, |name| FileKind::parse(name) == Some(FileKind::Temporary))
     }
 
     /// The total size of the member's files that are on a tmpfs.

@@ -27,7 +27,7 @@ pub struct OwnRoom {
     pub fill: FillLevel,
     pub memory_needed: u64,
     pub disk_capacity: u64,
-    pub disk_free: u64,
+    pub snapshot_room: u64,
     pub is_disk_stuck: bool,
 }
 
@@ -159,7 +159,7 @@ impl<R: Runtime> Room<R> {
             && memory.is_none_or(|it| {
                 if is_over { peak_bytes < it.state } else { !it.is_outgrown(peak_bytes, index_bytes) }
             })
-            && self.cluster.row_bytes < own.disk_free
+            && self.cluster.row_bytes < own.snapshot_room
     }
 
     /// A refused snapshot counts until this member has moved on without it, or has no leader's report to wait with.
@@ -222,7 +222,7 @@ impl<R: Runtime> Room<R> {
         let fresh = Outgrown { lack, next_warning_at: now + Span(timeout.0 / 2), requested_at: None };
         let outgrown = self.outgrown.get_or_insert(fresh);
         (outgrown.lack, self.own) = (lack, Shortage::Outgrown);
-        let is_sure = DiskBudget::image_bytes(self.cluster.row_bytes) + COPIED_BYTES < own.disk_free;
+        let is_sure = DiskBudget::image_bytes(self.cluster.row_bytes) + COPIED_BYTES < own.snapshot_room;
         let pause = timeout.times(if is_sure { SNAPSHOT_REQUEST_TIMEOUTS } else { LONG_PAUSE_TIMEOUTS });
         let is_due =
             outgrown.requested_at.map_or(self.budgets.is_outgrown.load(Relaxed), |at| now - at >= pause);

@@ -22,7 +22,7 @@ use detcd_core::{
     replica::RestoredState,
     seeded,
     store::{Keyspace, RecordList},
-    wal::{SegmentName, obsolete_segments},
+    wal::{BLOCK_BYTES, SegmentName, obsolete_segments},
 };
 use std::{
     io, mem,
@@ -34,9 +34,6 @@ use std::{
 
 pub const COMMIT_FAILED: &str = "failed to commit to member/snap/db; the WAL has the changes";
 const RELOCATION_FAILED: &str = "failed to read values from member/snap/db; they stay on the heap";
-
-// Not in `Limits`: the unit in which file systems allocate space.
-const FILE_BLOCK_BYTES: u64 = 4096;
 
 pub type FileOf<R> = <<R as Runtime>::Disk as Disk>::File;
 
@@ -425,7 +422,7 @@ impl<R: Runtime> BackendWriter<R> {
     /// The old backend goes only once the WAL has recorded the snapshot. So a snapshot that has taken the WAL's last
     /// block could never replace it, and the member could not even vote.
     async fn require_room_for_wal(&mut self, position: &LogPosition) -> io::Result<()> {
-        let is_full = |dir| self.rt.disk().usage(dir).is_ok_and(|usage| usage.free < FILE_BLOCK_BYTES);
+        let is_full = |dir| self.rt.disk().usage(dir).is_ok_and(|usage| usage.free < BLOCK_BYTES as u64);
         // Not simulated: so tight a fit, except by rare seeds; a saved failure and a scripted test have it.
         if is_full(files::SNAP_DIR) && is_full(wal_writer::WAL_DIR) {
             self.remove(&files::snap(position.term, position.index)).await;
@@ -453,6 +450,9 @@ impl<R: Runtime> BackendWriter<R> {
         segments.sort();
         for segment in obsolete_segments(&segments, upto) {
             let name = segment_path(*segment);
+            if names.contains(&files::broken_path(&segment.to_string())) {
+                self.remove(&files::broken_path(&name)).await;
+            }
             if self.remove(&name).await {
                 self.rt.log(Level::Info, Line::new("purged").with("path", name));
             }

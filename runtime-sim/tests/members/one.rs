@@ -80,6 +80,15 @@ fn a_torn_tail_is_truncated_and_overwritten() {
         assert!(cluster.lines().iter().any(|line| line.contains("repaired")));
         let kept = cluster.files(config.me.id).remove(&format!("{name}.broken")).unwrap();
         assert!(kept.ends_with(&[0x83, 1, 2, 3]), "the torn end is kept beside");
+
+        cluster.kill(config.me.id);
+        let config = Config { segment_bytes: 600, snapshot_count: 5, snapshot_catchup_entries: 0, ..config };
+        let node = cluster.ready(&config).await;
+        for _ in 0..200 {
+            cluster.put(&node, "c", "3").await.unwrap();
+        }
+        let left = Vec::from_iter(cluster.files(config.me.id).into_keys().filter(|it| it.starts_with(name)));
+        assert!(left.is_empty(), "the copy is purged with its segment: {left:?}");
     });
 }
 

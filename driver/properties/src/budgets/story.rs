@@ -194,7 +194,6 @@ async fn write(cluster: &Cluster, writer: u64, slot: Slot) -> Result<Acknowledge
     for first in (writer * draw.batch..FILL_PUTS).step_by((WRITERS * draw.batch) as usize) {
         let attempt = |node: Node<Sim>| {
             let txn = batch(cluster, first);
-            remove_torn_segments(cluster, slot);
             async move {
                 match node.txn(txn).await {
                     Err(ClientError::NoSpace) => Ok(None),
@@ -206,16 +205,6 @@ async fn write(cluster: &Cluster, writer: u64, slot: Slot) -> Result<Acknowledge
         acknowledged.extend((first..first + draw.batch).map(|number| (number, header.revision)));
     }
     Err("no write is ever refused".into())
-}
-
-/// Keeps the disks equal. With the copy of a torn WAL segment, a member would have less room than its peers, and lag.
-fn remove_torn_segments(cluster: &Cluster, slot: Slot) {
-    cluster.handle.enter(|world| {
-        let paths = world.disk(slot).cached("member/wal").map(|(path, _)| path);
-        for path in Vec::from_iter(paths.filter(|path| path.ends_with(".wal.broken")).map(str::to_owned)) {
-            world.disk_mut(slot).remove(&path);
-        }
-    });
 }
 
 /// Revokes or not, deletes everything in one request, and compacts. Writes must then work again.

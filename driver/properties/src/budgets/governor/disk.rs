@@ -3,7 +3,7 @@ use super::{Host, MB, Rig};
 use crate::budgets::{obeys, queues::Kind};
 use detcd_core::{ClientError, DiskBudget, Input, MemberId, MemoryBudget, Span, budget::DiskUsage};
 use detcd_driver::{DirUsage, DiskSample};
-use detcd_proto::raftpb::{Message, MessageType};
+use detcd_proto::raftpb::{Message, MessageType, Room};
 use detcd_runtime_sim::Rng;
 use detcd_testkit::property::same;
 use std::sync::atomic::Ordering::Relaxed;
@@ -34,7 +34,8 @@ pub fn sample(usage: &DiskUsage, rng: &mut Rng) -> DiskSample {
         free: usage.wal_free.unwrap_or(usage.free),
         files: listing(&[
             ("0000000000000000-0000000000000000.wal", usage.wal_older),
-            ("0000000000000001-0000000000000010.wal", usage.wal_closed),
+            ("0000000000000001-0000000000000010.wal", usage.wal_closed.div_ceil(2)),
+            ("0000000000000001-0000000000000010.wal.broken", usage.wal_closed / 2),
             ("0000000000000002-0000000000000020.wal", usage.wal_open),
             ("notes", 1),
         ]),
@@ -198,19 +199,36 @@ pub fn check_room_ends_backoff(host: &Host, rng: &mut Rng) -> Result<(), String>
     Ok(())
 }
 
-/// A member lags after a snapshot has not fitted, but not once it turns out to need none.
-pub fn check_refused_snapshot(host: &Host) -> Result<(), String> {
+/// A member lags after a snapshot has not fitted, but not once it turns out to need none. It asks for another snapshot
+/// if that fits, with or in place of the rest of a broken transfer.
+pub fn check_refused_snapshot(host: &Host, rng: &mut Rng) -> Result<(), String> {
     let mut rig = Rig::new(host, None, true);
     let heartbeat = Message {
         r#type: MessageType::MsgHeartbeat.into(),
-        room: Some(Box::default()),
+        room: Some(Box::new(Room { row_bytes: 100 * MB, ..Room::default() })),
         ..Message::default()
     };
-    rig.turn(Span::ZERO, None, Some(Input::Receive { from: MemberId(2), message: Box::new(heartbeat) }));
-    let follows = [true, false].map(|is_refused| {
-        rig.budgets.is_snapshot_refused.store(is_refused, Relaxed);
-        rig.turn(Span::ZERO, None, Some(Kind::Append.input(2, 10)));
-        rig.has_admitted
-    });
-    same("following after a refused and after a needless snapshot", follows, [false, true])
+    let (free, partial) = (*rng.pick(&[60 * MB, 160 * MB]), rng.below(2) * 70 * MB);
+    let usage = DiskUsage { free, backend: 100 * MB, capacity: free + 100 * MB, ..DiskUsage::default() };
+    let mut files = sample(&usage, rng);
+    files.snap.files.push(("tmp.received.1".into(), partial));
+    rig.turn(
+        Span::ZERO,
+        Some(files),
+        Some(Input::Receive { from: MemberId(2), message: Box::new(heartbeat) }),
+    );
+
+    rig.budgets.is_snapshot_refused.store(true, Relaxed);
+    for _ in 0..3 {
+        rig.turn(host.config.election_timeout, None, Some(Kind::Append.input(2, 10)));
+        ensure!(!rig.has_admitted, "a member follows after a refused snapshot");
+    }
+    let mut response = Message { r#type: MessageType::MsgHeartbeatResp.into(), ..Message::default() };
+    rig.governor.room.stamp(&mut response);
+    let asks = response.room.is_some_and(|room| room.wants_snapshot);
+    same("whether it asks for a snapshot", asks, free + partial > 100 * MB)?;
+
+    rig.budgets.is_snapshot_refused.store(false, Relaxed);
+    rig.turn(Span::ZERO, None, Some(Kind::Append.input(2, 10)));
+    same("following after a needless snapshot", rig.has_admitted, true)
 }

@@ -30,7 +30,7 @@ pub fn play(context: &mut Context) -> Result<(), String> {
             disk::check_pinned_files(&host, rng)?;
         }
         (0..20).try_for_each(|_| disk::check_sample(&host, rng))?;
-        disk::check_refused_snapshot(&host)?;
+        disk::check_refused_snapshot(&host, rng)?;
         disk::check_lost_tail(&host, rng)?;
         disk::check_room_ends_backoff(&host, rng)
     })
