@@ -83,7 +83,7 @@ impl Raft {
             && progress.wants_wal_read(&self.log, self.settings.limits)
         {
             let previous_term = self.log.sendable_term(first - 1).expect("the entry is above the floor");
-            let append = progress.append(peer, previous_term, entries, self.commit);
+            let append = progress.append(peer, previous_term, entries, self.commit, self.settings.limits);
             self.send(append);
         }
     }

@@ -28,7 +28,7 @@ pub struct Progress {
     pub active: bool,
     /// Whether the peer responded between the last two quorum checks.
     pub was_active: bool,
-    /// The highest commit index sent to the peer in an append.
+    /// The commit index that the peer learns from the appends that were sent.
     sent_commit: u64,
     /// Send an append even if it is empty, so that the response reveals lost messages.
     force_append: bool,
@@ -66,6 +66,9 @@ pub enum ProgressMode {
 pub struct Limits {
     pub message_bytes: u64,
     pub inflight_messages: usize,
+    /// Whether an empty append follows entries that were committed before they were sent. Part of fast failover, since
+    /// layout 11 of recordings.
+    pub repeats_commit: bool,
     pub bugs: SeededBugs,
 }
 
@@ -266,15 +269,25 @@ impl Progress {
         };
         let entries =
             if sends_entries { log.slice(self.next, u64::MAX, limits.message_bytes) } else { Vec::new() };
-        Ok(Some(self.append(to, log_term, entries, commit)))
+        Ok(Some(self.append(to, log_term, entries, commit, limits)))
     }
 
     /// Builds the append of `entries`, which begin at `next` and follow an entry of term `log_term`.
-    pub fn append(&mut self, to: MemberId, log_term: u64, entries: Vec<Entry>, commit: u64) -> Message {
+    pub fn append(
+        &mut self,
+        to: MemberId,
+        log_term: u64,
+        entries: Vec<Entry>,
+        commit: u64,
+        limits: Limits,
+    ) -> Message {
         let index = self.next - 1;
         let last = index + entries.len() as u64;
         self.force_append = false;
-        self.sent_commit = self.sent_commit.max(commit.min(last));
+        // A peer ignores an append that begins below its own commit index, as a repeated probe may. Unless more entries
+        // follow, its clients would wait for the next heartbeat.
+        let known = if limits.repeats_commit && commit <= last { index } else { last };
+        self.sent_commit = self.sent_commit.max(commit.min(known));
         match &mut self.mode {
             ProgressMode::Probe { waiting } => {
                 *waiting = true;
@@ -326,7 +339,7 @@ crate::saved::saved!(struct Progress {
     probe_last_index, inflight
 } since 8 { catching_up_at });
 crate::saved::saved!(enum ProgressMode { 0 Probe { waiting: waiting } 1 Replicate {} 2 Snapshot { pending: pending } });
-crate::saved::saved!(struct Limits { message_bytes, inflight_messages, bugs });
+crate::saved::saved!(struct Limits { message_bytes, inflight_messages, bugs } since 11 { repeats_commit });
 
 #[cfg(test)]
 mod tests {

@@ -28,7 +28,7 @@ use redact::RedactionSchema;
 ///
 /// Recordings of every released layout must replay. A new field therefore names the layout that introduced it, and
 /// takes its default in older layouts. That default must preserve the behaviour of the release that made the recording.
-pub const LAYOUT_VERSION: u32 = 10;
+pub const LAYOUT_VERSION: u32 = 11;
 
 /// A type that is saved as a part of the core's state.
 pub trait Saved: Sized {

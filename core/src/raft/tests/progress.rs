@@ -21,7 +21,12 @@ fn fixture(entries: u64) -> Fixture {
         log: Log::new((0, 0), (1..=entries).map(entry).collect()),
         peer: Progress::new(entries, false),
         commit: 0,
-        limits: Limits { message_bytes: 100, inflight_messages: 2, bugs: SeededBugs::NONE },
+        limits: Limits {
+            message_bytes: 100,
+            inflight_messages: 2,
+            repeats_commit: false,
+            bugs: SeededBugs::NONE,
+        },
     }
 }
 
@@ -61,6 +66,22 @@ fn a_probe_waits_for_its_response() {
     fixture.ack(3);
     assert_eq!(fixture.peer.mode, ProgressMode::Replicate);
     assert_eq!(fixture.drain_appends(), "3+1 c0");
+}
+
+#[test]
+fn a_commit_index_is_repeated_if_the_peer_may_have_ignored_it() {
+    let mut fixture = fixture(3);
+    fixture.limits.repeats_commit = true;
+    fixture.append(2);
+    fixture.commit = 4;
+    assert_eq!(fixture.drain_appends(), "3+2 c4");
+    fixture.commit = 5;
+    fixture.peer.on_heartbeat_response(5, SeededBugs::NONE);
+    assert_eq!(fixture.drain_appends(), "3+2 c5", "this begins below the peer's commit index");
+    fixture.ack(5);
+    assert_eq!(fixture.drain_appends(), "5+0 c5");
+    fixture.append(1);
+    assert_eq!(fixture.drain_appends(), "5+1 c5", "a peer that keeps up gets no further append");
 }
 
 #[test]

@@ -24,7 +24,8 @@ const FIXTURES: [&[u8]; LAYOUT_VERSION as usize] = fixtures!(
     "layout-7",
     "layout-8",
     "layout-9",
-    "layout-10"
+    "layout-10",
+    "layout-11"
 );
 
 pub fn play(context: &mut Context) -> Result<(), String> {
