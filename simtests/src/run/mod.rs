@@ -369,7 +369,7 @@ fn begin(harness: &Harness, initial_data: Option<&InitialData>, options: Options
     }
     if !plan.settings.sizes.is_empty() {
         world.add_observer(Resizer(harness.cluster.clone()));
-        world.add_observer(checkers::FullBudgets(harness.cluster.nodes().clone()));
+        world.add_observer(checkers::FullBudgets::new(harness.cluster.nodes().clone()));
         world.add_observer(crate::check::invariants::PinnedRows::new(harness.cluster.nodes().clone()));
     }
     world.link_settings = plan.links.map(TightLinks::settings).unwrap_or_default();

@@ -2,16 +2,27 @@
 use crate::world::cluster::Cluster;
 use detcd_core::Config;
 use detcd_runtime_sim::{Nodes, Slot, World, observer};
+use std::collections::BTreeMap;
 
 /// A member reserves room for the worst case, but less than this multiple of its actual usage.
 const HEADROOM_MAX: u64 = 8;
+/// A member may act on a sample of its disk for this long.
+const SAMPLE_AGE_MAX_NS: u64 = 500_000_000;
 
 /// Judges the warnings that precede NOSPACE.
-pub struct FullBudgets(pub Nodes);
+pub struct FullBudgets {
+    nodes: Nodes,
+    /// When each member last gave up an incoming snapshot, and its free bytes before it removed that file.
+    failed_snapshots: BTreeMap<Slot, (u64, Option<u64>)>,
+}
 
 impl FullBudgets {
+    pub fn new(nodes: Nodes) -> FullBudgets {
+        FullBudgets { nodes, failed_snapshots: BTreeMap::new() }
+    }
+
     fn noted(&self, member: Slot, line: &str, world: &mut World) {
-        let Some(node) = self.0.running(world, member) else { return };
+        let Some(node) = self.nodes.running(world, member) else { return };
         let disk = world.disk(member);
         let usage = if line.contains("memory limit") {
             node.config().memory.map(|budget| (node.meters().memory_accounted.get(), budget.limit))
@@ -20,7 +31,10 @@ impl FullBudgets {
                 disk.space.size.filter(|_| !disk.space.was_crowded),
                 node.latest().view.keyspace.bytes_total(),
             );
-            size.zip(disk.free_bytes()).map(|(size, free)| (size - free + data, size))
+            let recent =
+                self.failed_snapshots.get(&member).filter(|(at, _)| world.now() - at < SAMPLE_AGE_MAX_NS);
+            let free = recent.map_or(disk.free_bytes(), |(_, free)| disk.free_bytes().min(*free));
+            size.zip(free).map(|(size, free)| (size - free + data, size))
         };
         if let Some((used, limit)) = usage.filter(|(used, limit)| used * HEADROOM_MAX < *limit) {
             world.report_violation(
@@ -33,7 +47,13 @@ impl FullBudgets {
 
 observer! {
     impl Observer for FullBudgets (&mut self, world) {
-        Noted { member, line } if line.contains("; compact, delete keys, or") => { self.noted(member, line, world) }
+        Noted { member, line } => {
+            if line.contains("; compact, delete keys, or") {
+                self.noted(member, line, world);
+            } else if line.contains("failed to save incoming") {
+                self.failed_snapshots.insert(member, (world.now(), world.disk(member).free_bytes()));
+            }
+        }
     }
 }
 
